@@ -202,6 +202,7 @@ impl Options {
         let Options {
             consensus:
                 consensus::Options {
+                    members_change: _,
                     timing,
                     limits,
                     storage,

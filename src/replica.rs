@@ -165,7 +165,13 @@ impl Replica {
             store,
             settled,
         } = restored;
-        let consensus = Consensus::restore(id, peers, options.consensus, consensus, seed, now)?;
+        let consensus = Consensus::restore(
+            consensus::Members::new(id, peers),
+            options.consensus,
+            consensus,
+            seed,
+            now,
+        )?;
         let service = Service::restore(id, options.kv, store, consensus.log(), settled, now);
         Ok(Replica {
             consensus,

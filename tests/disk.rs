@@ -18,6 +18,7 @@ use leasekv::disk::{About, Batch, HardState, OpenError, Settings, Writer};
 use leasekv::id::Id;
 
 const WHOSE: Whose = Whose {
+    seed: None,
     cluster: 0xABC,
     replica: Id(3),
 };

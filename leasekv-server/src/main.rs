@@ -1,13 +1,17 @@
 //! The program `leasekv-server`. `leasekv-server --data DIR` runs a server, and `leasekv-server cluster` starts several
 //! servers on this machine.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use leasekv_server::launcher;
-use leasekv_server::server::settings::{Purpose, Settings};
+use leasekv_server::server::settings::{
+    ADDRESSES, Purpose, Settings, read_address, read_addresses, read_id,
+};
 use leasekv_server::server::words::{self, Said, WORDS, Word};
-use leasekv_server::server::{dump, event_loop};
+use leasekv_server::server::{dump, event_loop, members, remote};
 
 const HELP: &str = "\
 A replicated store for Redis clients: a member of a cluster, or a durable store of its own.
@@ -15,6 +19,7 @@ A replicated store for Redis clients: a member of a cluster, or a durable store 
 usage: leasekv-server --data DIR [--WORD VALUE]...
        leasekv-server --config FILE [--WORD VALUE]...
        leasekv-server --config FILE --dump
+       leasekv-server member list | add | remove | replace | recover ...
        leasekv-server cluster [--WORD VALUE]...
 
 example: leasekv-server --id 1 --listen 127.0.0.1:7001 \\
@@ -24,9 +29,10 @@ In a config file each word has a line: listen = 127.0.0.1:7001
 
 ";
 const MORE: &str = "
+`leasekv-server member --help` explains how to change the members of a cluster.
 `leasekv-server cluster` starts three on this machine; `leasekv-server cluster --help` has its words.
 
-Exit status: 0 stopped on request, 1 failed, 2 a word, a file or an address cannot be used.
+Exit status: 0 stopped on request or removed, 1 failed, 2 a word, a file or an address cannot be used.
 RUST_LOG=off, warn, info [default] or debug sets the level of the log on stderr.
 ";
 
@@ -37,6 +43,38 @@ const OWN_WORDS: &[Word] = &[
     Word { name: "dump", value: "", help: "print all keys in --data as requests for redis-cli --pipe, and end" },
 ];
 
+const MEMBER_HELP: &str = "\
+Lists or changes the members of a cluster while it runs. Each command can be repeated after a failure.
+
+usage: leasekv-server member COMMAND [--WORD VALUE]...
+
+  list                       show all members
+  add NEW                    give a new member its vote, once it has caught up
+  remove OLD                 remove a member; its process ends
+  replace OLD NEW            do both, in the order that is safe
+  recover                    after the loss of a majority: make the stopped member in --data
+                             the only member of a new cluster. Acknowledged writes may be lost
+
+OLD is a member's ID. NEW is the ID or the address of a server that was started with --join.
+
+example: leasekv-server --join 127.0.0.1:7001 --listen 127.0.0.1:7004 --data /var/lib/leasekv
+         leasekv-server member replace 2 127.0.0.1:7004 --at 127.0.0.1:7001
+
+";
+const MEMBER_MORE: &str = "
+The server's own words work as well, such as --password-file, --tls-ca and --data.
+
+Exit status: 0 done, 1 refused or not finished, 2 a word or a file cannot be used.
+";
+
+/// The options of `leasekv-server member`, in addition to those of a server.
+#[rustfmt::skip]
+const MEMBER_WORDS: &[Word] = &[
+    Word { name: "at", value: "HOST:PORT,...", help: "any members of the cluster [default: the server at --listen]" },
+    Word { name: "config", value: "FILE", help: "a server's config file, for its address, password, TLS files and directory" },
+    Word { name: "timeout", value: "SECONDS", help: "give up after this time [default: 600]" },
+];
+
 fn main() -> ExitCode {
     let mut arguments: Vec<String> = std::env::args_os()
         .skip(1)
@@ -45,6 +83,15 @@ fn main() -> ExitCode {
     let has = |wanted: &str| arguments.iter().any(|argument| argument == wanted);
     if arguments.first().is_some_and(|first| first == "cluster") {
         return launcher::main(arguments.split_off(1));
+    }
+    if arguments.first().is_some_and(|first| first == "member") {
+        if has("--help") || has("-h") {
+            return print(&format!(
+                "{MEMBER_HELP}{}{MEMBER_MORE}",
+                words::help(MEMBER_WORDS)
+            ));
+        }
+        return member(&arguments[1..]).unwrap_or_else(|problem| complain(&problem, 2));
     }
     if has("--help") || has("-h") {
         let (all, config) = (words::help(WORDS), words::help(OWN_WORDS));
@@ -76,13 +123,7 @@ fn main() -> ExitCode {
 /// Reads the command line, and the config file if one is named. Returns the settings, and whether to print all keys
 /// instead of running a server.
 fn read(arguments: Vec<String>) -> Result<(Settings, bool), String> {
-    let mut said = Said::default();
-    let found = said.in_arguments(arguments.into_iter(), OWN_WORDS)?;
-    if let Some(file) = found.get("config") {
-        let text = std::fs::read(file);
-        let text = text.map_err(|error| format!("--config {file}: {error}"))?;
-        said.in_file(file, &text)?;
-    }
+    let (said, found) = read_options(arguments, OWN_WORDS)?;
     let is_dump = found.contains_key("dump");
     let purpose = match is_dump {
         true => Purpose::Dump,
@@ -90,6 +131,71 @@ fn read(arguments: Vec<String>) -> Result<(Settings, bool), String> {
     };
     let settings = Settings::read(said, |name| std::env::var_os(name), purpose)?;
     Ok((settings, is_dump))
+}
+
+/// Reads the options on the command line and in the config file. Those among `own` are returned separately.
+fn read_options(
+    arguments: Vec<String>,
+    own: &'static [Word],
+) -> Result<(Said, BTreeMap<&'static str, String>), String> {
+    let mut said = Said::default();
+    let found = said.in_arguments(arguments.into_iter(), own)?;
+    if let Some(file) = found.get("config") {
+        let text = std::fs::read(file);
+        let text = text.map_err(|error| format!("--config {file}: {error}"))?;
+        said.in_file(file, &text)?;
+    }
+    Ok((said, found))
+}
+
+/// Runs `leasekv-server member`. An error means that the arguments cannot be used.
+fn member(arguments: &[String]) -> Result<ExitCode, String> {
+    let (command, options) = words::split_operands(arguments, MEMBER_WORDS);
+    let (said, found) = read_options(options, MEMBER_WORDS)?;
+    let settings = |purpose| Settings::read(said, |name| std::env::var_os(name), purpose);
+    let done = if command == ["recover"] {
+        members::recovery::recover(&settings(Purpose::Dump)?)
+    } else {
+        let (request, settings) = (member_request(&command)?, settings(Purpose::Ask)?);
+        let at = match found.get("at") {
+            Some(at) => read_addresses(at).ok_or(format!("--at {at:?}: expected {ADDRESSES}"))?,
+            None => vec![remote::own_address(settings.listen).to_string()],
+        };
+        let seconds = found.get("timeout").map_or("600", String::as_str);
+        let timeout = seconds.parse::<u32>().ok().filter(|seconds| *seconds > 0);
+        let timeout = timeout.ok_or(format!(
+            "--timeout {seconds:?}: expected whole seconds, at least 1"
+        ))?;
+        let report = |reason: &str| drop(writeln!(std::io::stderr(), "waiting: {reason}"));
+        members::asking::ask(
+            at,
+            &request,
+            &settings,
+            Duration::from_secs(timeout.into()),
+            report,
+        )
+    };
+    Ok(done.map_or_else(|problem| complain(&problem, 1), |text| print(&text)))
+}
+
+/// Checks a command of `leasekv-server member`, and returns the request for the server.
+fn member_request<'a>(command: &[&'a str]) -> Result<Vec<&'a str>, String> {
+    let id = |text| {
+        read_id(text).map(|_| text).ok_or(format!(
+            "{text:?}: expected a member's ID, as `member list` shows it"
+        ))
+    };
+    let id_or_address = |text| match read_address(text) {
+        Some(_) => Ok(text),
+        None => id(text).map_err(|problem| format!("{problem}, or HOST:PORT")),
+    };
+    match *command {
+        ["list"] => Ok(vec!["LIST"]),
+        ["add", new] => Ok(vec!["ADD", id_or_address(new)?]),
+        ["remove", old] => Ok(vec!["REMOVE", id(old)?]),
+        ["replace", old, new] => Ok(vec!["REPLACE", id(old)?, id_or_address(new)?]),
+        _ => Err("member: expected list, add NEW, remove OLD, replace OLD NEW or recover; see member --help".to_owned()),
+    }
 }
 
 /// Prints a text to stdout. Write errors are ignored, because the reader may have closed the pipe.

@@ -13,6 +13,7 @@ use leasekv::id::Id;
 /// Opens a replica's directory, and creates it if necessary.
 fn open(path: &Path) -> Directory<RealFiles> {
     let whose = Whose {
+        seed: None,
         cluster: 0xABC,
         replica: Id(3),
     };

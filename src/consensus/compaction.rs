@@ -44,6 +44,7 @@ impl<C: Command> Consensus<C> {
         self.core.snapshot = Some(Snapshot {
             last: log.id_at(last).expect("what is committed is in the log"),
             spans: log.spans_through(last),
+            configuration: log.configuration_at(last).cloned(),
             state,
         });
         self.core.is_snapshot_new = self.core.log.is_stored();

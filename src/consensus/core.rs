@@ -3,11 +3,11 @@
 //! This module must not depend on the replica's role. Each role is passed the `Core`, and returns the role to change
 //! to, if any.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use ::log::error;
+use ::log::{error, info};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
@@ -15,7 +15,7 @@ use super::durable::{Changeable, HardState, News, Port, Restored, Write};
 use super::entry::{Command, Entry, Payload};
 use super::fingerprint::{Measure, hash_order};
 use super::log::Log;
-use super::members::Members;
+use super::members::{MAX_MEMBERS, Members};
 use super::message::{Body, Message, VoteResponse};
 use super::mistakes::Mistake;
 use super::options::{Options, Storage};
@@ -47,7 +47,10 @@ struct Peer {
 /// State that a replica has in every role.
 #[derive(Clone, Debug)]
 pub(super) struct Core<C> {
+    /// The members by the latest configuration in the log, or else `founders`.
     pub members: Members,
+    /// The members with which this replica was started.
+    founders: Members,
     pub options: Options,
     chance: Xoshiro256PlusPlus,
     /// The current time, which is the latest one that was passed to `set_clock`.
@@ -66,8 +69,10 @@ pub(super) struct Core<C> {
     /// The leader's latest known commit index, and the time on the leader's clock at which it sent that index.
     leader_commit: (Time, Index),
     incarnation: Incarnation,
-    /// What is known about each peer, in the order of `members.peers()`.
-    peers: Vec<Peer>,
+    /// What is known about each peer. If members change, this includes senders that are not in `members`.
+    peers: BTreeMap<Id, Peer>,
+    /// The number of incarnations that were recorded. When it grows, the hard state must be stored.
+    identified: usize,
     /// Whether this replica may have been a member before and have lost its memory. It is `true` from a start without
     /// stored state until the replica has caught up with the committed log. Until then it supports no candidate whose
     /// log has entries, because it may have voted differently before.
@@ -96,12 +101,19 @@ impl<C: Command> Core<C> {
     pub(super) fn new(members: Members, options: Options, seed: u64, now: Time) -> Core<C> {
         let mut chance = Xoshiro256PlusPlus::seed_from_u64(seed);
         let incarnation = Incarnation(chance.random());
-        let peers = vec![Peer::default(); members.peers().len()];
+        let peers = members
+            .peers()
+            .iter()
+            .map(|id| (*id, Peer::default()))
+            .collect();
+        // A replica that joins a cluster has an ID that was never used, so it cannot have lost any votes.
+        let is_newcomer = members.is_voter(members.own());
         let log = match options.storage {
             Storage::Memory => Log::default(),
             Storage::Stable => Log::stored(),
         };
         Core {
+            founders: members.clone(),
             members,
             options,
             chance,
@@ -115,7 +127,8 @@ impl<C: Command> Core<C> {
             leader_commit: (Time::ZERO, Index::ZERO),
             incarnation,
             peers,
-            is_newcomer: true,
+            identified: 0,
+            is_newcomer,
             may_found: true,
             snapshot: None,
             is_snapshot_new: false,
@@ -153,10 +166,11 @@ impl<C: Command> Core<C> {
         core.voted_for = hard_state.voted_for;
         core.incarnation = hard_state.incarnation;
         core.is_newcomer = hard_state.is_newcomer;
+        core.identified = hard_state.known.len();
         for (id, incarnation) in hard_state.known {
-            let place = core.members.place(id).expect("who is known is a peer");
-            core.peers[place].incarnation = Some(incarnation);
+            core.peers.entry(id).or_default().incarnation = Some(incarnation);
         }
+        core.follow_configuration();
         core.port = Port::restored(core.changeable());
         let last = core.log.last().term;
         if last > core.term {
@@ -168,9 +182,34 @@ impl<C: Command> Core<C> {
         core
     }
 
+    /// Updates `members` after a change of the log.
+    pub(super) fn follow_configuration(&mut self) {
+        if !self.options.members_change {
+            return;
+        }
+        let configuration = self.log.configuration();
+        let members =
+            configuration.map_or_else(|| self.founders.clone(), |it| it.members(self.own()));
+        if members != self.members {
+            if let Some(configuration) = configuration {
+                info!("the configuration is now: {configuration}");
+            }
+            self.members = members;
+            self.peers.retain(|id, _| !self.log.has_removed(*id));
+        }
+    }
+
+    /// Whether to accept messages from `id`. If members change, the sender may be a member by an entry that this
+    /// replica lacks. The number of such senders is limited; messages of further ones are ignored.
+    pub(super) fn listens_to(&self, id: Id) -> bool {
+        let may_be_member = || id != self.own() && !id.is_unknown() && !self.log.has_removed(id);
+        let has_room = || self.peers.contains_key(&id) || self.peers.len() < 4 * MAX_MEMBERS;
+        self.members.is_peer(id) || self.options.members_change && may_be_member() && has_room()
+    }
+
     /// Whether this replica may stand for election. With an empty log, it may do so only to create a new cluster.
     pub(super) fn may_stand(&self) -> bool {
-        self.may_found || self.log.last() != LogId::default()
+        self.members.is_voter(self.own()) && (self.may_found || self.log.last() != LogId::default())
     }
 
     pub(super) fn own(&self) -> Id {
@@ -335,12 +374,11 @@ impl<C: Command> Core<C> {
     }
 
     fn changeable(&self) -> Changeable {
-        let known = self.peers.iter().filter(|it| it.incarnation.is_some());
-        (self.term, self.voted_for, self.is_newcomer, known.count())
+        (self.term, self.voted_for, self.is_newcomer, self.identified)
     }
 
     fn hard_state(&self) -> HardState {
-        let peers = self.members.peers().iter().zip(&self.peers);
+        let peers = self.peers.iter();
         HardState {
             term: self.term,
             voted_for: self.voted_for,
@@ -361,10 +399,12 @@ impl<C: Command> Core<C> {
 
     /// Checks whether `incarnation` is the one recorded for the peer. If none is recorded yet, records it.
     pub(super) fn knows(&mut self, peer: Id, incarnation: Incarnation) -> bool {
-        let Some(place) = self.members.place(peer) else {
+        if !self.listens_to(peer) {
             return false;
-        };
-        let known = *self.peers[place].incarnation.get_or_insert(incarnation);
+        }
+        let known = &mut self.peers.entry(peer).or_default().incarnation;
+        self.identified += usize::from(known.is_none());
+        let known = *known.get_or_insert(incarnation);
         if known != incarnation {
             error!(
                 "{peer} was {known} and has come back as {incarnation} without its memory: ignoring it"
@@ -375,14 +415,14 @@ impl<C: Command> Core<C> {
 
     /// Records that a message from the peer has arrived.
     pub(super) fn note_heard(&mut self, peer: Id) {
-        if let Some(place) = self.members.place(peer) {
-            self.peers[place].heard_at = Some(self.now);
+        if let Some(peer) = self.peers.get_mut(&peer) {
+            peer.heard_at = Some(self.now);
         }
     }
 
     /// The time of the last message from the peer.
     pub(super) fn heard_at(&self, peer: Id) -> Option<Time> {
-        self.peers[self.members.place(peer)?].heard_at
+        self.peers.get(&peer)?.heard_at
     }
 
     /// A random duration from `low` to `high`, both included.
@@ -396,8 +436,10 @@ impl<C: Command> Core<C> {
     /// Hashes the role-independent state for the model checker.
     pub(super) fn fingerprint(&self, measure: Measure, hasher: &mut impl Hasher) {
         let Core {
-            // Constant while the replica runs.
+            // Follows from the log.
             members: _,
+            // Constant while the replica runs.
+            founders: _,
             options,
             // The model checker reseeds the generator before each step.
             chance: _,
@@ -411,6 +453,7 @@ impl<C: Command> Core<C> {
             leader_commit,
             incarnation,
             peers,
+            identified,
             is_newcomer,
             may_found,
             snapshot,
@@ -424,7 +467,7 @@ impl<C: Command> Core<C> {
         } = self;
         // It matters only whether the leader has been suspected before in this term, not how often.
         (term, voted_for, leader, suspicions.min(&1)).hash(hasher);
-        (incarnation, is_newcomer, may_found, outbox).hash(hasher);
+        (incarnation, identified, is_newcomer, may_found, outbox).hash(hasher);
         timers.fingerprint(measure, hasher);
         port.fingerprint(measure, hasher);
         for (number, envelope) in waiting {
@@ -438,19 +481,22 @@ impl<C: Command> Core<C> {
         let news = Some(leader_commit).filter(|(_, index)| *index > log.commit());
         news.hash(hasher);
         log.fingerprint(measure, options, hasher);
-        for Peer {
-            heard_at,
-            incarnation,
-        } in peers
+        for (
+            id,
+            Peer {
+                heard_at,
+                incarnation,
+            },
+        ) in peers
         {
             // The age of a peer's last message matters only up to this limit. Beyond it, the peer no longer counts as
             // reachable.
             let lately = options.timing.campaign_timeout;
             let age = heard_at.map(|at| measure.age(at, lately));
-            (age, incarnation).hash(hasher);
+            (id, age, incarnation).hash(hasher);
         }
         // A new leader prefers the peers whose last message is the latest, so their order matters.
-        hash_order(peers.iter().map(|peer| peer.heard_at).zip(0..), hasher);
+        hash_order(peers.values().map(|peer| peer.heard_at).zip(0..), hasher);
     }
 
     /// Reseeds the random number generator; see [`Consensus::reseed`](super::Consensus::reseed).

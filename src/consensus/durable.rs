@@ -14,7 +14,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::entry::{Command, Entry};
+use super::entry::{Command, Entry, Payload};
 use super::fingerprint::Measure;
 use super::members::Members;
 use super::message::Receipt;
@@ -84,12 +84,12 @@ impl<C> Restored<C> {
 }
 
 impl<C: Command> Restored<C> {
-    /// Checks that a replica of this cluster can have stored this state.
+    /// Checks that this state names only `members`, and has no configuration that would replace them.
     ///
     /// # Errors
     ///
     /// A description of the first problem found.
-    pub fn check(&self, members: &Members) -> Result<(), String> {
+    pub fn check_fixed(&self, members: &Members) -> Result<(), String> {
         let HardState {
             voted_for, known, ..
         } = &self.hard_state;
@@ -99,6 +99,23 @@ impl<C: Command> Restored<C> {
         if let Some((id, _)) = known.iter().find(|(id, _)| !members.is_peer(*id)) {
             return Err(format!("the stored peer {id} is no other member"));
         }
+        let is_configured = self.snapshot.iter().any(|it| it.configuration.is_some())
+            || self
+                .entries
+                .iter()
+                .any(|it| matches!(it.payload, Payload::Configuration(_)));
+        match is_configured {
+            true => Err("the stored log changes the members, which only servers do".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks that a correct replica can have stored these entries.
+    ///
+    /// # Errors
+    ///
+    /// A description of the first problem found.
+    pub fn check(&self, members: &Members) -> Result<(), String> {
         let mut last = self.base();
         for entry in &self.entries {
             let (index, term) = (last.index.next(), entry.term);
@@ -109,10 +126,8 @@ impl<C: Command> Restored<C> {
                 ));
             }
             last = LogId { term, index };
-            if let Some(command) = entry.command() {
-                let checked = command.check(index, members);
-                checked.map_err(|problem| format!("the stored entry {index}: {problem}"))?;
-            }
+            let checked = entry.check(index, members);
+            checked.map_err(|problem| format!("the stored entry {index}: {problem}"))?;
         }
         Ok(())
     }
@@ -268,7 +283,7 @@ pub(super) struct Port {
 }
 
 /// The parts of the hard state that can change: term, vote, whether the replica is a newcomer, and the number of
-/// peers with a known incarnation.
+/// incarnations of peers that it has recorded.
 pub(super) type Changeable = (Term, Option<Id>, bool, usize);
 
 impl Port {

@@ -5,6 +5,7 @@ use std::hash::Hash;
 
 use serde::{Deserialize, Serialize};
 
+use super::configuration::Configuration;
 use super::members::Members;
 use super::types::{Index, Term};
 
@@ -40,13 +41,15 @@ pub enum Payload<C> {
     Noop,
     /// A command.
     Command(C),
+    /// The configuration from this entry on.
+    Configuration(Box<Configuration>),
 }
 
 impl<C> Entry<C> {
-    /// The command; `None` for a no-op.
+    /// The command; `None` for other entries.
     pub fn command(&self) -> Option<&C> {
         match &self.payload {
-            Payload::Noop => None,
+            Payload::Noop | Payload::Configuration(_) => None,
             Payload::Command(command) => Some(command),
         }
     }
@@ -57,6 +60,23 @@ impl<C: Command> Entry<C> {
     pub fn size_bound(&self) -> usize {
         /// An upper bound for the encoded size of the term, the field names and the separators, in bytes.
         const FRAME: usize = 50;
-        FRAME + self.command().map_or(0, C::size_bound)
+        match &self.payload {
+            Payload::Noop => FRAME,
+            Payload::Command(command) => FRAME + command.size_bound(),
+            Payload::Configuration(configuration) => FRAME + configuration.size_bound(),
+        }
+    }
+
+    /// Checks that a correct leader can have this entry at `index` of its log.
+    ///
+    /// # Errors
+    ///
+    /// A description of the problem.
+    pub fn check(&self, index: Index, members: &Members) -> Result<(), String> {
+        match &self.payload {
+            Payload::Noop => Ok(()),
+            Payload::Command(command) => command.check(index, members),
+            Payload::Configuration(configuration) => configuration.check(),
+        }
     }
 }

@@ -18,6 +18,15 @@ impl<C: Command> Consensus<C> {
         }
     }
 
+    /// Stops leading without a successor, so that an ordinary election follows. This ends a failed handover, after
+    /// which the leader would have no lease for the rest of its term.
+    pub fn step_down(&mut self) {
+        if self.leads() {
+            self.core.leader = None;
+            self.change(Some(Transition::StepBack));
+        }
+    }
+
     /// Handles the leader's request to take over: starts an election immediately. No pre-votes are needed, because
     /// they protect a working leader, and this leader has asked to be replaced.
     pub(super) fn on_timeout_now(&mut self, from: Id) {
@@ -26,7 +35,7 @@ impl<C: Command> Consensus<C> {
             return;
         }
         core.released = Some(core.term);
-        let voters = core.members.peers().to_vec();
+        let voters = core.members.other_voters();
         self.change(Some(Transition::Stand {
             leader_suspected: true,
             voters,

@@ -8,6 +8,12 @@
 //! time c. Its lease ends at c + Δ. Any later leader has e in its log (leader completeness), received it at some time
 //! r ≥ c, and commits nothing before r + W. W on the new leader's clock is longer than Δ on the old leader's clock,
 //! so the lease has ended by then. The clocks need not agree on the time, only on its rate.
+//!
+//! A configuration can change Δ. A leader uses a shorter Δ as soon as it has appended the change, and a longer one only
+//! once the change is committed. A new leader then needs only the Δ of the latest configuration K in its log:
+//! - If K is not after e, K was the deposed leader's committed configuration, so its Δ was no longer than that of K.
+//! - If the deposed leader appended K after e, its Δ has been no longer than that of K since then.
+//! - If a later leader appended K, it had committed an entry before, so the deposed leader's lease had already ended.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -15,7 +21,7 @@ use std::time::Duration;
 use super::core::Core;
 use super::entry::Command;
 use super::fingerprint::Measure;
-use super::options::Options;
+use super::mistakes::Mistake;
 use super::time::Time;
 use super::types::Index;
 
@@ -46,22 +52,41 @@ impl Lease {
     }
 
     /// The remaining duration of the lease; `None` if the leader has no lease.
-    pub(super) fn left(&self, now: Time, options: &Options) -> Option<Duration> {
-        let until = self.from? + options.timing.lease;
+    pub(super) fn left<C: Command>(&self, core: &Core<C>) -> Option<Duration> {
+        let (now, until) = (core.now, self.from? + duration(core));
         (now < until && !self.is_given_up).then(|| until.since(now))
     }
 
     /// Hashes the lease for the model checker.
-    pub(super) fn fingerprint(
+    pub(super) fn fingerprint<C: Command>(
         &self,
         measure: Measure,
-        options: &Options,
+        core: &Core<C>,
         hasher: &mut impl Hasher,
     ) {
         let Lease { from, is_given_up } = self;
-        let until = from.map(|from| measure.until(from + options.timing.lease));
+        let until = from.map(|from| measure.until(from + duration(core)));
         (from.is_some(), is_given_up, until.unwrap_or(0)).hash(hasher);
     }
+}
+
+/// The Δ that a leader may use now.
+pub(super) fn duration<C: Command>(core: &Core<C>) -> Duration {
+    let committed = duration_at(core, core.log.commit());
+    let latest = duration_at(core, core.log.last_index());
+    if core.options.makes(Mistake::LongerLeaseTooEarly) {
+        latest
+    } else if core.options.makes(Mistake::ShorterLeaseTooLate) {
+        committed
+    } else {
+        committed.min(latest)
+    }
+}
+
+fn duration_at<C: Command>(core: &Core<C>, index: Index) -> Duration {
+    core.log
+        .configuration_at(index)
+        .map_or(core.options.timing.lease, |it| it.lease)
 }
 
 /// The time from which a new leader may commit entries: by then no deposed leader has a lease. Every entry that a
@@ -83,5 +108,8 @@ pub(super) fn commits_from<C: Command>(core: &Core<C>) -> Time {
     let held_since = log.held_since(log.last_index()).expect(
         "since when the last entry is held must be known: a deposed leader's lease may rest on it",
     );
-    held_since + core.options.commit_deferral()
+    held_since
+        + core
+            .options
+            .commit_deferral(duration_at(core, log.last_index()))
 }

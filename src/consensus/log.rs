@@ -9,8 +9,9 @@
 
 use std::hash::{Hash, Hasher};
 
+use super::configuration::Configuration;
 use super::durable::Extent;
-use super::entry::{Command, Entry};
+use super::entry::{Command, Entry, Payload};
 use super::fingerprint::Measure;
 use super::options::{Limits, Options};
 use super::queue::Queue;
@@ -18,6 +19,7 @@ use super::snapshot::Snapshot;
 use super::spans::Spans;
 use super::time::Time;
 use super::types::{Index, LogId};
+use crate::id::Id;
 
 /// The log of one replica. All entries after the base are in memory.
 #[derive(Clone, Debug)]
@@ -30,6 +32,8 @@ pub struct Log<C> {
     /// Entries that a received snapshot has replaced. They are freed a few at a time.
     replaced: Vec<Queue<Held<C>>>,
     commit: Index,
+    /// The configuration at the base, if there is one, and those of all later entries, each with its index.
+    configurations: Vec<(Index, Configuration)>,
     /// The lowest index after which entries were removed since the last call of [`Log::take_truncation`].
     truncated_after: Option<Index>,
     /// The part of the log that is on stable storage; `None` if the log is only kept in memory.
@@ -65,6 +69,7 @@ impl<C> Default for Log<C> {
             bytes: 0,
             replaced: Vec::new(),
             commit: Index::ZERO,
+            configurations: Vec::new(),
             truncated_after: None,
             extent: None,
         }
@@ -137,6 +142,30 @@ impl<C> Log<C> {
     /// The index through which entries are known to be committed.
     pub fn commit(&self) -> Index {
         self.commit
+    }
+
+    /// The latest configuration, committed or not; `None` if there is none.
+    pub fn configuration(&self) -> Option<&Configuration> {
+        self.configuration_at(self.last_index())
+    }
+
+    /// The latest configuration up to and including `index`, which must not be before the base.
+    pub fn configuration_at(&self, index: Index) -> Option<&Configuration> {
+        let found = self.configurations.iter().rfind(|(at, _)| *at <= index);
+        found.map(|(_, configuration)| configuration)
+    }
+
+    /// The index of the latest configuration, or of the snapshot that contained it; 0 if there is none.
+    pub fn configured_at(&self) -> Index {
+        self.configurations
+            .last()
+            .map_or(Index::ZERO, |(at, _)| *at)
+    }
+
+    /// Whether the removal of a member is committed.
+    pub fn has_removed(&self, id: Id) -> bool {
+        self.configuration_at(self.commit)
+            .is_some_and(|it| it.removed.contains(&id))
     }
 
     /// The entries from `start` on, as many as fit into one append.
@@ -255,8 +284,8 @@ impl<C: Command> Log<C> {
         now: Time,
     ) -> Log<C> {
         let mut log = Log::default();
-        if let Some(Snapshot { last, spans, .. }) = snapshot {
-            log.begin_behind(now, *last, spans.clone());
+        if let Some(snapshot) = snapshot {
+            log.begin_behind(now, snapshot);
         }
         for entry in entries {
             log.append(now, entry);
@@ -277,6 +306,10 @@ impl<C: Command> Log<C> {
             entry.term,
             self.last()
         );
+        if let Payload::Configuration(configuration) = &entry.payload {
+            let index = self.last_index().next();
+            self.configurations.push((index, (**configuration).clone()));
+        }
         let bytes = entry.size_bound();
         self.bytes += bytes;
         self.entries.push_back(Held {
@@ -303,6 +336,7 @@ impl<C: Command> Log<C> {
         {
             self.bytes -= held.bytes;
         }
+        self.configurations.retain(|(at, _)| *at <= index);
         let lowest = self
             .truncated_after
             .map_or(index, |before| before.min(index));
@@ -332,29 +366,38 @@ impl<C: Command> Log<C> {
             index: first,
         };
         self.base.spans.note(self.base.id);
+        if self
+            .configurations
+            .get(1)
+            .is_some_and(|(at, _)| *at == first)
+        {
+            self.configurations.remove(0);
+        }
         // The times at which entries were first held never decrease along the log, so this is the latest of all
         // removed entries.
         self.base.held_since = held.held_since;
     }
 
-    /// Replaces the log by a snapshot that covers everything through `base`. The log is then empty after `base`; the
+    /// Replaces the log by a snapshot. The log is then empty after the last entry that the snapshot covers; the
     /// covered entries are committed, and `now` counts as the time at which this replica first held them.
     ///
     /// # Panics
     ///
-    /// If this log already contains or has committed the entry at `base`. The snapshot would then replace newer data.
-    pub fn restart_behind(&mut self, now: Time, base: LogId, spans: Spans) {
+    /// If this log already contains or has committed that last entry. The snapshot would then replace newer data.
+    pub fn restart_behind(&mut self, now: Time, snapshot: &Snapshot) {
+        let base = snapshot.last;
         assert!(
             base.index > self.commit && !self.holds(base),
             "a snapshot through {base} must not replace a newer log, committed through {}",
             self.commit
         );
-        self.restart(now, base, spans);
+        self.restart(now, snapshot);
     }
 
     /// Replaces the log as [`restart_behind`](Self::restart_behind) does, but without its checks. If the log is kept on
     /// stable storage, the next write must begin with the snapshot.
-    pub(super) fn restart(&mut self, now: Time, base: LogId, spans: Spans) {
+    pub(super) fn restart(&mut self, now: Time, snapshot: &Snapshot) {
+        let base = snapshot.last;
         let mut replaced = std::mem::take(&mut self.replaced);
         replaced.push(std::mem::take(&mut self.entries));
         let mut extent = self.extent.take();
@@ -366,16 +409,19 @@ impl<C: Command> Log<C> {
             extent,
             ..Log::default()
         };
-        self.begin_behind(now, base, spans);
+        self.begin_behind(now, snapshot);
     }
 
-    /// Sets the base of an empty log to `base`, the last entry that a snapshot covers.
-    fn begin_behind(&mut self, now: Time, base: LogId, spans: Spans) {
+    /// Sets the base of an empty log to the last entry that a snapshot covers.
+    fn begin_behind(&mut self, now: Time, snapshot: &Snapshot) {
+        let base = snapshot.last;
         self.base = Base {
             id: base,
             held_since: now,
-            spans,
+            spans: snapshot.spans.clone(),
         };
+        self.configurations
+            .extend(snapshot.configuration.clone().map(|it| (base.index, it)));
         self.commit = base.index;
     }
 
@@ -443,6 +489,7 @@ impl<C: Hash> Log<C> {
             // Does not affect behaviour.
             replaced: _,
             commit,
+            configurations,
             truncated_after,
             extent,
         } = self;
@@ -453,9 +500,13 @@ impl<C: Hash> Log<C> {
         let timing = &options.timing;
         // Ages above this limit make no difference. The limit is the longest of three times: the wait of a new leader
         // before it commits, the time until a leader doubts its quorum, and the time until a retry is overdue.
-        let limit = options.commit_deferral().max(timing.quorum_doubt);
+        let lease = configurations
+            .iter()
+            .map(|(_, it)| it.lease)
+            .fold(timing.lease, Ord::max);
+        let limit = options.commit_deferral(lease).max(timing.quorum_doubt);
         let limit = limit.max(timing.overdue());
-        (base.id, &base.spans).hash(hasher);
+        (base.id, &base.spans, configurations).hash(hasher);
         measure.age(base.held_since, limit).hash(hasher);
         let indices = (base.id.index.0 + 1..).map(Index);
         for (index, held) in indices.zip(entries.from(0)) {

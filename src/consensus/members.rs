@@ -10,10 +10,11 @@ pub const MAX_MEMBERS: usize = 21;
 pub struct Members {
     own: Id,
     peers: Vec<Id>,
+    voters: Vec<Id>,
 }
 
 impl Members {
-    /// A cluster of the replica `own` and its peers, which may be in any order.
+    /// A cluster of the replica `own` and its peers, which may be in any order. All of them vote.
     ///
     /// # Panics
     ///
@@ -31,8 +32,56 @@ impl Members {
             "a cluster has at most {MAX_MEMBERS} members, not {}",
             peers.len() + 1
         );
-        let peers = sorted;
-        Members { own, peers }
+        let mut voters = [peers, &[own]].concat();
+        voters.sort_unstable();
+        Members::of(own, sorted, voters)
+    }
+
+    /// The view of a replica that knows no members until it receives a configuration from a leader.
+    pub fn unknown(own: Id) -> Members {
+        Members::of(own, [], [])
+    }
+
+    /// `all` members and the `voters` among them, both in ascending order.
+    pub(super) fn of(
+        own: Id,
+        all: impl IntoIterator<Item = Id>,
+        voters: impl IntoIterator<Item = Id>,
+    ) -> Members {
+        Members {
+            own,
+            peers: all.into_iter().filter(|id| *id != own).collect(),
+            voters: voters.into_iter().collect(),
+        }
+    }
+
+    /// The IDs of the members that count for quorums, in ascending order.
+    pub fn voters(&self) -> &[Id] {
+        &self.voters
+    }
+
+    /// The IDs of the voters except this replica, in ascending order.
+    pub fn other_voters(&self) -> Vec<Id> {
+        self.voters
+            .iter()
+            .copied()
+            .filter(|id| *id != self.own)
+            .collect()
+    }
+
+    /// Whether `id` counts for quorums.
+    pub fn is_voter(&self, id: Id) -> bool {
+        self.voters.contains(&id)
+    }
+
+    /// Whether this replica is the only voter, so that no other one can lead.
+    pub fn votes_alone(&self) -> bool {
+        self.voters == [self.own]
+    }
+
+    /// Whether the voters for which `counts` returns `true` are a quorum.
+    pub fn is_quorum(&self, counts: impl Fn(Id) -> bool) -> bool {
+        self.voters.iter().filter(|id| counts(**id)).count() >= self.quorum()
     }
 
     /// The ID of this replica.
@@ -47,22 +96,17 @@ impl Members {
 
     /// Whether `id` is another member.
     pub fn is_peer(&self, id: Id) -> bool {
-        self.place(id).is_some()
+        self.peers.contains(&id)
     }
 
-    /// The position of another member in [`peers`](Self::peers).
-    pub fn place(&self, id: Id) -> Option<usize> {
-        self.peers.iter().position(|peer| *peer == id)
-    }
-
-    /// Whether `id` is a member, this replica included.
+    /// Whether `id` is this replica or another member.
     pub fn contains(&self, id: Id) -> bool {
         id == self.own || self.is_peer(id)
     }
 
-    /// The number of replicas in a quorum: more than half of the members.
+    /// The number of replicas in a quorum: more than half of the voters.
     pub fn quorum(&self) -> usize {
-        self.peers.len().div_ceil(2) + 1
+        self.voters.len() / 2 + 1
     }
 }
 

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::bytes;
+use super::configuration::Configuration;
 use super::entry::Entry;
 use super::time::Time;
 use super::types::{Incarnation, Index, LogId, Term};
@@ -124,6 +125,10 @@ pub struct SnapshotPart {
     /// Only in the last part: the first entry of each term that the snapshot covers; see
     /// [`Spans`](super::spans::Spans).
     pub whole: Option<Vec<LogId>>,
+    /// Only in the last part: the snapshot's configuration, if it has one. The driver transmits it after the message,
+    /// so that programs without configurations can read the message itself.
+    #[serde(skip)]
+    pub configuration: Option<Box<Configuration>>,
     /// Whether the leader doubts that it can reach a quorum, as in [`Append`].
     pub in_doubt: bool,
     /// The encoded items.

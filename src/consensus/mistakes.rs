@@ -42,4 +42,14 @@ pub enum Mistake {
     /// Treating entries read from stable storage as arbitrarily old. A new leader then commits too early, while a
     /// deposed leader may still have a lease.
     RestoredTooOld,
+    /// Counting the receipts of learners for a quorum.
+    LearnersCount,
+    /// Changing the configuration before an entry of the leader's own term is committed.
+    ChangeBeforeOwnCommit,
+    /// Changing the configuration before the previous change is committed.
+    OverlappingChanges,
+    /// Using a longer lease before its configuration is committed.
+    LongerLeaseTooEarly,
+    /// Using a shorter lease only once its configuration is committed.
+    ShorterLeaseTooLate,
 }

@@ -23,8 +23,9 @@
 //! | [`snapshot`], `compaction` | snapshots, and removing the entries that they cover |
 //! | `timers` | the times at which a replica acts without any input |
 //! | `lease` | the leader's lease, which committing an entry renews |
-//! | `handover` | leadership transfer when a leader shuts down |
+//! | `handover` | leadership transfer when a leader shuts down or is removed |
 //! | [`members`] | the members of the cluster, and the size of a quorum |
+//! | [`configuration`], `changing` | members and lease as entries of the log, and when a leader may change them |
 //! | [`options`] | all constants, with their units, reasons and constraints |
 //! | `mistakes` | classic mistakes that tests can switch on, to test the checks |
 //! | [`fingerprint`] | hashes of the state for the model checker |
@@ -32,7 +33,9 @@
 //! | [`bytes`] | serialization of byte fields |
 
 pub mod bytes;
+mod changing;
 mod compaction;
+pub mod configuration;
 mod core;
 pub mod durable;
 pub mod entry;
@@ -59,6 +62,7 @@ pub mod types;
 pub mod view;
 
 pub use self::core::Envelope;
+pub use configuration::{Change, Configuration};
 pub use durable::{HardState, Restored, Write};
 pub use entry::{Command, Entry, Payload};
 pub use members::Members;

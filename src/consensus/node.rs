@@ -48,10 +48,20 @@ impl<C: Command> Consensus<C> {
     /// If the options are inconsistent ([`Options::check`]), `peers` contains `id` or a duplicate, or there are too
     /// many peers.
     pub fn new(id: Id, peers: &[Id], options: Options, seed: u64, now: Time) -> Consensus<C> {
+        Consensus::among(Members::new(id, peers), options, seed, now)
+    }
+
+    /// Like [`new`](Self::new). `founders` are the members until the log has a configuration. For a replica that joins
+    /// an existing cluster, they are [unknown](Members::unknown).
+    ///
+    /// # Panics
+    ///
+    /// If the options are inconsistent.
+    pub fn among(founders: Members, options: Options, seed: u64, now: Time) -> Consensus<C> {
         if let Err(relation) = options.check() {
             panic!("the options do not fit together: {relation}");
         }
-        let mut core = Core::new(Members::new(id, peers), options, seed, now);
+        let mut core = Core::new(founders, options, seed, now);
         let role = Role::Follower(Follower::at_start(&mut core));
         Consensus { core, role }
     }
@@ -184,7 +194,7 @@ impl<C: Command> Consensus<C> {
     /// plausible term.
     fn welcomes(&mut self, from: Id, message: &Message<C>) -> bool {
         let core = &mut self.core;
-        if !core.members.is_peer(from) {
+        if !core.listens_to(from) {
             warn!("ignoring a message from {from}, which is no member: {message}");
             return false;
         }
@@ -197,7 +207,7 @@ impl<C: Command> Consensus<C> {
             return false;
         }
         let origin = origin(from, message);
-        if !core.members.is_peer(origin) {
+        if !core.listens_to(origin) {
             warn!("ignoring a message on behalf of {origin}, which is no other member: {message}");
             return false;
         }
@@ -423,7 +433,7 @@ impl<C: Command> Consensus<C> {
                 leader_suspected, ..
             } if core.term == Term(0) => Some(Transition::Stand {
                 leader_suspected,
-                voters: core.members.peers().to_vec(),
+                voters: core.members.other_voters(),
                 known: Default::default(),
             }),
             Transition::AskForPreVotes {
@@ -472,7 +482,7 @@ impl<C: Command> Consensus<C> {
             Role::Follower(follower) => follower.fingerprint(measure, &options.timing, hasher),
             Role::PreCandidate(candidate) => candidate.fingerprint(hasher),
             Role::Candidate(candidate) => candidate.fingerprint(hasher),
-            Role::Leader(leader) => leader.fingerprint(measure, options, hasher),
+            Role::Leader(leader) => leader.fingerprint(measure, core, hasher),
         }
     }
 

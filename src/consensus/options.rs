@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use super::mistakes::Mistake;
 
+/// The maximum duration of a lease.
+pub const MAX_LEASE: Duration = Duration::from_secs(3600);
+
 /// The constants of consensus. All replicas of a cluster must use the same values: the lease is safe only if all of
 /// them assume the same lease duration and clock drift.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -14,6 +17,9 @@ pub struct Options {
     pub limits: Limits,
     /// The place where a replica keeps its state.
     pub storage: Storage,
+    /// Whether the log may contain [configurations](super::configuration). Messages from unknown replicas are then
+    /// accepted, because they may be members by an entry that has not arrived yet.
+    pub members_change: bool,
     /// A classic implementation mistake that the replica makes deliberately, to test that the checks find it; `None`
     /// outside of tests.
     pub mistake: Option<Mistake>,
@@ -25,7 +31,7 @@ pub struct Timing {
     /// The duration of the leader's lease (Δ): after an entry is committed, its leader may serve reads without asking
     /// other replicas until this long after the entry's creation. It is long enough for a few entries per second to
     /// keep the lease alive. It is short because after an election nothing is committed until the old leader's lease
-    /// has ended.
+    /// has ended. A configuration in the log replaces this value.
     pub lease: Duration,
     /// The maximum drift of a replica's clock, in parts per million. A new leader's wait is longer than the lease by
     /// about twice this fraction. Quartz clocks drift by less than 100 ppm; 1,000 is generous.
@@ -140,8 +146,8 @@ impl Timing {
     /// With a maximum drift of ρ, the old leader's clock may be slow and the new leader's clock fast. A lease of Δ on
     /// the old leader's clock then lasts up to Δ / (1 − ρ), and a wait of W on the new leader's clock may be as short
     /// as W / (1 + ρ). So W = Δ · (1 + ρ) / (1 − ρ), rounded up.
-    pub fn commit_deferral(&self) -> Duration {
-        let lease = self.lease.as_nanos();
+    pub fn commit_deferral(&self, lease: Duration) -> Duration {
+        let lease = lease.as_nanos();
         let drift = u128::from(self.max_clock_drift_ppm);
         let nanos = (lease * (1_000_000 + drift)).div_ceil(1_000_000 - drift) + 1;
         Duration::from_nanos(u64::try_from(nanos).expect("leases are far below 584 years"))
@@ -166,10 +172,10 @@ impl Options {
     }
 
     /// How long a new leader must have held its predecessors' entries before it commits anything.
-    pub(super) fn commit_deferral(&self) -> Duration {
+    pub(super) fn commit_deferral(&self, lease: Duration) -> Duration {
         match self.makes(Mistake::NoDriftMargin) {
-            true => self.timing.lease,
-            false => self.timing.commit_deferral(),
+            true => lease,
+            false => self.timing.commit_deferral(lease),
         }
     }
 
@@ -182,7 +188,7 @@ impl Options {
         let (timing, limits) = (&self.timing, &self.limits);
         let relations = [
             (
-                timing.lease > Duration::ZERO && timing.lease <= Duration::from_secs(3600),
+                timing.lease > Duration::ZERO && timing.lease <= MAX_LEASE,
                 "lease must be above 0 and at most an hour",
             ),
             (
@@ -265,7 +271,7 @@ mod tests {
             };
             let drift = f64::from(ppm) / 1e6;
             let lease_at_most = timing.lease.as_secs_f64() / (1.0 - drift);
-            let wait_at_least = timing.commit_deferral().as_secs_f64() / (1.0 + drift);
+            let wait_at_least = timing.commit_deferral(timing.lease).as_secs_f64() / (1.0 + drift);
             assert!(wait_at_least >= lease_at_most, "{ppm} ppm");
         }
     }

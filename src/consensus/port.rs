@@ -15,7 +15,6 @@ use super::role::Role;
 use super::role::follower::Follower;
 use super::role::leader::Leader;
 use super::time::Time;
-use crate::id::Id;
 
 impl<C: Command> Consensus<C> {
     /// Restarts a replica from its stored state. It becomes a follower, whatever its role was, and keeps its term,
@@ -36,10 +35,9 @@ impl<C: Command> Consensus<C> {
     ///
     /// # Panics
     ///
-    /// For the same reasons as [`new`](Self::new).
+    /// For the same reasons as [`among`](Self::among).
     pub fn restore(
-        id: Id,
-        peers: &[Id],
+        founders: Members,
         options: Options,
         restored: Restored<C>,
         seed: u64,
@@ -48,15 +46,17 @@ impl<C: Command> Consensus<C> {
         if let Err(relation) = options.check() {
             panic!("the options do not fit together: {relation}");
         }
-        let members = Members::new(id, peers);
-        restored.check(&members)?;
-        let mut core = Core::restored(members, options, restored, seed, now);
+        restored.check(&founders)?;
+        if !options.members_change {
+            restored.check_fixed(&founders)?;
+        }
+        let mut core = Core::restored(founders, options, restored, seed, now);
         info!(
             "starting again in term {} with a log through {}",
             core.term,
             core.log.last()
         );
-        let led = core.voted_for == Some(id) && core.log.last().term == core.term;
+        let led = core.voted_for == Some(core.own()) && core.log.last().term == core.term;
         let role = match led && core.options.makes(Mistake::LeaseSurvivesRestart) {
             true => Role::Leader(Box::new(Leader::resume(&mut core))),
             false => Role::Follower(Follower::at_restart(&mut core)),

@@ -9,6 +9,7 @@ use std::hash::{Hash, Hasher};
 use std::mem;
 use std::sync::Arc;
 
+use super::configuration::Configuration;
 use super::message::SnapshotPart;
 use super::spans::Spans;
 use super::time::Time;
@@ -32,6 +33,8 @@ pub struct Snapshot {
     pub last: LogId,
     /// The terms of the covered entries.
     pub spans: Spans,
+    /// The latest configuration in the covered entries, if there is one.
+    pub configuration: Option<Configuration>,
     /// The state after applying that last entry.
     pub state: Arc<dyn State>,
 }
@@ -63,6 +66,8 @@ pub(super) struct Incoming {
     /// The terms of the covered entries. They arrive with the last part, so `Some` means that the snapshot is
     /// complete.
     whole: Option<Spans>,
+    /// The snapshot's configuration, which also arrives with the last part.
+    pub configuration: Option<Configuration>,
     /// The time on the leader's clock at which it sent the latest part.
     sent_at: Time,
     /// Received items that `take_parts` has not returned yet.
@@ -92,6 +97,7 @@ impl Incoming {
             last,
             have: 0,
             whole: None,
+            configuration: None,
             sent_at: Time::ZERO,
             fresh: Vec::new(),
             is_begun: false,
@@ -138,6 +144,10 @@ impl Incoming {
         if part.end < part.start || part.end == part.start && part.whole.is_none() {
             return Err(format!("items {} to {}", part.start, part.end));
         }
+        part.configuration
+            .as_deref()
+            .map_or(Ok(()), Configuration::check)?;
+        self.configuration = part.configuration.as_deref().cloned();
         self.whole = match &part.whole {
             Some(firsts) => Some(Spans::new(firsts.clone(), self.last)?),
             None => None,

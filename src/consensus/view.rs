@@ -88,6 +88,17 @@ impl<C: Command> Consensus<C> {
         }
     }
 
+    /// The duration of the lease that this replica has after a commit, if it leads.
+    pub fn lease(&self) -> Duration {
+        super::lease::duration(&self.core)
+    }
+
+    /// Whether this replica leads, and a follower's response has been due for at least `patience`.
+    pub fn is_silent(&self, follower: Id, patience: Duration) -> bool {
+        let progress = self.replicator().and_then(|it| it.find(follower));
+        progress.is_some_and(|it| it.is_silent(self.core.now, patience))
+    }
+
     /// The time from which this leader doubts that it can reach a quorum; `None` if it has no reason to, or does not
     /// lead.
     pub fn doubts_from(&self) -> Option<Time> {

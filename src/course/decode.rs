@@ -180,6 +180,7 @@ pub fn decode_any(text: &str) -> Result<Incoming, Unreadable> {
                 start: datagram.index(datagram.start, "snapshot", "start")?.0,
                 end: datagram.index(datagram.end, "snapshot", "end")?.0,
                 whole,
+                configuration: None,
                 in_doubt: datagram.in_doubt.unwrap_or(false),
                 items: needed(datagram.text.take(), "snapshot", "text")?.into_bytes(),
                 sent_at: read_time(needed(datagram.sent_ns, "snapshot", "sent_ns")?),

@@ -168,6 +168,7 @@ fn write_entry(buffer: &mut Vec<u8>, entry: &Entry<Command>) {
     buffer.push(b'[');
     write_number(buffer, entry.term.0);
     match &entry.payload {
+        Payload::Configuration(_) => unreachable!("the members of the course are fixed"),
         Payload::Noop => buffer.extend_from_slice(b",\"noop\"]"),
         Payload::Command(Command::Put(put)) => {
             buffer.extend_from_slice(b",{\"put\":{\"key\":");

@@ -13,7 +13,7 @@ use super::files::Files;
 use super::found::About;
 use super::found::Found;
 use super::frame::{self, Owner};
-use super::header::{self, FIRST_FORMAT, LATEST_FORMAT, Whose};
+use super::header::{self, LATEST_FORMAT, Whose};
 use super::item::{HardState, Item};
 use super::listing::Listing;
 use super::log::{self, Bounds, Log, Segment};
@@ -231,6 +231,17 @@ impl<F: Files> Directory<F> {
         Ok(())
     }
 
+    /// Gives the directory another cluster ID, and raises it to the latest format.
+    ///
+    /// # Errors
+    ///
+    /// If this or an earlier change failed. Nothing more can be written then.
+    pub fn move_to_cluster(&mut self, cluster: u128) -> Result<(), Failure> {
+        self.whose.cluster = cluster;
+        self.format = LATEST_FORMAT;
+        header::write(&mut self.access, self.whose, self.format)
+    }
+
     /// Begins to write a snapshot. An unfinished snapshot is discarded.
     ///
     /// # Errors
@@ -443,7 +454,7 @@ fn create<F: Files>(
     access.write(&mut file, 0, &frame)?;
     access.sync(&mut file)?;
     access.sync_directory()?;
-    Ok(header::write(access, whose, FIRST_FORMAT)?)
+    Ok(header::write(access, whose, access.settings.first_format)?)
 }
 
 /// Returns the directory's format if the directory belongs to this cluster and replica.

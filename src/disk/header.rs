@@ -10,13 +10,16 @@ use super::files::Files;
 use super::frame::{self, Owner};
 use super::item::{Item, Items};
 use super::names;
+use super::settings::Settings;
 use crate::id::Id;
 
 /// The format of a new directory. [`raise_format`](super::Directory::raise_format) can change it to a later one.
 pub const FIRST_FORMAT: u32 = 2;
-/// The latest format that this program can write and read. It differs from [`FIRST_FORMAT`] only in the possible
-/// contents of log entries.
-pub const LATEST_FORMAT: u32 = 3;
+/// The latest format that this program can write and read. The formats differ in the possible contents of log entries
+/// and snapshots.
+pub const LATEST_FORMAT: u32 = 4;
+/// The first format whose header can contain [`Whose::seed`].
+const SEEDED_FORMAT: u32 = 4;
 
 const TITLE: &str = "leasekv directory, format ";
 /// The number of the header's only frame. It depends on the format, so that a changed digit in the title line is
@@ -32,6 +35,9 @@ pub struct Whose {
     pub cluster: u128,
     /// The replica's ID in the cluster.
     pub replica: Id,
+    /// A number that the layer above needs before it reads the log: servers hash their keys with it. It is stored
+    /// from format 4 on.
+    pub seed: Option<u64>,
 }
 
 /// Writes or replaces the header. After a crash, either the old header or the new one is there, complete.
@@ -48,6 +54,10 @@ pub(super) fn write<F: Files>(
         replica: whose.replica.0,
     };
     item.write(&mut frame);
+    if let Some(seed) = whose.seed.filter(|_| format >= SEEDED_FORMAT) {
+        let bytes = &seed.to_le_bytes();
+        Item::Kept { number: 0, bytes }.write(&mut frame);
+    }
     frame::seal(
         &mut frame,
         Owner::Header,
@@ -60,6 +70,15 @@ pub(super) fn write<F: Files>(
     access.write(&mut file, 0, &text)?;
     access.sync(&mut file)?;
     access.rename(&temporary, names::HEADER)
+}
+
+/// Reads the owner of a directory, and changes nothing.
+///
+/// # Errors
+///
+/// If the header cannot be read, is damaged, or has an unknown format.
+pub fn owner(files: impl Files) -> Result<Whose, OpenError> {
+    Ok(read(&Access::to(files, Settings::default()))?.0)
 }
 
 /// Reads the header: the directory's owner and its format.
@@ -89,10 +108,24 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(Whose, u32), OpenErr
         Err(fault) => return Err(damage(fault.found)),
     };
     let mut items = Items::of(&bytes[frame.body.clone()]);
-    match (items.next(), items.next()) {
+    let owner = items.next();
+    let (seed, rest) = match items.next() {
+        Ok(Some(Item::Kept { number: 0, bytes })) if bytes.len() == 8 => {
+            (bytes.try_into().ok().map(u64::from_le_bytes), items.next())
+        }
+        other => (None, other),
+    };
+    match (owner, rest) {
         (Ok(Some(Item::Owner { cluster, replica })), Ok(None)) if frame.end() == bytes.len() => {
             let replica = Id(replica);
-            Ok((Whose { cluster, replica }, format))
+            Ok((
+                Whose {
+                    cluster,
+                    replica,
+                    seed,
+                },
+                format,
+            ))
         }
         _ => Err(damage("something besides a header".to_owned())),
     }

@@ -175,7 +175,12 @@ impl fmt::Display for Contents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.place)?;
         match (self.whose, self.format) {
-            (Some(Whose { cluster, replica }), Some(format)) => {
+            (
+                Some(Whose {
+                    cluster, replica, ..
+                }),
+                Some(format),
+            ) => {
                 writeln!(
                     f,
                     "replica {replica} of cluster {cluster:032X}, format {format}"

@@ -1,5 +1,6 @@
 //! The settings with which a replica's directory is opened.
 
+use super::header::FIRST_FORMAT;
 use super::mistakes::Mistake;
 
 /// The maximum number of bytes by which the file of a log segment grows at a time. It is limited because the whole
@@ -12,6 +13,8 @@ pub struct Settings {
     /// The length in bytes at which a new log segment is begun. It is small enough that old data is removed soon after
     /// a snapshot, and large enough that little time is spent on creating files.
     pub segment_bytes: u64,
+    /// The format of the directory if it has to be created.
+    pub first_format: u32,
     /// A bug that a test builds into the disk module deliberately, to check that the tests find it.
     pub mistake: Option<Mistake>,
 }
@@ -27,6 +30,7 @@ impl Settings {
     pub fn with_segment_bytes(segment_bytes: u64) -> Settings {
         Settings {
             segment_bytes,
+            first_format: FIRST_FORMAT,
             mistake: None,
         }
     }

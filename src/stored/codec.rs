@@ -3,11 +3,16 @@
 //! The types here are separate from those of the network protocol, so a change of the protocol does not change the
 //! disk's format.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
+use crate::consensus::configuration::Seat;
 use crate::consensus::snapshot::Snapshot;
 use crate::consensus::spans::Spans;
-use crate::consensus::{Command, HardState, Incarnation, Index, LogId, Payload, Term};
+use crate::consensus::{
+    Command, Configuration, HardState, Incarnation, Index, LogId, Payload, Term,
+};
 use crate::id::Id;
 
 /// A command that can be stored on a disk.
@@ -31,12 +36,67 @@ struct Others {
     known: Vec<(u16, u32)>,
 }
 
+/// The first bytes of an entry with a configuration. No command begins with them.
+const CONFIGURATION: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\0";
+
+/// A configuration as it is stored.
+#[derive(Debug, Serialize, Deserialize)]
+struct StoredConfiguration {
+    /// For each member its ID, its address, whether it votes, and its ticket.
+    seats: Vec<(Id, String, bool, Option<u64>)>,
+    removed: Vec<Id>,
+    lease: Duration,
+}
+
+fn write_configuration(configuration: &Configuration, to: &mut Vec<u8>) {
+    let seats = configuration.seats.iter();
+    let stored = StoredConfiguration {
+        seats: seats
+            .map(|(id, it)| (*id, it.address.clone(), it.is_voter, it.ticket))
+            .collect(),
+        removed: configuration.removed.iter().copied().collect(),
+        lease: configuration.lease,
+    };
+    write(&stored, to);
+}
+
+fn read_configuration(bytes: &[u8]) -> Result<Configuration, String> {
+    let stored: StoredConfiguration = read(bytes)?;
+    let seat = |(id, address, is_voter, ticket)| {
+        (
+            id,
+            Seat {
+                address,
+                is_voter,
+                ticket,
+            },
+        )
+    };
+    let configuration = Configuration {
+        seats: stored.seats.into_iter().map(seat).collect(),
+        removed: stored.removed.into_iter().collect(),
+        lease: stored.lease,
+    };
+    configuration.check()?;
+    Ok(configuration)
+}
+
 /// Encodes an entry's payload into `to`, and replaces what was there. A no-op is encoded as no bytes at all.
 pub fn write_payload<C: Recorded>(payload: &Payload<C>, to: &mut Vec<u8>) {
     to.clear();
-    if let Payload::Command(command) = payload {
-        command.write(to);
-        assert!(!to.is_empty(), "a command without a byte is a no-op");
+    match payload {
+        Payload::Noop => {}
+        Payload::Command(command) => {
+            command.write(to);
+            assert!(
+                !to.is_empty() && !to.starts_with(CONFIGURATION),
+                "a command must differ from other payloads"
+            );
+        }
+        Payload::Configuration(configuration) => {
+            to.extend_from_slice(CONFIGURATION);
+            write_configuration(configuration, to);
+        }
     }
 }
 
@@ -46,9 +106,10 @@ pub fn write_payload<C: Recorded>(payload: &Payload<C>, to: &mut Vec<u8>) {
 ///
 /// If the bytes are not a valid payload.
 pub fn read_payload<C: Recorded>(bytes: &[u8]) -> Result<Payload<C>, String> {
-    match bytes.is_empty() {
-        true => Ok(Payload::Noop),
-        false => C::read(bytes).map(Payload::Command),
+    match bytes.strip_prefix(CONFIGURATION) {
+        Some(rest) => Ok(Payload::Configuration(Box::new(read_configuration(rest)?))),
+        None if bytes.is_empty() => Ok(Payload::Noop),
+        None => C::read(bytes).map(Payload::Command),
     }
 }
 
@@ -96,27 +157,34 @@ pub fn read_index(bytes: &[u8]) -> Result<Index, String> {
     read(bytes).map(Index)
 }
 
-/// Encodes the terms of the entries that a snapshot covers.
-pub fn write_spans(snapshot: &Snapshot) -> Vec<u8> {
+/// Encodes the terms of the entries that a snapshot covers, followed by its configuration if it has one.
+pub fn write_extra(snapshot: &Snapshot) -> Vec<u8> {
     let firsts = snapshot.spans.firsts().iter();
     let firsts: Vec<(u64, u64)> = firsts.map(|id| (id.term.0, id.index.0)).collect();
     let mut bytes = Vec::new();
     write(&firsts, &mut bytes);
+    if let Some(configuration) = &snapshot.configuration {
+        write_configuration(configuration, &mut bytes);
+    }
     bytes
 }
 
-/// Decodes the terms of the entries that a snapshot through `last` covers.
+/// Decodes the terms of the entries that a snapshot through `last` covers, and its configuration.
 ///
 /// # Errors
 ///
 /// If the bytes are invalid.
-pub fn read_spans(bytes: &[u8], last: LogId) -> Result<Spans, String> {
-    let firsts: Vec<(u64, u64)> = read(bytes)?;
+pub fn read_extra(bytes: &[u8], last: LogId) -> Result<(Spans, Option<Configuration>), String> {
+    let (firsts, rest): (Vec<(u64, u64)>, _) = take(bytes)?;
+    let configuration = (!rest.is_empty()).then(|| read_configuration(rest));
     let firsts = firsts.into_iter().map(|(term, index)| LogId {
         term: Term(term),
         index: Index(index),
     });
-    Spans::new(firsts.collect(), last)
+    Ok((
+        Spans::new(firsts.collect(), last)?,
+        configuration.transpose()?,
+    ))
 }
 
 pub(super) fn write(what: &impl Serialize, to: &mut Vec<u8>) {
@@ -124,9 +192,13 @@ pub(super) fn write(what: &impl Serialize, to: &mut Vec<u8>) {
     *to = postcard::to_extend(what, empty).expect("memory takes anything");
 }
 
-pub(super) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, String> {
+fn take<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), String> {
     let problem = |error| format!("{} bytes that cannot be read: {error}", bytes.len());
-    let (what, rest) = postcard::take_from_bytes(bytes).map_err(problem)?;
+    postcard::take_from_bytes(bytes).map_err(problem)
+}
+
+pub(super) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, String> {
+    let (what, rest) = take(bytes)?;
     match rest.len() {
         0 => Ok(what),
         more => Err(format!("{} bytes, {more} of them too many", bytes.len())),

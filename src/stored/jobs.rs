@@ -79,7 +79,7 @@ pub fn about(snapshot: &Snapshot) -> About {
     About {
         index: last.index.0,
         term: last.term.0,
-        extra: codec::write_spans(snapshot),
+        extra: codec::write_extra(snapshot),
     }
 }
 

@@ -14,7 +14,7 @@ use super::keeper::{FIRST_KEPT, Keeper};
 use crate::consensus::snapshot::{Snapshot, State};
 use crate::consensus::spans::{MAX_SPANS, Spans};
 use crate::consensus::{
-    Entry, HardState, Incarnation, Index, LogId, Members, Payload, Restored, Term,
+    Configuration, Entry, HardState, Incarnation, Index, LogId, Members, Payload, Restored, Term,
 };
 use crate::disk::found::CUT_PIECE_BYTES;
 use crate::disk::real::RealFiles;
@@ -92,7 +92,7 @@ pub trait Rebuilt<C> {
 pub struct Starting<S> {
     /// The owner of the directory.
     pub whose: Whose,
-    /// The members of the cluster.
+    /// The members of the cluster until the log has a configuration.
     pub members: Members,
     /// An empty store.
     pub store: S,
@@ -136,6 +136,7 @@ pub fn read<F: Files, C: Recorded, S: Rebuilt<C>>(
         begun: Vec::new(),
         applied: LogId::default(),
         firsts: Vec::new(),
+        configuration: None,
         commit: None,
         entries: VecDeque::new(),
         held_bytes: 0,
@@ -163,6 +164,7 @@ pub fn whose(id: Id, peers: &[Id]) -> Whose {
     Whose {
         cluster,
         replica: id,
+        seed: None,
     }
 }
 
@@ -175,6 +177,8 @@ struct Reading<C, S> {
     applied: LogId,
     /// The first entry of each of the latest terms, through the last applied entry.
     firsts: Vec<LogId>,
+    /// The latest configuration through the last applied entry.
+    configuration: Option<Configuration>,
     /// The index through which entries are known to be committed, or `None` if all entries must stay in the log.
     commit: Option<Index>,
     /// The entries after the applied ones, each with its length in bytes.
@@ -193,7 +197,8 @@ impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
                     term: Term(about.term),
                     index: Index(about.index),
                 };
-                let spans = codec::read_spans(&about.extra, self.applied)?;
+                let (spans, configuration) = codec::read_extra(&about.extra, self.applied)?;
+                self.configuration = configuration;
                 self.firsts = spans.firsts().to_vec();
             }
             Found::Piece(piece) => self.take_piece(piece)?,
@@ -217,7 +222,7 @@ impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
             }
             // Older programs stored no commit index here. In a cluster with a single member, everything that is stored
             // is committed.
-            Found::Kept(BESIDE, []) if self.starting.members.peers().is_empty() => {
+            Found::Kept(BESIDE, []) if self.starting.members.votes_alone() => {
                 self.commit = Some(Index(u64::MAX));
             }
             Found::Kept(BESIDE, beside) => self.commit = S::committed(beside)?,
@@ -260,11 +265,11 @@ impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
                 }
                 self.firsts.push(self.applied);
             }
-            if let Payload::Command(command) = entry.payload {
-                command
-                    .check(index, &self.starting.members)
-                    .map_err(wrong)?;
-                self.starting.store.apply(&command);
+            entry.check(index, &self.starting.members).map_err(wrong)?;
+            match entry.payload {
+                Payload::Noop => {}
+                Payload::Command(command) => self.starting.store.apply(&command),
+                Payload::Configuration(configuration) => self.configuration = Some(*configuration),
             }
         }
         Ok(())
@@ -314,6 +319,7 @@ impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
             _ => Some(Snapshot {
                 last,
                 spans: Spans::new(self.firsts, last)?,
+                configuration: self.configuration,
                 state: self.starting.store.state(),
             }),
         };

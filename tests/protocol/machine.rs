@@ -185,7 +185,13 @@ impl Machine for Agreement {
         now: Time,
     ) -> Self {
         let (consensus, routes) = options.clone();
-        let consensus = Consensus::restore(id, peers, consensus, restored, seed, now);
+        let consensus = Consensus::restore(
+            leasekv::consensus::Members::new(id, peers),
+            consensus,
+            restored,
+            seed,
+            now,
+        );
         Agreement {
             consensus: consensus.expect("it has written that itself"),
             routes: Routes::new(routes),

@@ -133,6 +133,7 @@ fn snapshot_part() -> impl Strategy<Value = SnapshotPart> {
             start: start.0,
             end: end.0,
             whole,
+            configuration: None,
             in_doubt,
             items: text.into_bytes(),
             sent_at,

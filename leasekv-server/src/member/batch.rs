@@ -104,10 +104,12 @@ impl Batch {
         }
     }
 
-    /// Whether this batch changes the version of the log's contents.
-    pub fn switches(&self) -> bool {
-        self.records()
-            .any(|record| matches!(record, Record::Version(_)))
+    /// The version of the log's contents to which this batch switches, if it does.
+    pub fn version(&self) -> Option<u32> {
+        self.records().find_map(|record| match record {
+            Record::Version(version) => Some(version),
+            Record::Day(_) => None,
+        })
     }
 
     /// Returns the packed requests without the records.
@@ -208,7 +210,7 @@ mod tests {
         let set: &[&[u8]] = &[b"set", b"#day", b"1"];
         let batch = batch(&[Record::Version(2), Record::Day(8_000)], &[set, set]);
         assert_eq!(check(&batch), Ok(()));
-        assert!(batch.switches());
+        assert!(batch.version().is_some());
         let requests: Vec<_> = batch.requests().map(|args| args.to_vec()).collect();
         assert_eq!(requests, [set, set]);
         let mut clock = Clock::default();

@@ -22,7 +22,7 @@ impl Freshness {
     /// Notes at the end of a step whether this member's keys are up to date. `is_behind` says whether there are
     /// committed entries that are not applied yet.
     pub(super) fn note(&mut self, consensus: &Consensus<Batch>, is_behind: bool) {
-        let is_alone = consensus.members().peers().is_empty();
+        let is_alone = consensus.members().votes_alone();
         let heard_ago = match consensus.leads() {
             true => (is_alone || consensus.lease_left().is_some()).then_some(Duration::ZERO),
             false => consensus.leader_heard_ago(),

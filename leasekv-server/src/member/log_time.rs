@@ -104,7 +104,7 @@ impl LogTime {
     pub(super) fn stamp(&mut self, now: Time, version: u32, writes: &[u8]) -> Batch {
         let mut requests = Vec::new();
         if version > self.version() {
-            self.clock.go_on(self.day.ms_at(now));
+            self.clock.go_on(self.ms_at(now));
             self.clock.switch(version);
             self.log = Some(Reading {
                 ms: self.clock.ms(),

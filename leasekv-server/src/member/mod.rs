@@ -6,7 +6,7 @@
 //! answers, in the order of each connection's requests. It answers reads under its lease, without sending a message.
 //!
 //! The log's contents have a version. Members of different releases can run together during an upgrade. Until all
-//! members can read the latest version, the log has only contents of the first version. Then the leader logs the switch
+//! members can read the latest version, the log keeps the version that it has. Then the leader logs the switch
 //! to the latest one. The switch applies to all later entries, and cannot be undone.
 //!
 //! This module must not use a socket, read a clock, start a thread or open a file. The module `redis` defines requests,
@@ -21,15 +21,21 @@
 //! | `store` | the keyspace with all applied entries, and its snapshots |
 //! | `log_time` | the log's time between two entries |
 //! | `freshness` | how far this member's keys may be behind the leader's |
+//! | [`goal`] | goals such as replacing a member, and the next change that each one needs |
+//! | `pace` | the time that commits take, and the lease that suits it |
+//! | `configuring` | the leader's changes of members, addresses and lease |
 //! | [`peers`] | information about the other members: their versions, their directories, and whether they have data |
 //! | [`options`] | all constants, with their units and reasons |
 
 pub mod batch;
+mod configuring;
 mod freshness;
+pub mod goal;
 #[cfg(test)]
 mod lifetimes;
 mod log_time;
 pub mod options;
+mod pace;
 pub mod peers;
 mod proposing;
 mod replies;
@@ -49,10 +55,11 @@ use crate::redis::transaction::commands;
 use crate::redis::{Command, Error, Keyspace, Kind, Spec, slot, unpack};
 use freshness::Freshness;
 use leasekv::consensus::snapshot::Snapshot;
-use leasekv::consensus::{Consensus, Envelope, Index, LogId, Message, Term, Time, Write};
+use leasekv::consensus::{Consensus, Envelope, Index, LogId, Members, Message, Term, Time, Write};
 use leasekv::id::Id;
 use leasekv::stored::opening;
 use log_time::LogTime;
+use pace::Pace;
 use requests::Requests;
 use store::Store;
 
@@ -61,7 +68,7 @@ pub use options::Options;
 pub use peers::Peers;
 pub use replies::{Answer, Connection};
 pub use requests::Request;
-pub use store::{empty_keyspace, run_unheard};
+pub use store::run_unheard;
 
 /// The number of bytes of requests after which a step stops applying entries, because each step must be short. The next
 /// step, which follows immediately, applies the rest.
@@ -69,11 +76,6 @@ const APPLIED_AT_ONCE: usize = 1 << 20;
 /// The time after which a leader that is about to stop tries again to hand over the leadership. Usually the successor
 /// is elected by then.
 const HANDOVER_PATIENCE: Duration = Duration::from_millis(30);
-
-/// The format of a directory that release 3f83848 can read. (A release is named by its commit.)
-const FIRST_FORMAT: u32 = 2;
-/// The format of a directory whose log has contents of version 2 or later. Release 3f83848 cannot read it.
-const SWITCHED_FORMAT: u32 = 3;
 
 /// The reply to a write that needs disk space while too many members are short of it. The text is Redis' error for an
 /// append-only file on a full disk.
@@ -86,6 +88,16 @@ const LOADING: Error = Error::constant("LOADING Redis is loading the dataset in 
 
 /// The state that a restarted member reads from its directory.
 pub type Memory = opening::Memory<Batch, Keyspace>;
+
+/// The members that count until the log has a configuration, from the point of view of the member `id`. They are
+/// unknown unless it is among `addresses`.
+pub fn founders(id: Id, addresses: &BTreeMap<Id, String>) -> Members {
+    let peers: Vec<Id> = addresses.keys().copied().filter(|it| *it != id).collect();
+    match addresses.contains_key(&id) {
+        true => Members::new(id, &peers),
+        false => Members::unknown(id),
+    }
+}
 
 /// One member of the cluster.
 ///
@@ -101,23 +113,28 @@ pub struct Member {
     requests: Requests,
     log_time: LogTime,
     freshness: Freshness,
-    /// The address that clients use for each member.
+    pace: Pace,
+    /// Addresses for members that no configuration in the log names: those of the cluster's first members, and those
+    /// that other members have announced.
     addresses: BTreeMap<Id, String>,
     options: Options,
     /// The maximum memory for the keyspace in bytes; `None` if there is no limit.
     pub max_memory: Option<usize>,
     /// Whether writes must be refused because too many members are short of disk space.
-    pub lacks_disk: bool,
+    lacks_disk: bool,
     /// The latest version of the log's contents that all members can read.
     allowed_version: u32,
-    /// Whether an entry that switches to a later version of the log's contents was stored, or passed to the driver to
-    /// be stored.
-    holds_switch: bool,
+    /// The version to which the log switches even if lost members may be unable to read it.
+    required_version: u32,
+    /// The latest version to which an entry switches that was stored, or passed to the driver to be stored.
+    stored_version: u32,
     /// Whether a read was answered since the last entry was proposed.
     has_readers: bool,
-    /// The time of the next attempt to hand over the leadership; `None` unless this member is about to stop. While
-    /// this is set, new writes are held, because the successor will serve them.
+    /// The time of the next attempt to hand over the leadership; `None` unless this member is about to stop or to
+    /// be removed. While this is set, new writes are held, because the successor will serve them.
     resigns_at: Option<Time>,
+    /// The time at which a leader that is to be removed stops leading, even if no successor has taken over.
+    steps_down_at: Option<Time>,
 }
 
 /// The leadership from this member's point of view. It decides how requests are handled.
@@ -156,8 +173,8 @@ pub struct Numbers {
 impl Member {
     /// Creates a member. `memory` is the state from its directory, or `None` for a new member.
     ///
-    /// `addresses` has the address that clients use for each member, including this one, as "host:port". `seed` is
-    /// the only source of randomness.
+    /// `addresses` has the cluster's first members with their addresses, as "host:port". It is empty for a member that
+    /// has joined later. `keyspace_seed` is the same on all members. `seed` is the only source of randomness.
     ///
     /// # Errors
     ///
@@ -165,32 +182,34 @@ impl Member {
     ///
     /// # Panics
     ///
-    /// If `addresses` lacks `id`, or the options are inconsistent.
+    /// If the options are inconsistent.
     pub fn start(
         id: Id,
         addresses: BTreeMap<Id, String>,
+        keyspace_seed: u64,
         options: Options,
         memory: Option<Memory>,
         seed: u64,
         now: Time,
     ) -> Result<Member, String> {
-        assert!(addresses.contains_key(&id), "{id} has no address");
-        let peers: Vec<Id> = addresses.keys().copied().filter(|it| *it != id).collect();
+        let founders = founders(id, &addresses);
         let its = options.consensus.clone();
         let (consensus, keyspace) = match memory {
             Some(memory) => {
                 let restored = memory.consensus;
-                let consensus = Consensus::restore(id, &peers, its, restored, seed, now)?;
+                let consensus = Consensus::restore(founders, its, restored, seed, now)?;
                 (consensus, memory.store)
             }
-            None => {
-                let consensus = Consensus::new(id, &peers, its, seed, now);
-                let keyspace = empty_keyspace(consensus.members());
-                (consensus, keyspace)
-            }
+            None => (
+                Consensus::among(founders, its, seed, now),
+                Keyspace::new(keyspace_seed),
+            ),
         };
-        let holds_switch = (consensus.log().entries())
-            .any(|(_, entry)| entry.command().is_some_and(Batch::switches));
+        let versions = consensus
+            .log()
+            .entries()
+            .filter_map(|(_, entry)| entry.command()?.version());
+        let stored_version = versions.fold(FIRST_VERSION, u32::max);
         Ok(Member {
             store: Store::new(keyspace, consensus.log().base().index),
             log_time: LogTime::new(&consensus),
@@ -203,7 +222,10 @@ impl Member {
             max_memory: None,
             lacks_disk: false,
             allowed_version: FIRST_VERSION,
-            holds_switch,
+            required_version: FIRST_VERSION,
+            stored_version,
+            pace: Pace::default(),
+            steps_down_at: None,
             has_readers: false,
             resigns_at: None,
         })
@@ -231,15 +253,19 @@ impl Member {
         }
     }
 
-    /// Sets whether this member may found a cluster together with other members that have no data. It must be
-    /// forbidden while a reachable member has data or may have some: see [`Consensus::allow_founding`].
-    pub fn allow_founding(&mut self, is_allowed: bool) {
-        self.consensus.allow_founding(is_allowed);
+    /// Exchanges information with `peers`. The driver calls this before each [`advance`](Self::advance).
+    pub fn consult(&mut self, now: Time, peers: &mut Peers) {
+        self.consensus.set_clock(now);
+        peers.follow(&self.consensus);
+        self.lacks_disk = peers.lacks_room();
+        self.allow_version(peers.version());
+        self.consensus.allow_founding(peers.may_found(now));
+        self.follow_addresses(peers);
     }
 
     /// Sets the latest version of the log's contents that all members are known to read.
     pub fn allow_version(&mut self, latest: u32) {
-        self.allowed_version = latest.clamp(FIRST_VERSION, LATEST_VERSION);
+        self.allowed_version = latest.clamp(self.required_version, LATEST_VERSION);
     }
 
     /// Begins an orderly shutdown: this member hands over the leadership as soon as all requests in its log are
@@ -247,6 +273,7 @@ impl Member {
     pub fn resign(&mut self, now: Time) {
         self.consensus.set_clock(now);
         self.resigns_at.get_or_insert(now);
+        self.steps_down_at = None;
     }
 
     /// Notes that a client has disconnected. Its requests may still take effect.
@@ -350,9 +377,10 @@ impl Member {
             Command::Exec => commands(args).find_map(|(spec, args)| slot_of(spec, &args)),
             _ => slot_of(spec, args),
         };
-        let address = self.addresses.get(&leader);
-        let address = address.expect("a leader is a member, and each has an address");
-        Error::moved(slot.unwrap_or(0), address)
+        let address = self.address(leader);
+        address.map_or(Error::CLUSTER_DOWN, |address| {
+            Error::moved(slot.unwrap_or(0), address)
+        })
     }
 
     /// Whether this member may answer reads from its keyspace: it has a lease, and all committed entries are applied.
@@ -391,8 +419,10 @@ impl Member {
         self.follow_leadership();
         self.apply();
         self.requests.give_up(self.consensus.now(), &self.options);
+        self.tend_configuration();
         self.propose();
         self.hand_over();
+        self.pace.measure(&self.consensus);
         self.consensus.flush(now);
         // `flush` has sent messages. As a result, this leader may now doubt that it can reach a quorum.
         self.follow_leadership();
@@ -473,10 +503,18 @@ impl Member {
         self.log_time.ms_at(self.consensus.now())
     }
 
-    /// Hands over the leadership if this member is about to stop and [can do so](Self::can_hand_over). Tries again
+    /// Hands over the leadership if this member resigns and [can do so](Self::can_hand_over). Tries again
     /// until another member leads.
     fn hand_over(&mut self) {
         let now = self.consensus.now();
+        if self
+            .steps_down_at
+            .take_if(|at| *at <= now || !self.consensus.leads())
+            .is_some()
+        {
+            self.consensus.step_down();
+            self.resigns_at = None;
+        }
         let is_due = self.resigns_at.is_some_and(|at| at <= now);
         if is_due && self.can_hand_over() {
             self.consensus.hand_over();
@@ -497,7 +535,7 @@ impl Member {
     /// arrived.
     fn must_inform_heir(&self) -> bool {
         let consensus = &self.consensus;
-        let has_peers = !consensus.members().peers().is_empty();
+        let has_peers = !consensus.members().votes_alone();
         let last_at = consensus.log().held_since(consensus.log().last_index());
         let is_late = |at| at <= consensus.now() && last_at < Some(at);
         has_peers && self.resigns_at.is_some_and(is_late)
@@ -527,7 +565,12 @@ impl Member {
         }
         let gives_up_at = self.requests.next_give_up(&self.options);
         let resigns_at = self.resigns_at.filter(|_| self.can_hand_over());
-        let times = [gives_up_at, self.next_end_of_keys(), resigns_at];
+        let times = [
+            gives_up_at,
+            self.next_end_of_keys(),
+            resigns_at,
+            self.steps_down_at,
+        ];
         let times = times.into_iter().flatten();
         times.fold(self.consensus.deadline(), Time::min)
     }
@@ -546,8 +589,11 @@ impl Member {
     /// each [`advance`](Self::advance).
     pub fn writes(&mut self) -> Option<Write<Batch>> {
         let write = self.consensus.writes()?;
-        let mut batches = write.entries.iter().filter_map(|entry| entry.command());
-        self.holds_switch = self.holds_switch || batches.any(Batch::switches);
+        let versions = write
+            .entries
+            .iter()
+            .filter_map(|entry| entry.command()?.version());
+        self.stored_version = versions.fold(self.stored_version, u32::max);
         Some(write)
     }
 
@@ -573,9 +619,14 @@ impl Member {
     /// Whether this member can stop after [`resign`](Self::resign): it does not lead, and has no replies left to
     /// send. A member without peers only needs to have answered all requests.
     pub fn has_resigned(&self) -> bool {
-        let is_alone = self.consensus.members().peers().is_empty();
+        let is_alone = self.consensus.members().votes_alone();
         let is_done = self.requests.proposed().len() == 0 && self.requests.replies.is_empty();
         self.resigns_at.is_some() && is_done && (is_alone || self.leadership.term().is_none())
+    }
+
+    /// This member's ID.
+    pub fn id(&self) -> Id {
+        self.consensus.members().own()
     }
 
     /// The state of consensus.
@@ -597,16 +648,14 @@ impl Member {
     /// The directory format that is needed for everything that [`writes`](Self::writes) and
     /// [`snapshot_to_store`](Self::snapshot_to_store) have returned. It never decreases.
     pub fn disk_format(&self) -> u32 {
-        match self.has_switched() {
-            true => SWITCHED_FORMAT,
-            false => FIRST_FORMAT,
-        }
+        // Release 3f83848 has stored version 1 in format 2. Each later version has the next format.
+        self.stored_version.max(self.version()) + 1
     }
 
     /// Whether this member has an entry or a snapshot with a later version of the log's contents than the first. Then
     /// the first version cannot be used again, whatever [`allow_version`](Self::allow_version) sets.
     pub fn has_switched(&self) -> bool {
-        self.holds_switch || self.version() > FIRST_VERSION
+        self.stored_version.max(self.version()) > FIRST_VERSION
     }
 
     /// The maximum time by which this member's keys are behind the leader's at `now`; `None` if they were not up to

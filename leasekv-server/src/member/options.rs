@@ -54,6 +54,7 @@ impl Default for Options {
 fn consensus_options() -> consensus::Options {
     consensus::Options {
         storage: Storage::Stable,
+        members_change: true,
         timing: Timing {
             heartbeat_interval: Duration::from_millis(100),
             // A frozen machine does not close its connections, so its failure is only noticed by missing heartbeats.

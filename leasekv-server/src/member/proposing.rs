@@ -71,7 +71,7 @@ impl Member {
     pub(super) fn must_switch(&self) -> bool {
         matches!(self.leadership, Leadership::Leading(_))
             && self.log_time.version() < self.allowed_version
-            && (self.consensus.is_up_to_date() || self.consensus.members().peers().is_empty())
+            && (self.consensus.is_up_to_date() || self.consensus.members().votes_alone())
     }
 
     /// Whether this leader must create an entry to renew its lease. There are two reasons:
@@ -79,9 +79,9 @@ impl Member {
     /// - The lease ends soon, and there are readers. Without a new lease, their next reads would have to wait.
     /// - There were no readers for some seconds, and this member must find out whether it still leads.
     fn must_renew(&self) -> bool {
-        let lease = self.consensus.options().timing.lease;
+        let lease = self.consensus.lease();
         let left = self.consensus.lease_left();
-        let has_peers = !self.consensus.members().peers().is_empty();
+        let has_peers = !self.consensus.members().votes_alone();
         self.has_readers && left.is_some_and(|left| left < lease / 2)
             || has_peers && self.freshness.must_renew(self.consensus.now())
     }

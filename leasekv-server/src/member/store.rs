@@ -14,9 +14,9 @@ use super::requests::Group;
 use crate::redis::database::split;
 use crate::redis::{Args, Frozen, Keyspace, Kind, Protocol, Reply, Spec, find_write, unpack};
 use leasekv::consensus::snapshot::State;
-use leasekv::consensus::{Consensus, Index, Members};
+use leasekv::consensus::{Consensus, Index};
 use leasekv::stored::codec;
-use leasekv::stored::opening::{self, Rebuilt};
+use leasekv::stored::opening::Rebuilt;
 
 /// The log in memory may take 1/16 of the memory for keys, if that is more than the configured limit. After a
 /// snapshot, the first write to each part of the keyspace has to copy that part. So the more keys there are, the
@@ -107,7 +107,7 @@ impl Store {
         let received = self.received.take();
         let mut keyspace = received
             .filter(|_| !parts.are_first)
-            .unwrap_or_else(|| empty_keyspace(consensus.members()));
+            .unwrap_or_else(|| Keyspace::new(self.keyspace.seed()));
         let taken_in = parts.items.iter().try_for_each(|it| keyspace.take_in(it));
         if let Err(problem) = taken_in {
             error!("refusing a snapshot through {}: {problem}", parts.last);
@@ -128,12 +128,6 @@ impl Store {
         self.retired.extend(self.snapshot.replace(snapshot));
         self.applied = parts.last.index;
     }
-}
-
-/// Returns an empty keyspace. Its seed is the cluster's ID, so that all members store keys in the same order and
-/// their snapshots are equal.
-pub fn empty_keyspace(members: &Members) -> Keyspace {
-    Keyspace::new(opening::whose(members.own(), members.peers()).cluster as u64)
 }
 
 /// Runs the requests of a batch without sending replies.

@@ -1,16 +1,16 @@
 //! Stores a member's state in its data directory, and recovers the state at the start.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
 use std::time::Duration;
 
 use log::info;
 
-use super::settings::Settings;
-use crate::member::{self, Batch, Member, Memory};
-use crate::redis::Keyspace;
-use leasekv::consensus::{Members, Time, Write};
-use leasekv::disk::{Failure, Whose};
-use leasekv::stored::opening::{self, LOG_BYTES, Starting};
+use super::identity::Identity;
+use crate::member::{Batch, Member, Memory};
+use leasekv::consensus::{Time, Write};
+use leasekv::disk::Failure;
+use leasekv::stored::opening;
 use leasekv::stored::{Keeper, codec, jobs};
 
 /// A new snapshot is stored when the last snapshot and the log after it are much longer than the keys in memory: by at
@@ -47,10 +47,11 @@ impl Directory {
     ///
     /// An error message: the reason why the directory cannot be used.
     pub fn open(
-        settings: &Settings,
+        path: &Path,
+        identity: &Identity,
         wake: impl Fn() + Send + 'static,
     ) -> Result<(Directory, Option<Memory>), String> {
-        let opened = opening::open(&settings.data, starting(settings), wake)?;
+        let opened = opening::open(path, identity.starting(), wake)?;
         let contents = opened.contents;
         if let Some(torn) = contents.torn {
             info!("a crash had left something unfinished, which is cut off: {torn}");
@@ -117,31 +118,6 @@ impl Directory {
     /// The number of writes that are not durable yet.
     pub fn unsynced(&self) -> usize {
         self.under_way.len()
-    }
-}
-
-/// Returns the parameters for opening the data directory.
-pub fn starting(settings: &Settings) -> Starting<Keyspace> {
-    Starting {
-        whose: whose(settings),
-        members: Members::new(settings.id, &settings.peers()),
-        store: empty_keyspace(settings),
-        log_bytes: LOG_BYTES,
-    }
-}
-
-/// Returns the keyspace with which a new member starts.
-pub fn empty_keyspace(settings: &Settings) -> Keyspace {
-    member::empty_keyspace(&Members::new(settings.id, &settings.peers()))
-}
-
-/// Returns the owner of the data directory: the member and its cluster. The cluster's ID comes from the settings, or
-/// else is computed from the IDs of all members.
-pub fn whose(settings: &Settings) -> Whose {
-    let whose = opening::whose(settings.id, &settings.peers());
-    Whose {
-        cluster: settings.cluster.unwrap_or(whose.cluster),
-        ..whose
     }
 }
 

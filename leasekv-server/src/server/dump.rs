@@ -9,7 +9,7 @@
 //! | `files` | reads the keys from a directory without changing it |
 
 mod asking;
-mod files;
+pub(super) mod files;
 pub mod requests;
 
 use std::io::{BufWriter, Write};

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use log::{debug, info, warn};
+use log::{debug, error, info, warn};
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token, Waker};
@@ -24,7 +24,7 @@ use super::settings::Settings;
 use super::signals::Signals;
 use super::stream::Stream;
 use super::tls::Tls;
-use super::{export, frames, greeting, http, machine, serving};
+use super::{export, frames, greeting, http, identity, machine, members, serving};
 use crate::member;
 use leasekv::consensus::Time;
 use leasekv::disk::Failure;
@@ -35,7 +35,7 @@ const WAKER: Token = Token(1);
 const SIGNALS: Token = Token(2);
 const HTTP: Token = Token(3);
 const FIRST_LINK: usize = 4;
-const FIRST_CONNECTION: usize = 64;
+const FIRST_CONNECTION: usize = 1_024;
 
 /// The highest number of connections that may wait to be accepted. The system may allow fewer.
 const MAX_UNACCEPTED: i32 = 4_096;
@@ -66,7 +66,7 @@ pub enum Problem {
     Failed(String),
 }
 
-/// Runs a server until a signal or the command `SHUTDOWN` stops it.
+/// Runs a server until a signal or the command `SHUTDOWN` stops it, or it is removed from its cluster.
 ///
 /// # Errors
 ///
@@ -125,17 +125,19 @@ impl Server {
         settings.max_clients = machine::allow_clients(settings.max_clients);
         let poll = Poll::new().map_err(system)?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(system)?);
-        let signals = Signals::listen(poll.registry(), SIGNALS).map_err(system)?;
         let tls = settings.tls.as_ref().map(Tls::read).transpose()?;
         let listener = listen("listen", settings.listen, &poll, LISTENER)?;
         let http = settings
             .http
-            .map(|address| listen("http", address, &poll, HTTP));
+            .map(|address| listen("http", address, &poll, HTTP))
+            .transpose()?;
         if settings.listen.port() == 0 {
             settings.listen = listener.local_addr().map_err(system)?;
-            let own = settings.listen.to_string();
-            settings.addresses.insert(settings.id, own);
         }
+        if !settings.join.is_empty() && !identity::exists(&settings) {
+            members::asking::join(&settings)?;
+        }
+        let signals = Signals::listen(poll.registry(), SIGNALS).map_err(system)?;
         let disk_waker = Arc::clone(&waker);
         let node = Node::start(&settings, move || {
             if let Err(error) = disk_waker.wake() {
@@ -143,20 +145,21 @@ impl Server {
             }
         })?;
         let registry = poll.registry().try_clone().map_err(system)?;
-        let links = Links::new(
+        let mut links = Links::new(
             &settings,
-            node.cluster,
+            &node.identity,
             tls.clone(),
             registry,
             FIRST_LINK,
             waker,
         );
+        links.follow(&node);
         info!("listening on {}", settings.listen);
         Ok(Server {
             next_tick: node.now(),
             poll,
             listener,
-            http: http.transpose()?,
+            http,
             signals,
             tls,
             links,
@@ -187,6 +190,10 @@ impl Server {
             }
             let before = self.shared.node.known_leader();
             self.shared.node.step()?;
+            for removed in self.links.follow(&self.shared.node) {
+                // The member connects again, and is then told that it was removed.
+                self.disconnect(removed, "the member was removed");
+            }
             self.shared.node.speak(&mut self.links);
             // Messages to the other members and writes to the disk are passed on before replies to clients, because
             // clients whose writes are not committed yet are waiting for both.
@@ -208,6 +215,13 @@ impl Server {
             }
             self.resume();
             self.tend();
+            if self.shared.node.peers.is_removed() {
+                let id = self.shared.node.identity.id;
+                error!(
+                    "member {id} was removed from its cluster, so this process ends. To join again, start it with an empty directory, with --join and without --id"
+                );
+                return Ok(());
+            }
             if self.is_over() {
                 info!("ending");
                 return Ok(());
@@ -323,7 +337,7 @@ impl Server {
             connections,
             ..
         } = &mut self.shared;
-        let allowed = settings.max_clients + settings.addresses.len();
+        let allowed = settings.max_clients + node.peers.ids().count() + 1;
         let count = connections.count();
         if count >= (allowed + SPARE_CONNECTIONS).min(Connections::MAX) {
             // Write errors are ignored: the client may have disconnected.
@@ -443,7 +457,8 @@ impl Server {
         if let Remote::Unknown { .. } = connection.remote {
             at = greeting::greet(connection, bytes, &mut self.shared, now)?;
             if let Remote::Member(from) = connection.remote {
-                self.replace(from);
+                // This server may not have noticed yet that the old connection is broken.
+                self.disconnect(from, "the member has opened another one");
                 self.links.hurry(from, now);
             }
         }
@@ -452,6 +467,9 @@ impl Server {
             Remote::Client(_) => {
                 let rest = &bytes[at..];
                 Ok(at + serving::serve(connection, rest, &mut self.shared, now))
+            }
+            Remote::Member(from) if !self.shared.node.peers.knows(from) => {
+                Err("the member was removed".to_owned())
             }
             Remote::Member(from) => {
                 while let Some(frame) = frames::next_frame(bytes, &mut at)? {
@@ -469,9 +487,8 @@ impl Server {
         }
     }
 
-    /// Closes the old connection of a member that has opened a new one. The member no longer uses the old connection,
-    /// but this server may not have noticed yet that it is broken.
-    fn replace(&mut self, member: Id) {
+    /// Closes the connection from another member, without suspecting a failure.
+    fn disconnect(&mut self, member: Id, reason: &str) {
         let connections = &mut self.shared.connections;
         let is_old = |old: &&Connection| matches!(old.remote, Remote::Member(id) if id == member);
         let old = connections.iter().find(is_old).map(|old| old.number);
@@ -481,7 +498,7 @@ impl Server {
             old.remote = Remote::Unknown {
                 is_one_too_many: false,
             };
-            self.close(&old, "the member has opened another one");
+            self.close(&old, reason);
         }
     }
 

@@ -16,9 +16,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::settings::read_address;
 use crate::member::Batch;
 use crate::member::peers::introduction::{Answer, Introduction, Notice};
-use leasekv::consensus::Message;
+use leasekv::consensus::{Body, Message};
 use leasekv::id::Id;
 
 /// The first bytes of a connection from another member.
@@ -65,6 +66,9 @@ pub fn open(hello: &Hello<'_>, introduction: &Introduction, to: &mut Vec<u8>) {
     write(to, |to| {
         encode(hello, to);
         encode(introduction, to);
+        if let Some(address) = &introduction.address {
+            encode(address, to);
+        }
     });
 }
 
@@ -77,14 +81,28 @@ pub fn read_hello(frame: &[u8]) -> Result<(Hello<'_>, Option<Introduction>), Str
     let (hello, rest) = take(frame)?;
     let introduction = match rest.is_empty() {
         true => None,
-        false => Some(take(rest)?.0),
+        false => {
+            let (introduction, rest) = take(rest)?;
+            let address = take_if_any(rest)?.and_then(read_address);
+            Some(Introduction {
+                address,
+                ..introduction
+            })
+        }
     };
     Ok((hello, introduction))
 }
 
 /// Writes a frame with a consensus message.
 pub fn write_message(message: &Message<Batch>, to: &mut Vec<u8>) {
-    write(to, |to| encode(message, to));
+    write(to, |to| {
+        encode(message, to);
+        if let Body::Snapshot(part) = &message.body
+            && let Some(configuration) = &part.configuration
+        {
+            encode(configuration, to);
+        }
+    });
 }
 
 /// Writes a frame with a notice.
@@ -135,7 +153,13 @@ pub fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String>
     };
     Ok(Some(match is_notice {
         true => Frame::Notice(take(frame)?.0),
-        false => Frame::Message(take(frame)?.0),
+        false => {
+            let (mut message, rest): (Message<Batch>, _) = take(frame)?;
+            if let Body::Snapshot(part) = &mut message.body {
+                part.configuration = take_if_any(rest)?;
+            }
+            Frame::Message(message)
+        }
     }))
 }
 
@@ -188,6 +212,11 @@ pub fn next<'a>(bytes: &'a [u8], at: &mut usize, max: usize) -> Result<Option<&'
     Ok(frame)
 }
 
+/// Decodes an optional value at the end of a frame.
+fn take_if_any<'a, T: Deserialize<'a>>(rest: &'a [u8]) -> Result<Option<T>, String> {
+    (!rest.is_empty()).then(|| Ok(take(rest)?.0)).transpose()
+}
+
 /// Decodes a value from the beginning of `bytes`. Returns the value and the remaining bytes.
 fn take<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), String> {
     let read = postcard::take_from_bytes(bytes);
@@ -199,7 +228,7 @@ mod tests {
     use super::*;
     use crate::member::peers::history::History;
     use crate::member::peers::introduction::{LogEnd, Refusal, State};
-    use leasekv::consensus::message::{Append, Body};
+    use leasekv::consensus::message::Append;
     use leasekv::consensus::{Entry, Incarnation, Index, LogId, Payload, Term, Time};
 
     const HELLO: Hello<'static> = Hello {
@@ -248,6 +277,7 @@ mod tests {
             history,
             state: State::default(),
             log: LogEnd::default(),
+            address: Some("a.example:7001".to_owned()),
         }
     }
 

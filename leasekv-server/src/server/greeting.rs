@@ -9,7 +9,6 @@ use super::connections::{Connection, Remote};
 use super::frames::{self, Hello};
 use crate::member::peers;
 use leasekv::consensus::Time;
-use leasekv::id::Id;
 
 /// The reply to a client beyond the limit of clients, as in Redis.
 pub const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
@@ -55,7 +54,13 @@ pub fn greet(
             };
             let (hello, introduction) = frames::read_hello(frame)?;
             let checked = check(&hello, connection.stream.is_certified(), shared);
-            checked.map(|from| (from, introduction))
+            let from = hello.from;
+            checked.and_then(|()| {
+                match shared.node.peers.may_be_member(from, introduction.as_ref()) {
+                    true => Ok((from, introduction)),
+                    false => Err(format!("there is no other member {from}")),
+                }
+            })
         }
         _ => Err(format!(
             "it uses version {version} of the members' protocol, this one uses {}",
@@ -90,13 +95,13 @@ pub fn greet(
     Ok(bytes.len())
 }
 
-/// Checks the identity, the password and the certificate of another member. Returns the member's ID.
+/// Checks the identity, the password and the certificate of another member.
 ///
 /// # Errors
 ///
 /// The reason to refuse the member.
-fn check(hello: &Hello<'_>, is_certified: bool, shared: &Shared) -> Result<Id, String> {
-    let (own, cluster) = (shared.settings.id, shared.node.cluster);
+fn check(hello: &Hello<'_>, is_certified: bool, shared: &Shared) -> Result<(), String> {
+    let (own, cluster) = (shared.node.identity.id, shared.node.identity.cluster);
     let password = shared.settings.password.as_ref();
     if shared.settings.tls.is_some() && !is_certified {
         return Err("it has sent no certificate".to_owned());
@@ -116,8 +121,5 @@ fn check(hello: &Hello<'_>, is_certified: bool, shared: &Shared) -> Result<Id, S
             hello.to
         ));
     }
-    match hello.from != own && shared.settings.addresses.contains_key(&hello.from) {
-        true => Ok(hello.from),
-        false => Err(format!("there is no other member {}", hello.from)),
-    }
+    Ok(())
 }

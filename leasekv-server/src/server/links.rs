@@ -3,7 +3,11 @@
 //!
 //! A broken link is opened again after a pause, which doubles with each failure. Messages are dropped if the link is
 //! not open or its buffer is full: consensus tolerates lost messages.
+//!
+//! A member may have moved before the log says so. So a link tries up to three addresses in turn: the one that the
+//! member has announced, the one in the configuration, and the one in `--peers`.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, ErrorKind, Read};
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -16,6 +20,8 @@ use mio::net::TcpStream;
 use mio::{Interest, Registry, Token, Waker};
 
 use super::frames::{self, Hello};
+use super::identity::Identity;
+use super::node::Node;
 use super::settings::Settings;
 use super::stream::{Output, Stream};
 use super::tls::Tls;
@@ -43,6 +49,10 @@ const PATIENCE: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub struct Links {
     links: Vec<Link>,
+    /// The lowest token for the events of links.
+    first_token: usize,
+    /// The addresses in `--peers`.
+    hints: BTreeMap<Id, String>,
     registry: Registry,
     tls: Option<Tls>,
     cluster: u128,
@@ -53,12 +63,15 @@ pub struct Links {
     wake: Arc<Waker>,
 }
 
-/// The result of an address lookup, with the index of the link.
-type Found = (usize, io::Result<SocketAddr>);
+/// The result of an address lookup, with the member and the address that was looked up.
+type Found = (Id, String, io::Result<SocketAddr>);
 
 #[derive(Debug)]
 struct Link {
     to: Id,
+    /// The addresses to try, the most likely one first. Never empty.
+    addresses: Vec<String>,
+    /// The address of the present or next attempt.
     address: String,
     token: Token,
     state: State,
@@ -117,45 +130,76 @@ impl fmt::Display for Problem {
 }
 
 impl Links {
-    /// Creates the links to all other members. [`go_on`](Self::go_on) opens them. The links get consecutive tokens for
-    /// their events, beginning with `first`.
+    /// Creates an empty set of links. They will use the lowest free tokens from `first` on for their events.
     pub fn new(
         settings: &Settings,
-        cluster: u128,
+        identity: &Identity,
         tls: Option<Tls>,
         registry: Registry,
         first: usize,
         wake: Arc<Waker>,
     ) -> Links {
-        let peers = settings.peers().into_iter().zip(first..);
-        let links = peers.map(|(to, token)| Link {
-            to,
-            address: settings.addresses[&to].clone(),
-            token: Token(token),
-            state: State::Broken(Time::ZERO),
-            output: Output::keeping(KEPT_BYTES),
-            takes_notices: false,
-            pause: FIRST_PAUSE,
-            problem: String::new(),
-        });
         let password = settings.password.as_ref();
         Links {
-            links: links.collect(),
+            links: Vec::new(),
+            first_token: first,
+            hints: settings.peers.clone(),
             registry,
             tls,
-            cluster,
-            own: settings.id,
+            cluster: identity.cluster,
+            own: identity.id,
             password: password.map_or(String::new(), |it| it.text().to_owned()),
             found: channel(),
             wake,
         }
     }
 
+    /// Adds and removes links, and updates their addresses, as the members change. Returns the members whose links
+    /// were removed.
+    pub fn follow(&mut self, node: &Node) -> Vec<Id> {
+        let gone = self.links.extract_if(.., |link| !node.peers.knows(link.to));
+        let gone = gone.map(|link| link.to).collect();
+        for to in node.peers.ids() {
+            let announced = node
+                .peers
+                .announced()
+                .find_map(|(id, address, _)| (id == to).then_some(address));
+            let all = [
+                announced,
+                node.address(to),
+                self.hints.get(&to).map(String::as_str),
+            ];
+            let addresses =
+                (0..all.len()).filter_map(|at| all[at].filter(|_| !all[..at].contains(&all[at])));
+            let Some(first) = addresses.clone().next() else {
+                continue;
+            };
+            let Some(link) = self.links.iter_mut().find(|link| link.to == to) else {
+                let token = (self.first_token..)
+                    .map(Token)
+                    .find(|token| self.links.iter().all(|link| link.token != *token));
+                self.links.push(Link::new(
+                    to,
+                    addresses.map(str::to_owned).collect(),
+                    token.expect("there are few links"),
+                ));
+                continue;
+            };
+            if link.addresses[0] != first && link.address != first {
+                first.clone_into(&mut link.address);
+                link.state = State::Broken(Time::ZERO);
+            }
+            if addresses.clone().ne(&link.addresses) {
+                link.addresses = addresses.map(str::to_owned).collect();
+            }
+        }
+        gone
+    }
+
     /// Sends a message to another member. The message is dropped if the link is not open or its buffer is full.
     pub fn send(&mut self, to: Id, message: &Message<Batch>) {
         let link = self.links.iter_mut().find(|link| link.to == to);
-        let link = link.expect("consensus speaks to members only");
-        if link.has_room() {
+        if let Some(link) = link.filter(|link| link.has_room()) {
             frames::write_message(message, link.output.end());
         }
     }
@@ -190,7 +234,13 @@ impl Links {
 
     /// Sends the buffered bytes of all links, and opens links whose pause is over.
     pub fn go_on(&mut self, now: Time, peers: &mut Peers) {
-        while let Ok((index, found)) = self.found.1.try_recv() {
+        while let Ok((to, address, found)) = self.found.1.try_recv() {
+            let is_waiting = |link: &Link| {
+                link.to == to && link.address == address && matches!(link.state, State::Sought)
+            };
+            let Some(index) = self.links.iter().position(is_waiting) else {
+                continue;
+            };
             if let Err(problem) = found
                 .map_err(Problem::from)
                 .and_then(|address| self.open(index, address, now, peers))
@@ -235,7 +285,7 @@ impl Links {
     /// Looks up the address of a link, and opens the link. Host names are looked up on a separate thread, because this
     /// may take seconds.
     fn seek(&mut self, index: usize, now: Time, peers: &mut Peers) {
-        let address = self.links[index].address.clone();
+        let (to, address) = (self.links[index].to, self.links[index].address.clone());
         self.links[index].state = State::Sought;
         if let Ok(address) = address.parse() {
             if let Err(problem) = self.open(index, address, now, peers) {
@@ -250,7 +300,7 @@ impl Links {
                 all.next().ok_or_else(none)
             });
             // Errors are ignored: the server may have stopped.
-            let _ = found.send((index, first));
+            let _ = found.send((to, address, first));
             let _ = wake.wake();
         };
         let thread = std::thread::Builder::new().name("names".to_owned());
@@ -293,6 +343,20 @@ impl Links {
 }
 
 impl Link {
+    fn new(to: Id, addresses: Vec<String>, token: Token) -> Link {
+        Link {
+            to,
+            address: addresses[0].clone(),
+            addresses,
+            token,
+            state: State::Broken(Time::ZERO),
+            output: Output::keeping(KEPT_BYTES),
+            takes_notices: false,
+            pause: FIRST_PAUSE,
+            problem: String::new(),
+        }
+    }
+
     /// Whether the link is open and its buffer is not full.
     fn has_room(&self) -> bool {
         matches!(self.state, State::Open(..)) && self.output.len() <= MAX_WAITING_BYTES
@@ -379,6 +443,7 @@ impl Link {
     fn note_open(&mut self, peers: &mut Peers) {
         info!("linked to member {} at {}", self.to, self.address);
         peers.note_link(self.to, Contact::Open);
+        peers.note_linked_at(self.to, &self.address);
         self.pause = FIRST_PAUSE;
         self.problem.clear();
         let opening = std::mem::replace(&mut self.state, State::Sought);
@@ -390,7 +455,7 @@ impl Link {
     /// Closes the link, and schedules the next attempt to open it. Logs the problem if it differs from the last one.
     fn give_up(&mut self, now: Time, problem: &Problem, peers: &mut Peers) {
         let text = problem.to_string();
-        if self.problem != text {
+        if self.problem != text && self.address == self.addresses[0] {
             warn!("no link to member {} at {}: {text}", self.to, self.address);
             self.problem = text;
         }
@@ -400,7 +465,14 @@ impl Link {
             Problem::Refused(_) => (Contact::Silent, REFUSED_PAUSE),
         };
         peers.note_link(self.to, contact);
-        self.state = State::Broken(now + pause);
+        let next = self
+            .addresses
+            .iter()
+            .skip_while(|it| **it != self.address)
+            .nth(1)
+            .filter(|_| !matches!(self.state, State::Open(..)));
+        self.state = State::Broken(now + next.map_or(pause, |_| Duration::ZERO));
+        self.address = next.unwrap_or(&self.addresses[0]).clone();
         self.output = Output::keeping(KEPT_BYTES);
         self.pause = LONGEST_PAUSE.min(self.pause * 2);
     }

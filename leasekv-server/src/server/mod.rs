@@ -21,6 +21,9 @@
 //! | [`node`] | the member with its data directory and clocks |
 //! | [`problem`] | the reasons why a member is not ready |
 //! | [`directory`] | the data directory: stores and recovers the member's state |
+//! | [`identity`] | the IDs of the member and its cluster |
+//! | [`members`] | lists and changes the cluster's members |
+//! | [`remote`] | a blocking connection to a server, for `--dump`, `--join` and `member` |
 //! | [`room`] | watches the free space on the disk |
 //! | [`dump`], [`export`] | print all keys as requests: the program's side and the server's side |
 //! | [`figures`], [`http`] | metrics and health checks, and the HTTP server for them |
@@ -37,10 +40,13 @@ pub mod figures;
 pub mod frames;
 pub mod greeting;
 pub mod http;
+pub mod identity;
 pub mod links;
 pub mod machine;
+pub mod members;
 pub mod node;
 pub mod problem;
+pub mod remote;
 pub mod room;
 pub mod serving;
 pub mod settings;

@@ -5,17 +5,18 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use log::{info, warn};
 
-use super::directory::{Directory, whose};
+use super::directory::Directory;
 use super::frames::Frame;
+use super::identity::Identity;
 use super::links::Links;
 use super::problem::Problem;
 use super::room::Room;
-use super::settings::Settings;
-use crate::member::peers::introduction::{LogEnd, State};
+use super::settings::{NEEDS_AUTHORITIES, Settings};
+use crate::member::peers::introduction::State;
 use crate::member::{Batch, Member, Options, Peers};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use leasekv::consensus::message::Body;
-use leasekv::consensus::{Index, LogId, Message, Term, Time};
+use leasekv::consensus::{LogId, Message, Term, Time};
 use leasekv::disk::Failure;
 use leasekv::id::Id;
 use leasekv::stored::Ticket;
@@ -34,8 +35,8 @@ pub struct Node {
     /// Information about the other members that consensus does not have: their versions, and whether their directories
     /// are up to date.
     pub peers: Peers,
-    /// The cluster's ID.
-    pub cluster: u128,
+    /// The IDs of the member and its cluster.
+    pub identity: Identity,
     /// The data directory.
     pub directory: Directory,
     room: Room,
@@ -58,7 +59,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Opens the data directory, and starts the member with its recovered state. In a cluster, this waits until the
+    /// Opens the data directory, and starts the member with its recovered state. This waits until the
     /// start is recorded in the directory, because only then may the other members be informed of it. The disk thread
     /// calls `wake` when data has become durable or the disk has failed.
     ///
@@ -67,18 +68,19 @@ impl Node {
     /// An error message: the reason why the directory cannot be used.
     pub fn start(settings: &Settings, wake: impl Fn() + Send + 'static) -> Result<Node, String> {
         let started = Instant::now();
-        let (id, path) = (settings.id, &settings.data);
+        let identity = Identity::read(settings)?;
+        let (id, path) = (identity.id, &settings.data);
         let (woken, wakes) = sync_channel(1);
-        let (mut directory, memory) = Directory::open(settings, move || {
+        let (mut directory, memory) = Directory::open(path, &identity, move || {
             // This channel has a receiver only until `start` returns. Later errors are ignored.
             let _ = woken.try_send(());
             wake();
         })?;
         let now = Time::from_epoch(started.elapsed());
-        let addresses = settings.addresses.clone();
         let member = Member::start(
             id,
-            addresses,
+            identity.founders.clone(),
+            identity.seed,
             Options::default(),
             memory,
             rand::random(),
@@ -91,15 +93,22 @@ impl Node {
             false => LATEST_VERSION,
         };
         let kept = std::mem::take(&mut directory.kept);
-        let peers = Peers::start(&settings.peers(), version, &kept, now);
+        check_options(settings, &member)?;
+        let (members, log) = (member.consensus().members(), member.consensus().log());
+        let seat = log
+            .configuration()
+            .and_then(|it| it.seats.get(&id))
+            .filter(|_| !members.peers().is_empty());
+        let address = settings.own_address(id, seat.map(|seat| &*seat.address));
+        let peers = Peers::start(members, address, version, &kept, now);
         let peers = peers.map_err(|problem| format!("{}: {problem}", path.display()))?;
-        let (cluster, keys) = (whose(settings).cluster, member.keyspace().len());
+        let (cluster, keys) = (identity.cluster, member.keyspace().len());
         info!("member {id} of cluster {cluster:032x} with {keys} keys");
         let has_led = member.consensus().voted_for() == Some(id);
         let mut node = Node {
             member,
             peers,
-            cluster,
+            identity,
             directory,
             room: Room::watch(path, settings.disk_reserve)?,
             started,
@@ -110,19 +119,17 @@ impl Node {
             written: Default::default(),
             storing_peers: None,
         };
-        if !settings.peers().is_empty() {
-            node.peers.begin(rand::random());
-            let failed = |failure: Failure| failure.to_string();
-            node.store().map_err(failed)?;
-            let ticket = node.storing_peers.expect("a start is to be kept");
-            while !node.directory.keeper.is_durable(ticket) {
-                // The disk thread also calls `wake` if it fails, so this does not wait forever.
-                let _ = wakes.recv();
-                node.step().map_err(failed)?;
-                node.store().map_err(failed)?;
-            }
+        node.peers.begin(rand::random());
+        let failed = |failure: Failure| failure.to_string();
+        node.store().map_err(failed)?;
+        let ticket = node.storing_peers.expect("a start is to be kept");
+        while !node.directory.keeper.is_durable(ticket) {
+            // The disk thread also calls `wake` if it fails, so this does not wait forever.
+            let _ = wakes.recv();
             node.step().map_err(failed)?;
+            node.store().map_err(failed)?;
         }
+        node.step().map_err(failed)?;
         Ok(node)
     }
 
@@ -170,10 +177,11 @@ impl Node {
             self.room.check()?;
         }
         self.directory.is_short = self.room.is_short(self.member.keyspace().bytes());
-        self.inform_peers();
-        self.member.lacks_disk = self.peers.lacks_room();
-        self.member.allow_version(self.peers.version());
-        self.member.allow_founding(self.peers.may_found(now));
+        self.peers.set_state(State {
+            has_log: self.member.consensus().has_log(),
+            lacks_room: self.directory.is_short,
+        });
+        self.member.consult(now, &mut self.peers);
         let wall = SystemTime::now().duration_since(UNIX_EPOCH);
         let wall = wall.unwrap_or_default().as_millis();
         let now = self.now();
@@ -189,21 +197,11 @@ impl Node {
         Ok(())
     }
 
-    /// Updates the member's own state in `peers`, and the log entries that its followers have acknowledged.
-    fn inform_peers(&mut self) {
-        let consensus = self.member.consensus();
-        let term = consensus.term().0;
-        let log = |index: Index| LogEnd {
-            term,
-            index: index.0,
-        };
-        self.peers.set_state(State {
-            has_log: consensus.has_log(),
-            lacks_room: self.directory.is_short,
-        });
-        self.peers.set_log(log(consensus.log().last_index()));
-        for (id, index) in consensus.matched() {
-            self.peers.note_acknowledged(id, log(index));
+    /// The address of a member, as "host:port"; `None` if it is unknown.
+    pub fn address(&self, id: Id) -> Option<&str> {
+        match id == self.identity.id {
+            true => Some(self.peers.own_address()),
+            false => self.member.address(id),
         }
     }
 
@@ -276,9 +274,12 @@ impl Node {
         matches!(self.problem, None | Some(Problem::Behind))
     }
 
-    /// Whether requests are refused, because the cluster has been without a leader for too long.
+    /// Whether requests are refused, because the cluster has been without a leader for too long. A member
+    /// that others refuse serves none either: with an emptied directory, it may take itself for a single server.
     pub fn is_down(&self, now: Time) -> bool {
-        !self.is_led() && now.since(self.led_at.unwrap_or(Time::ZERO)) >= HELD_FOR
+        !self.is_led()
+            && (now.since(self.led_at.unwrap_or(Time::ZERO)) >= HELD_FOR
+                || self.peers.refused().is_some())
     }
 
     /// Whether `CLUSTER INFO` reports the cluster as working.
@@ -333,6 +334,37 @@ impl Node {
         } = self;
         drop(directory);
         std::mem::forget(member);
+    }
+}
+
+/// Checks the options about other members against the members in the directory.
+fn check_options(settings: &Settings, member: &Member) -> Result<(), String> {
+    let (members, configuration) = (
+        member.consensus().members(),
+        member.consensus().log().configuration(),
+    );
+    let is_alone = members.votes_alone() && members.peers().is_empty();
+    let was_always_alone = is_alone && configuration.is_none_or(|it| it.removed.is_empty());
+    let names_strangers = settings.peers.keys().any(|id| !members.contains(*id));
+    if was_always_alone && (names_strangers || !settings.join.is_empty()) {
+        return Err(format!(
+            "{} has the data of a single server, which cannot become a member of another cluster. To join one, use an empty directory. To let this server grow, start it without --peers and --join, and start the others with --join",
+            settings.data.display()
+        ));
+    }
+    if let Some(configuration) = configuration.filter(|_| names_strangers) {
+        info!(
+            "--peers names the members only at the first start; the directory has: {configuration}"
+        );
+    }
+    match settings
+        .tls
+        .as_ref()
+        .is_some_and(|files| files.authorities.is_none())
+        && !is_alone
+    {
+        true => Err(NEEDS_AUTHORITIES.to_owned()),
+        false => Ok(()),
     }
 }
 

@@ -6,7 +6,7 @@ use super::Shared;
 use super::client::{Asked, Client};
 use super::commands::{self, channels, scripts, transactions};
 use super::connections::{Connection, Remote};
-use super::export;
+use super::{export, members};
 use crate::member::{self, Member};
 use crate::redis::database::address;
 use crate::redis::transaction::WATCH_WRITE;
@@ -171,6 +171,11 @@ fn request(
             return false;
         }
         Err(error) => {
+            if caller.client.is_authenticated
+                && members::answering::answer(&mut caller, args, shared)
+            {
+                return false;
+            }
             if caller.client.is_authenticated
                 && let Some(is_last) = export::answer(&mut caller, args, shared)
             {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use subtle::ConstantTimeEq;
 
 use super::words::Said;
+use leasekv::consensus::configuration::MAX_ADDRESS_BYTES;
 use leasekv::consensus::members::MAX_MEMBERS;
 use leasekv::id::Id;
 use leasekv::text;
@@ -16,24 +17,31 @@ use leasekv::text;
 /// The environment variable that may contain the password.
 pub const PASSWORD_VARIABLE: &str = "LEASEKV_PASSWORD";
 
+/// The error for a member of a cluster that uses TLS without certificate authorities.
+pub const NEEDS_AUTHORITIES: &str =
+    "--tls-ca FILE is needed: members check each other's certificates";
+
 /// The settings of a server.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The ID of this member.
-    pub id: Id,
+    /// The ID of this member, if the options contain one.
+    pub id: Option<Id>,
     /// The address on which the server listens for clients and other members.
     pub listen: SocketAddr,
-    /// The address of each member, including this one, as "host:port". Clients and other members connect to these
-    /// addresses.
-    pub addresses: BTreeMap<Id, String>,
+    /// The members of a new cluster, with their addresses as "host:port". This member may be missing.
+    pub peers: BTreeMap<Id, String>,
+    /// The addresses of members whose cluster this server joins if its directory is empty.
+    pub join: Vec<String>,
+    /// The address at which clients and other members reach this member, if the options contain one.
+    pub advertise: Option<String>,
     /// The data directory.
     pub data: PathBuf,
     /// The cluster's ID, if the options contain one.
     pub cluster: Option<u128>,
     /// The password for clients and other members.
     pub password: Option<Password>,
-    /// The error message if the password could not be read. Only set for [`Purpose::Dump`], which may work without a
-    /// password.
+    /// The error message if the password could not be read. Never set for [`Purpose::Serve`]; the other purposes may
+    /// work without a password.
     pub no_password: Option<String>,
     /// The files for TLS. `None` if connections are not encrypted.
     pub tls: Option<TlsFiles>,
@@ -66,6 +74,8 @@ pub enum Purpose {
     /// be read without a password. The password file may even be missing: systemd removes a credential when its unit
     /// has stopped.
     Dump,
+    /// Sending requests to a running server, which needs no directory.
+    Ask,
 }
 
 /// The PEM files with certificates and keys.
@@ -124,18 +134,27 @@ impl Settings {
         };
         let path = |value: &str| (!value.is_empty()).then(|| PathBuf::from(value));
         let id = said.take("id", "one to four hexadecimal digits, not ffff", read_id)?;
-        let id = id.unwrap_or(Id(1));
         let socket = "IP:PORT, such as 127.0.0.1:7001";
         let listen = said.take("listen", socket, |value| value.parse().ok())?;
         let listen = listen.unwrap_or(SocketAddr::from((Ipv4Addr::LOCALHOST, 6379)));
         let peers = "ID=HOST:PORT,..., such as 2=127.0.0.1:7002,3=127.0.0.1:7003, each ID once";
         let peers = said.take("peers", peers, read_peers)?.unwrap_or_default();
+        let join = said
+            .take("join", ADDRESSES, read_addresses)?
+            .unwrap_or_default();
+        let advertise = said.take("advertise", "HOST:PORT, such as 10.0.0.1:7001", |value| {
+            read_address(value).filter(|it| {
+                !it.parse()
+                    .is_ok_and(|it: SocketAddr| it.ip().is_unspecified())
+            })
+        })?;
         let data = said.take("data", "a directory's path", path)?;
+        let data = data.or((purpose == Purpose::Ask).then(PathBuf::new));
         let data = data.ok_or("--data DIR is needed: the directory for all data")?;
         let password = said.take("password-file", file, path)?;
         let password = read_password(password.as_deref(), variable(PASSWORD_VARIABLE));
         let (password, no_password) = match (password, purpose) {
-            (Err(problem), Purpose::Dump) => (None, Some(problem)),
+            (Err(problem), Purpose::Dump | Purpose::Ask) => (None, Some(problem)),
             (password, _) => (password?, None),
         };
         let is_insecure = said.take("insecure", "yes or no", flag)?.unwrap_or(false);
@@ -164,15 +183,50 @@ impl Settings {
         let ends_with_parent = said.take("end-with-parent", "yes or no", flag)?;
         let holds_version = said.take("hold-version", "yes or no", flag)?;
 
-        let addresses = addresses(id, listen, peers)?;
-        let tls = tls_files(certificates, key, authorities, addresses.len() > 1)?;
+        let own = id.unwrap_or(Id(1));
+        let others = peers.keys().filter(|peer| **peer != own).count();
+        if others >= MAX_MEMBERS {
+            return Err(format!(
+                "--peers: {} members, expected {MAX_MEMBERS} at most",
+                others + 1
+            ));
+        }
+        let is_vague = listen.ip().is_unspecified() || listen.port() == 0;
+        if is_vague && advertise.is_none() && purpose == Purpose::Serve {
+            let problem =
+                format!("--listen {listen}: the other members need an address of this one");
+            if !join.is_empty() {
+                return Err(format!("{problem}; name it with --advertise HOST:PORT"));
+            }
+            if others > 0 && !peers.contains_key(&own) {
+                return Err(format!(
+                    "{problem}; name it in --peers, too: {own}=HOST:PORT"
+                ));
+            }
+        }
+        let tls = match (purpose, &certificates, authorities) {
+            // A client only checks the server's certificate, so the authorities are enough.
+            (Purpose::Ask, None, Some(file)) => Some(TlsFiles {
+                certificates: file.clone(),
+                key: PathBuf::new(),
+                authorities: Some(file),
+            }),
+            (_, _, authorities) => tls_files(
+                certificates,
+                key,
+                authorities,
+                others > 0 || !join.is_empty(),
+            )?,
+        };
         if password.is_none() && !is_insecure && purpose == Purpose::Serve {
-            refuse_exposure(listen, &addresses)?;
+            refuse_exposure(listen, &peers)?;
         }
         Ok(Settings {
             id,
             listen,
-            addresses,
+            peers,
+            join,
+            advertise,
             data,
             cluster,
             password,
@@ -189,14 +243,49 @@ impl Settings {
         })
     }
 
-    /// Returns the IDs of the other members.
-    pub fn peers(&self) -> Vec<Id> {
-        let others = self.addresses.keys().copied();
-        others.filter(|id| *id != self.id).collect()
+    /// The address at which clients and other members reach this member, whose ID is `id`. `configured` is its address
+    /// in the configuration of a cluster with other members. That address stays, unless the options clearly name
+    /// another one.
+    pub fn own_address(&self, id: Id, configured: Option<&str>) -> String {
+        if let Some(address) = &self.advertise {
+            return address.clone();
+        }
+        let (listen, named) = (self.listen, self.peers.get(&id));
+        let Some(configured) = configured else {
+            return named.cloned().unwrap_or_else(|| listen.to_string());
+        };
+        let is_ip = configured.parse::<SocketAddr>().is_ok();
+        match named {
+            Some(named) if named.ends_with(&format!(":{}", listen.port())) => named.clone(),
+            None if is_ip && !listen.ip().is_unspecified() => listen.to_string(),
+            _ => configured.to_owned(),
+        }
     }
 }
 
-fn read_id(text: &str) -> Option<Id> {
+/// The form of a list of addresses, for error messages.
+pub const ADDRESSES: &str = "HOST:PORT,..., such as 10.0.0.1:7001";
+
+/// Parses a list of addresses that are separated by commas.
+pub fn read_addresses(text: &str) -> Option<Vec<String>> {
+    text.split(',')
+        .map(|address| read_address(address.trim()))
+        .collect()
+}
+
+/// Checks that a text has the form "host:port".
+pub fn read_address(text: &str) -> Option<String> {
+    let (host, port) = text.rsplit_once(':')?;
+    port.parse::<u16>().ok().filter(|port| *port > 0)?;
+    let is_host = !host.is_empty()
+        && host
+            .chars()
+            .all(|it| it.is_alphanumeric() || ".-_:[]%".contains(it));
+    (is_host && text.len() <= MAX_ADDRESS_BYTES).then(|| text.to_owned())
+}
+
+/// Parses a member's ID: one to four hexadecimal digits.
+pub fn read_id(text: &str) -> Option<Id> {
     let digits = format!("{text:0>4}");
     let id = Id::from_digits(digits.as_bytes())?;
     (!text.is_empty() && !id.is_unknown()).then_some(id)
@@ -227,44 +316,11 @@ fn read_peers(text: &str) -> Option<BTreeMap<Id, String>> {
     let mut peers = BTreeMap::new();
     for peer in text.split(',') {
         let (id, address) = peer.trim().split_once('=')?;
-        let (host, port) = address.rsplit_once(':')?;
-        port.parse::<u16>().ok().filter(|port| *port > 0)?;
-        if host.is_empty() || host.contains(char::is_whitespace) {
-            return None;
-        }
-        if peers.insert(read_id(id)?, address.to_owned()).is_some() {
+        if peers.insert(read_id(id)?, read_address(address)?).is_some() {
             return None;
         }
     }
     Some(peers)
-}
-
-/// Returns the addresses of all members. The address of this member is `listen`, unless `peers` contains it.
-///
-/// # Errors
-///
-/// If other members cannot connect to `listen`, because it names no specific IP address or port, and `peers` does not
-/// contain this member. Also if there are too many members.
-fn addresses(
-    id: Id,
-    listen: SocketAddr,
-    mut peers: BTreeMap<Id, String>,
-) -> Result<BTreeMap<Id, String>, String> {
-    let has_others = peers.keys().any(|peer| *peer != id);
-    let is_vague = listen.ip().is_unspecified() || listen.port() == 0;
-    if has_others && is_vague && !peers.contains_key(&id) {
-        return Err(format!(
-            "--listen {listen}: the other members need an address of this one; name it in --peers, too: {id}=HOST:PORT"
-        ));
-    }
-    if peers.len() > MAX_MEMBERS {
-        let count = peers.len();
-        return Err(format!(
-            "--peers: {count} members, expected {MAX_MEMBERS} at most"
-        ));
-    }
-    peers.entry(id).or_insert_with(|| listen.to_string());
-    Ok(peers)
 }
 
 fn tls_files(
@@ -275,9 +331,7 @@ fn tls_files(
 ) -> Result<Option<TlsFiles>, String> {
     match (certificates, key, authorities) {
         (None, None, None) => Ok(None),
-        (Some(_), Some(_), None) if has_peers => {
-            Err("--tls-ca FILE is needed: members check each other's certificates".to_owned())
-        }
+        (Some(_), Some(_), None) if has_peers => Err(NEEDS_AUTHORITIES.to_owned()),
         (Some(certificates), Some(key), authorities) => Ok(Some(TlsFiles {
             certificates,
             key,
@@ -328,7 +382,7 @@ fn refuse_exposure(listen: SocketAddr, addresses: &BTreeMap<Id, String>) -> Resu
 }
 
 /// Whether an address of the form "host:port" is reachable only from this machine.
-fn is_local(address: &str) -> bool {
+pub fn is_local(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
@@ -348,7 +402,7 @@ mod tests {
     fn a_store_of_its_own_needs_nothing_but_a_directory() {
         let settings = read("--data d", None).expect("enough");
         assert_eq!(settings.listen.to_string(), "127.0.0.1:6379");
-        assert_eq!(settings.peers(), []);
+        assert!(settings.peers.is_empty());
         assert!(settings.password.is_none());
     }
 
@@ -357,11 +411,11 @@ mod tests {
         let line =
             "--data d --id 1 --listen 127.0.0.1:7001 --peers 2=localhost:7002,3=127.0.0.1:7003";
         let settings = read(line, None).expect("sound");
-        assert_eq!(settings.peers(), [Id(2), Id(3)]);
-        assert_eq!(settings.addresses[&Id(1)], "127.0.0.1:7001");
+        assert!(settings.peers.keys().eq(&[Id(2), Id(3)]));
+        assert_eq!(settings.own_address(Id(1), None), "127.0.0.1:7001");
         let line = "--data d --listen 0.0.0.0:7001 --peers 1=a.example:7001,2=b.example:7001";
         let settings = read(line, Some("secret")).expect("sound");
-        assert_eq!(settings.addresses[&Id(1)], "a.example:7001");
+        assert_eq!(settings.own_address(Id(1), None), "a.example:7001");
     }
 
     #[test]

@@ -26,9 +26,11 @@ const fn word(name: &'static str, value: &'static str, help: &'static str) -> Wo
 /// All options that are allowed both on the command line and in the config file.
 #[rustfmt::skip]
 pub const WORDS: &[Word] = &[
-    word("id", "ID", "this member's ID, one to four hexadecimal digits [default: 1]"),
+    word("id", "ID", "this member's ID, one to four hexadecimal digits\n[default: the ID in --data; else 1, or an unused one with --join]"),
     word("listen", "IP:PORT", "where clients and the other members connect [default: 127.0.0.1:6379]"),
-    word("peers", "ID=HOST:PORT,...", "the other members. If this one is among them, its address\nis the one that is sent to clients"),
+    word("peers", "ID=HOST:PORT,...", "the other members of a new cluster. If this one is among them,\nits address is the one that is sent to clients"),
+    word("join", "HOST:PORT,...", "if --data is empty, join the cluster of these members, at first without a vote"),
+    word("advertise", "HOST:PORT", "the address of this member for clients and other members [default: --listen]"),
     word("data", "DIR", "the directory for all data (needed)"),
     word("password-file", "FILE", "the file with the password for clients and members;\nor set the variable LEASEKV_PASSWORD"),
     word("insecure", "", "allow connections from other machines without a password"),
@@ -174,6 +176,27 @@ fn without_comment(text: &str) -> Option<&str> {
     let (value, behind) = text[1..].split_once(quote)?;
     let behind = behind.trim_start();
     (behind.is_empty() || behind.starts_with('#')).then_some(value)
+}
+
+/// Separates the operands of a command line from its options and their values. Options in `others` are allowed, too.
+pub fn split_operands<'a>(arguments: &'a [String], others: &[Word]) -> (Vec<&'a str>, Vec<String>) {
+    let (mut operands, mut options) = (Vec::new(), Vec::new());
+    let mut arguments = arguments.iter();
+    while let Some(argument) = arguments.next() {
+        let Some(name) = argument.strip_prefix("--") else {
+            operands.push(argument.as_str());
+            continue;
+        };
+        options.push(argument.clone());
+        if WORDS
+            .iter()
+            .chain(others)
+            .any(|word| word.name == name && !word.value.is_empty())
+        {
+            options.extend(arguments.next().cloned());
+        }
+    }
+    (operands, options)
 }
 
 /// Formats a list of options for `--help`.

@@ -112,6 +112,7 @@ fn write(path: &Path) -> u64 {
     };
     let snapshot = Snapshot {
         last,
+        configuration: None,
         spans: Spans::new(vec![first], last).expect("one term"),
         state: store.state(),
     };

@@ -74,18 +74,21 @@ pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn State>) -> 
     let is_needed = is_needed(core, last) && !core.leads();
     if is_needed {
         info!("installing a snapshot through {last}");
+        let snapshot = Snapshot {
+            last,
+            spans: spans.clone(),
+            configuration: incoming.configuration.clone(),
+            state,
+        };
         match core.options.makes(Mistake::InstallOverNewer) {
-            true => core.log.restart(core.now, last, spans.clone()),
-            false => core.log.restart_behind(core.now, last, spans.clone()),
+            true => core.log.restart(core.now, &snapshot),
+            false => core.log.restart_behind(core.now, &snapshot),
         }
         if core.options.makes(Mistake::HeldSinceLost) {
             core.log.forget_base_time();
         }
-        core.snapshot = Some(Snapshot {
-            last,
-            spans: spans.clone(),
-            state,
-        });
+        core.snapshot = Some(snapshot);
+        core.follow_configuration();
         // The next write of the log contains the snapshot, so it need not be stored separately.
         core.is_snapshot_new = false;
     }

@@ -57,6 +57,27 @@ impl Replicator {
         }
     }
 
+    /// Adds and removes followers after the leader has appended a configuration.
+    pub(in crate::consensus) fn follow_members<C: Command>(&mut self, core: &Core<C>) {
+        self.followers.retain(|(id, _)| core.members.is_peer(*id));
+        for (place, &peer) in core.members.peers().iter().enumerate() {
+            if self.find(peer).is_none() {
+                let progress = Progress::new(core.now, core.log.last_index(), true, Time::ZERO);
+                self.followers.insert(place, (peer, progress));
+            }
+        }
+    }
+
+    /// The progress of the followers that count for a quorum.
+    fn voters<C: Command>(&self, core: &Core<C>) -> impl Iterator<Item = &Progress> + Clone {
+        let all_count = core.members.voters().len() > self.followers.len()
+            || core.options.makes(Mistake::LearnersCount);
+        let voters = self
+            .followers()
+            .filter(move |(id, _)| all_count || core.members.is_voter(*id));
+        voters.map(|(_, progress)| progress)
+    }
+
     /// Each follower's ID and progress, in ascending order of the IDs.
     pub(crate) fn followers(&self) -> impl ExactSizeIterator<Item = (Id, &Progress)> + Clone {
         self.followers.iter().map(|(id, progress)| (*id, progress))
@@ -98,7 +119,7 @@ impl Replicator {
     }
 
     fn reached_with<C: Command>(&self, core: &Core<C>, own: Index) -> Index {
-        let matched = self.followers().map(|(_, progress)| progress.matched);
+        let matched = self.voters(core).map(|progress| progress.matched);
         reached_by(core.members.quorum(), matched.chain([own]))
     }
 
@@ -122,10 +143,10 @@ impl Replicator {
     /// response for `quorum_doubt` that the others are too few for a quorum. `None` if enough followers owe no
     /// response.
     pub(in crate::consensus) fn doubts_from<C: Command>(&self, core: &Core<C>) -> Option<Time> {
-        let due = self.followers();
-        let due = due.map(|(_, progress)| progress.awaiting.unwrap_or(Time::NEVER));
+        let due = self.voters(core);
+        let due = due.map(|progress| progress.awaiting.unwrap_or(Time::NEVER));
         let since = reached_by(core.members.quorum() - 1, due);
-        if since == Time::NEVER || self.followers.is_empty() {
+        if since == Time::NEVER || core.members.votes_alone() {
             return None;
         }
         Some(since + core.options.timing.quorum_doubt)
@@ -277,7 +298,7 @@ impl Replicator {
         for receipt in &response.receipts {
             let follower = receipt.follower;
             let Some(progress) = self.find_mut(follower) else {
-                error!("ignoring a receipt from {from} for {follower}, which is no member");
+                debug!("ignoring a receipt from {from} for {follower}, which is no member");
                 continue;
             };
             if !core.knows(follower, receipt.incarnation) {
@@ -358,7 +379,7 @@ impl Replicator {
         if told <= core.log.commit() {
             return Index::ZERO;
         }
-        let sent = self.followers().map(|(_, progress)| progress.sent_through);
+        let sent = self.voters(core).map(|progress| progress.sent_through);
         let possible = reached_by(core.members.quorum() - 1, sent);
         if told > possible || core.now < self.commits_from {
             error!(

@@ -172,8 +172,8 @@ fn store<C: Command>(
             }
             first_new = Some(place);
         }
-        if let (Some(_), Some(command)) = (first_new, entry.command()) {
-            command
+        if first_new.is_some() {
+            entry
                 .check(id.index, &core.members)
                 .map_err(|problem| format!("{id}: {problem}"))?;
         }
@@ -189,6 +189,7 @@ fn store<C: Command>(
         for entry in &entries[place..] {
             core.log.append(core.now, entry.clone());
         }
+        core.follow_configuration();
     }
     if core.options.makes(Mistake::TruncateMatching) {
         core.log.truncate_after(last.index.max(core.log.commit()));
@@ -212,6 +213,10 @@ fn commit_on_route<C: Command>(
     receipts: &[Receipt],
     matched: Index,
 ) {
+    // If members change, only the leader knows the present quorum.
+    if core.options.members_change && !core.options.makes(Mistake::RouteIsNoQuorum) {
+        return;
+    }
     let mut holders = vec![(core.own(), matched)];
     for receipt in receipts {
         let follower = receipt.follower;

@@ -61,7 +61,12 @@ impl Transfer {
         max_bytes: usize,
         in_doubt: bool,
     ) -> SnapshotPart {
-        let Snapshot { last, spans, state } = &self.snapshot;
+        let Snapshot {
+            last,
+            spans,
+            configuration,
+            state,
+        } = &self.snapshot;
         self.sent_at = Some(now);
         self.tries = self.tries.saturating_add(1);
         if self.tries > 1 {
@@ -71,17 +76,20 @@ impl Transfer {
                 start: behind,
                 end: behind,
                 whole: None,
+                configuration: None,
                 in_doubt,
                 items: Vec::new(),
                 sent_at: now,
             };
         }
         let (items, end) = state.part(self.have, max_bytes);
+        let is_last = end == state.items();
         SnapshotPart {
             last: *last,
             start: self.have,
             end,
-            whole: (end == state.items()).then(|| spans.firsts().to_vec()),
+            configuration: configuration.clone().filter(|_| is_last).map(Box::new),
+            whole: is_last.then(|| spans.firsts().to_vec()),
             in_doubt,
             items,
             sent_at: now,

@@ -93,7 +93,7 @@ impl Campaign {
     }
 
     fn has_quorum<C: Command>(&self, core: &Core<C>) -> bool {
-        self.supporters.len() >= core.members.quorum()
+        core.members.is_quorum(|id| self.supporters.contains(&id))
     }
 
     fn record(&mut self, from: Id, response: VoteResponse) {
@@ -151,7 +151,7 @@ impl PreCandidate {
     }
 
     fn ask<C: Command>(&mut self, core: &mut Core<C>) {
-        let peers = core.members.peers().to_vec();
+        let peers = core.members.other_voters();
         self.campaign.ask(core, &peers, Body::PreVote);
     }
 
@@ -202,13 +202,17 @@ impl PreCandidate {
         from: Id,
         response: VoteResponse,
     ) -> Option<Transition> {
-        if self.votes.is_empty() || !response.granted || self.votes.contains(&from) {
+        // An entry of this term shows that another replica has won, and may have changed the quorum since.
+        let is_decided = core.log.last().term == core.term;
+        if is_decided || self.votes.is_empty() || !response.granted || self.votes.contains(&from) {
             return None;
         }
         self.votes.push(from);
-        (self.votes.len() >= core.members.quorum()).then(|| Transition::Lead {
-            known: std::mem::take(&mut self.campaign.known),
-        })
+        core.members
+            .is_quorum(|id| self.votes.contains(&id))
+            .then(|| Transition::Lead {
+                known: std::mem::take(&mut self.campaign.known),
+            })
     }
 
     /// Whether the leader is suspected to have failed.
@@ -244,7 +248,7 @@ impl PreCandidate {
     /// Whether there are no more responses to wait for. If only a suspected leader has not responded, the wait is
     /// shorter.
     fn has_heard_all<C: Command>(&self, core: &Core<C>) -> bool {
-        let peers = core.members.peers().len();
+        let peers = core.members.other_voters().len();
         let answered = self.campaign.answered.len();
         answered >= peers
             || core.timers.is_over(Timer::OtherResponses, core.now)
@@ -289,7 +293,7 @@ impl Candidate {
         // With stable storage all replicas are asked, because one that is storing a vote did not respond to the
         // pre-vote.
         let voters = match core.options.storage {
-            Storage::Stable => core.members.peers().to_vec(),
+            Storage::Stable => core.members.other_voters(),
             Storage::Memory => voters,
         };
         Candidate {

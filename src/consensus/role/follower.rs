@@ -51,7 +51,7 @@ impl Follower {
     /// before it stopped, so it behaves as if one had arrived now. In a cluster of one there can be no other leader,
     /// so it need not wait.
     pub(crate) fn at_restart<C: Command>(core: &mut Core<C>) -> Follower {
-        if core.term == Term(0) || core.members.peers().is_empty() {
+        if core.term == Term(0) || core.members.votes_alone() {
             return Follower::at_start(core);
         }
         let mut own = Follower::begin(core);

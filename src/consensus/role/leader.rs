@@ -19,7 +19,6 @@ use crate::consensus::fingerprint::Measure;
 use crate::consensus::lease::{self, Lease};
 use crate::consensus::message::{AppendResponse, Body};
 use crate::consensus::mistakes::Mistake;
-use crate::consensus::options::Options;
 use crate::consensus::replication::replicator::Replicator;
 use crate::consensus::timers::Timer;
 use crate::consensus::types::{Index, LogId};
@@ -106,7 +105,7 @@ impl Leader {
         core.log.commit_through(held);
     }
 
-    /// Hands the leadership over to a follower that holds the whole log, if there is one (thesis §3.10). That follower
+    /// Hands the leadership over to a voter that holds the whole log, if there is one (thesis §3.10). That follower
     /// starts an election immediately. As the new leader it need not wait for this leader's lease to end, because this
     /// leader gives its lease up. Returns whether a follower was asked.
     pub(crate) fn hand_over<C: Command>(&mut self, core: &mut Core<C>) -> bool {
@@ -115,7 +114,8 @@ impl Leader {
             return false;
         }
         let followers = self.replicator.followers();
-        let up_to_date = followers.filter(|(_, progress)| progress.matched == last);
+        let up_to_date = followers
+            .filter(|(id, progress)| core.members.is_voter(*id) && progress.matched == last);
         let heir = up_to_date.max_by_key(|(_, progress)| progress.heard_at);
         let Some((heir, _)) = heir else {
             return false;
@@ -128,7 +128,7 @@ impl Leader {
 
     /// The remaining duration of the lease; `None` if there is no lease.
     pub(crate) fn lease_left<C: Command>(&self, core: &Core<C>) -> Option<Duration> {
-        self.lease.left(core.now, &core.options)
+        self.lease.left(core)
     }
 
     /// Checks conditions that must hold after every step.
@@ -146,14 +146,14 @@ impl Leader {
     }
 
     /// Hashes the leader for the model checker.
-    pub(crate) fn fingerprint(
+    pub(crate) fn fingerprint<C: Command>(
         &self,
         measure: Measure,
-        options: &Options,
+        core: &Core<C>,
         hasher: &mut impl Hasher,
     ) {
         let Leader { replicator, lease } = self;
-        replicator.fingerprint(measure, options, hasher);
-        lease.fingerprint(measure, options, hasher);
+        replicator.fingerprint(measure, &core.options, hasher);
+        lease.fingerprint(measure, core, hasher);
     }
 }

@@ -56,6 +56,7 @@ struct Lives {
 pub(super) fn play(seed: u64, mistake: Option<Mistake>) -> Result<Counts, String> {
     let mut chance = Xoshiro256PlusPlus::seed_from_u64(seed);
     let settings = Settings {
+        first_format: crate::disk::header::FIRST_FORMAT,
         segment_bytes: chance.random_range(200..6_000),
         mistake,
     };

@@ -15,6 +15,7 @@ use crate::id::Id;
 
 /// The owner of the directories in these tests.
 pub(super) const WHOSE: Whose = Whose {
+    seed: None,
     cluster: 0xC1,
     replica: Id(2),
 };

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::member::{Answer, Batch, Connection, Member, Memory, Options, Request, empty_keyspace};
-use crate::redis::{Protocol, find, find_write};
+use crate::member::{Answer, Batch, Connection, Member, Memory, Options, Request};
+use crate::redis::{Keyspace, Protocol, find, find_write};
+use leasekv::consensus::Time;
 use leasekv::consensus::image::Image;
-use leasekv::consensus::{Members, Time};
 use leasekv::id::Id;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
@@ -83,9 +83,8 @@ impl Machines {
 
     pub(super) fn start(&mut self, place: usize) {
         let all: Vec<Id> = (0..self.members.len()).map(id).collect();
-        let peers: Vec<Id> = all.iter().copied().filter(|it| *it != id(place)).collect();
         let memory = self.members[place].disk.restored().map(|consensus| {
-            let mut store = empty_keyspace(&Members::new(id(place), &peers));
+            let mut store = Keyspace::new(7);
             if let Some(snapshot) = &consensus.snapshot {
                 let (items, _) = snapshot.state.part(0, usize::MAX);
                 store.take_in(&items).expect("it was frozen by a member");
@@ -98,7 +97,15 @@ impl Machines {
         });
         let addresses: BTreeMap<Id, String> = all.iter().map(|id| (*id, id.to_string())).collect();
         let (seed, now) = (place as u64 + self.asked, self.clock(place));
-        let member = Member::start(id(place), addresses, Options::default(), memory, seed, now);
+        let member = Member::start(
+            id(place),
+            addresses,
+            7,
+            Options::default(),
+            memory,
+            seed,
+            now,
+        );
         let mut member = member.expect("it has left that itself");
         member.allow_version(self.allowed_version);
         self.members[place].member = Some(member);

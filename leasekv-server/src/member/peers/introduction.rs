@@ -17,6 +17,9 @@ pub struct Introduction {
     pub state: State,
     /// The end of the sender's log.
     pub log: LogEnd,
+    /// The sender's address, once its log has a configuration. It is transmitted after the other fields, if at all.
+    #[serde(skip)]
+    pub address: Option<String>,
 }
 
 /// The end of a log.
@@ -51,6 +54,8 @@ pub enum Refusal {
     OldCopy,
     /// The member's directory is empty, although the member has had data before.
     Emptied,
+    /// The member was removed from the cluster.
+    Removed,
 }
 
 /// A message on an open connection that reports changes of the sender.

@@ -29,16 +29,18 @@ mod storing;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::Batch;
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use history::{History, Moment};
 use introduction::{Answer, Introduction, LogEnd, Notice, Refusal, State};
-use leasekv::consensus::Time;
+use leasekv::consensus::members::MAX_MEMBERS;
+use leasekv::consensus::{Consensus, Index, Members, Time};
 use leasekv::id::Id;
 pub use problem::Problem;
 use storing::Storing;
@@ -61,7 +63,15 @@ pub struct Peers {
     state: State,
     /// The end of this member's log.
     log: LogEnd,
-    /// Information about each other member.
+    /// The members by this member's log.
+    members: Members,
+    /// The members whose removal is committed.
+    removed: BTreeSet<Id>,
+    /// This member's address.
+    address: String,
+    /// Whether this member's log has a configuration.
+    is_configured: bool,
+    /// Information about each other member, including those that have connected and are not in this member's log yet.
     peers: BTreeMap<Id, Peer>,
     /// Whether any other member was ever known to have a log. It is stored, and never becomes `false` again.
     is_founded: bool,
@@ -78,6 +88,10 @@ pub struct Peers {
 struct Peer {
     /// The state of the connection to the member.
     link: Link,
+    /// The address at which the connection to the member was last opened.
+    linked_at: String,
+    /// The address in the member's last introduction.
+    address: Option<String>,
     /// The latest version of the log's contents that the member can read; `None` if it has not introduced itself.
     /// Members of release 3f83848 never introduce themselves.
     version: Option<u32>,
@@ -133,24 +147,34 @@ impl Peers {
     /// # Errors
     ///
     /// If a stored value cannot be decoded.
-    pub fn start(peers: &[Id], version: u32, kept: &Kept, now: Time) -> Result<Peers, String> {
+    pub fn start(
+        members: &Members,
+        address: String,
+        version: u32,
+        kept: &Kept,
+        now: Time,
+    ) -> Result<Peers, String> {
         let (mut history, is_founded): (History, bool) = read(kept, HISTORY)?;
         history.count(read(kept, COUNT)?);
         let moments: Vec<(Id, Moment)> = read(kept, MOMENTS)?;
-        let peer = |id: Id| {
-            let moment = moments.iter().find(|(other, _)| *other == id);
-            let peer = Peer {
-                moment: moment.map(|(_, moment)| *moment),
-                ..Peer::default()
-            };
-            (id, peer)
-        };
+        let mut peers: BTreeMap<Id, Peer> = members
+            .peers()
+            .iter()
+            .map(|id| (*id, Peer::default()))
+            .collect();
+        for (id, moment) in moments {
+            peers.entry(id).or_default().moment = Some(moment);
+        }
         Ok(Peers {
             version,
             history,
             state: State::default(),
             log: LogEnd::default(),
-            peers: peers.iter().map(|&id| peer(id)).collect(),
+            members: members.clone(),
+            removed: BTreeSet::new(),
+            address,
+            is_configured: false,
+            peers,
             is_founded,
             started_at: None,
             storing: Storing::new(now),
@@ -163,7 +187,7 @@ impl Peers {
     pub fn begin(&mut self, mark: u32) {
         self.history.begin(mark);
         self.storing.has_new_history = true;
-        self.note_write();
+        self.storing.has_written = true;
     }
 
     /// Returns the introduction of this member.
@@ -173,7 +197,86 @@ impl Peers {
             history: self.history.clone(),
             state: self.state,
             log: self.log,
+            address: self.is_configured.then(|| self.address.clone()),
         }
+    }
+
+    /// Takes the members, the end of the log and the followers' receipts from consensus.
+    pub(super) fn follow(&mut self, consensus: &Consensus<Batch>) {
+        let (log, members) = (consensus.log(), consensus.members());
+        self.is_configured = log.configuration().is_some();
+        let removed = log.configuration_at(log.commit()).map(|it| &it.removed);
+        let removed = removed.filter(|removed| removed.len() > self.removed.len());
+        if *members != self.members || removed.is_some() {
+            self.members = members.clone();
+            self.removed.extend(removed.into_iter().flatten());
+            self.peers.retain(|id, peer| {
+                let was_met = peer.version.is_some() || peer.moment.is_some();
+                members.is_peer(*id) || was_met && !self.removed.contains(id)
+            });
+            for id in members.peers() {
+                self.peers.entry(*id).or_default();
+            }
+        }
+        let end = |index: Index| LogEnd {
+            term: consensus.term().0,
+            index: index.0,
+        };
+        self.state.has_log = consensus.has_log();
+        self.set_log(end(log.last_index()));
+        for (id, index) in consensus.matched() {
+            self.note_acknowledged(id, end(index));
+        }
+    }
+
+    /// The members to which this member needs connections, in ascending order.
+    pub fn ids(&self) -> impl Iterator<Item = Id> {
+        self.peers.keys().copied()
+    }
+
+    /// Whether `id` is among [`ids`](Self::ids). Connections from and to all others must be closed, and their events
+    /// must not be reported.
+    pub fn knows(&self, id: Id) -> bool {
+        self.peers.contains_key(&id)
+    }
+
+    /// Whether the sender of an introduction may be a present or removed member, and can be [greeted](Self::greet).
+    /// An unknown sender whose log has a configuration may have joined by an entry that this member lacks. The number
+    /// of such senders is limited.
+    pub fn may_be_member(&self, from: Id, its: Option<&Introduction>) -> bool {
+        let is_other = from != self.members.own() && !from.is_unknown();
+        let has_room = self.peers.len() < 2 * MAX_MEMBERS;
+        self.knows(from)
+            || its.is_some_and(|its| {
+                self.removed.contains(&from) || is_other && has_room && its.address.is_some()
+            })
+    }
+
+    /// This member's address.
+    pub fn own_address(&self) -> &str {
+        &self.address
+    }
+
+    /// The address that each member has announced, including this one, and whether the address is known to work.
+    pub fn announced(&self) -> impl Iterator<Item = (Id, &str, bool)> {
+        let others = self.peers.iter().filter_map(|(id, peer)| {
+            let address = peer.address.as_deref()?;
+            Some((
+                *id,
+                address,
+                peer.is_reachable() && peer.linked_at == address,
+            ))
+        });
+        others.chain([(self.members.own(), self.own_address(), true)])
+    }
+
+    /// Whether this member was removed from the cluster. Its process must end then.
+    pub fn is_removed(&self) -> bool {
+        self.removed.contains(&self.members.own())
+            || self
+                .peers
+                .values()
+                .any(|peer| peer.refusal == Some(Refusal::Removed))
     }
 
     /// Sets this member's state.
@@ -195,8 +298,16 @@ impl Peers {
     /// Checks a member that has opened a connection, and returns the answer to its introduction. Members of release
     /// 3f83848 do not introduce themselves; they are accepted, and get no answer.
     pub fn greet(&mut self, from: Id, its: Option<&Introduction>) -> Option<Answer> {
+        if self.removed.contains(&from) {
+            return Some(Answer {
+                refusal: Some(Refusal::Removed),
+            });
+        }
         let refusal = its.and_then(|its| self.judge(from, its));
-        let peer = self.peer(from);
+        let peer = self.peers.entry(from).or_default();
+        if refusal.is_none() {
+            peer.address = its.and_then(|its| its.address.clone());
+        }
         peer.is_refused = refusal.is_some();
         peer.version = its.map(|its| its.version);
         peer.state = its.map(|its| its.state);
@@ -273,6 +384,11 @@ impl Peers {
         self.peer(to).link = link;
     }
 
+    /// Notes the address at which the connection to another member has opened.
+    pub fn note_linked_at(&mut self, to: Id, address: &str) {
+        address.clone_into(&mut self.peer(to).linked_at);
+    }
+
     fn note_log(&mut self, has_log: bool) {
         if has_log && !self.is_founded {
             self.is_founded = true;
@@ -291,8 +407,8 @@ impl Peers {
 
     /// Whether this member and the reachable ones are a majority.
     pub fn reaches_majority(&self) -> bool {
-        let reachable = self.peers.values().filter(|peer| peer.is_reachable());
-        reachable.count() >= self.peers.len().div_ceil(2)
+        self.members
+            .is_quorum(|id| id == self.members.own() || self.is_reachable(id))
     }
 
     /// Returns a member that this member has refused, if this member and the reachable ones are not a majority.
@@ -317,8 +433,21 @@ impl Peers {
         others.fold(self.version, u32::min)
     }
 
+    /// Returns a member that is known not to read `version` of the log's contents.
+    pub(super) fn below_version(&self, version: u32) -> Option<Id> {
+        let is_below = |peer: &Peer| {
+            peer.version
+                .map_or(peer.is_reachable(), |its| its < version)
+        };
+        let other = self
+            .peers
+            .iter()
+            .find_map(|(id, peer)| is_below(peer).then_some(*id));
+        other.or((self.version < version).then_some(self.members.own()))
+    }
+
     /// Whether members with empty logs may elect a leader: see
-    /// [`Member::allow_founding`](super::Member::allow_founding).
+    /// [`Consensus::allow_founding`].
     ///
     /// All reachable members must have reported that they have no data. Unreachable members are ignored, unless
     /// another member was ever known to have data: then all members must be reachable.
@@ -342,13 +471,17 @@ impl Peers {
     /// Whether writes must be refused for lack of disk space: at least one reachable member has too little, and the
     /// reachable members with enough space are no majority.
     pub fn lacks_room(&self) -> bool {
-        let others = self.peers.values().filter(|peer| peer.is_reachable());
-        let others = others.map(|peer| peer.state.is_some_and(|state| state.lacks_room));
-        let (short, roomy): (Vec<bool>, Vec<bool>) = others
-            .chain([self.state.lacks_room])
-            .partition(|is_short| *is_short);
-        let majority = self.peers.len().div_ceil(2) + 1;
-        !short.is_empty() && roomy.len() < majority
+        let is_short = |id: Id| match self.peers.get(&id) {
+            Some(peer) => peer
+                .is_reachable()
+                .then(|| peer.state.is_some_and(|state| state.lacks_room)),
+            None => Some(self.state.lacks_room),
+        };
+        self.members
+            .voters()
+            .iter()
+            .any(|id| is_short(*id) == Some(true))
+            && !self.members.is_quorum(|id| is_short(id) == Some(false))
     }
 
     /// The reason why this member does not take part in consensus, or does not found a cluster yet; `None` if there
@@ -370,7 +503,7 @@ impl Peers {
     }
 
     /// The refusal by another member, if there is one.
-    fn refused(&self) -> Option<Problem> {
+    pub fn refused(&self) -> Option<Problem> {
         let mut peers = self.peers.iter();
         peers.find_map(|(id, peer)| Some(Problem::Refused(*id, peer.refusal?)))
     }
@@ -391,7 +524,7 @@ impl Peers {
 
     /// Notes that the member is about to write to its directory.
     pub fn note_write(&mut self) {
-        self.storing.has_written = !self.peers.is_empty();
+        self.storing.has_written |= !self.peers.is_empty();
     }
 
     /// Returns the values that the driver must store now. It returns none until the previous ones are
@@ -460,6 +593,7 @@ pub fn refusal_of(from: Id, refusal: Refusal) -> String {
         Refusal::OldCopy => format!(
             "member {from} runs with an older copy of its directory; see its log for the remedy"
         ),
+        Refusal::Removed => format!("member {from} was removed from the cluster"),
         Refusal::Emptied => format!(
             "member {from} runs with an empty directory, and had another one before; see its log for the remedy"
         ),

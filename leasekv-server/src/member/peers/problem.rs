@@ -5,6 +5,8 @@ use std::fmt;
 use super::introduction::Refusal;
 use leasekv::id::Id;
 
+const REPLACE: &str = "start it with an empty directory, with --join and without --id, and run `leasekv-server member replace`";
+
 /// A reason why a member may not take part in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Problem {
@@ -22,17 +24,21 @@ impl fmt::Display for Problem {
             Problem::Refused(id, Refusal::OldCopy) => write!(
                 f,
                 "this directory is an older copy: member {id} has a record of later writes to it. Stop this member, put its latest directory \
-                 back, and start it again. If that is lost, the other members continue without this one"
+                 back, and start it again. If that is lost, {REPLACE}"
             ),
             Problem::Refused(id, Refusal::Emptied) => write!(
                 f,
                 "this directory is empty, but member {id} has a record of an earlier one. Stop this member, put its old \
-                 directory back, and start it again. If that is lost, the other members continue without this one"
+                 directory back, and start it again. If that is lost, {REPLACE}"
+            ),
+            Problem::Refused(id, Refusal::Removed) => write!(
+                f,
+                "member {id} reports that this member was removed from the cluster"
             ),
             Problem::Empty(id) => write!(
                 f,
                 "this directory is empty, but member {id} has data. A new member gets it from the leader in a moment. If this lasts, \
-                 most members have lost their directories: put them back, or stop member {id} and print its data with --dump"
+                 most members have lost their directories: put them back, or stop member {id} and run `leasekv-server member recover` there, or print its data with --dump"
             ),
             Problem::Unknown(id) => write!(
                 f,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::introduction::{LogEnd, Refusal, State};
 use super::{Kept, Link, Peers, Problem};
 use crate::redis::keyspace::clock::FIRST_VERSION;
+use leasekv::consensus::Members;
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
@@ -21,7 +22,7 @@ impl Member {
     /// Starts one of three members. `kept` are the values in its directory, which may be empty.
     fn start(id: u16, kept: &Kept, mark: u32) -> Member {
         let peers: Vec<Id> = (1..=3).filter(|it| *it != id).map(Id).collect();
-        let peers = Peers::start(&peers, 2, kept, NOW);
+        let peers = Peers::start(&Members::new(Id(id), &peers), String::new(), 2, kept, NOW);
         let mut member = Member {
             id: Id(id),
             peers: peers.expect("it has left that itself"),
@@ -108,7 +109,14 @@ fn a_version_is_used_once_all_members_have_said_that_they_read_it() {
     // Member 3 returns with release 3f83848, which sends no introduction.
     assert_eq!(one.peers.greet(Id(3), None), None);
     assert_eq!(one.peers.version(), FIRST_VERSION);
-    let alone = Peers::start(&[], 2, &Kept::new(), NOW).expect("nothing is kept");
+    let alone = Peers::start(
+        &Members::new(Id(1), &[]),
+        String::new(),
+        2,
+        &Kept::new(),
+        NOW,
+    )
+    .expect("nothing is kept");
     assert_eq!(alone.version(), 2);
 }
 

@@ -6,8 +6,7 @@ use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use crate::member::peers::Kept;
-use crate::member::peers::introduction::{LogEnd, State};
-use crate::member::{Batch, Member, Peers, empty_keyspace};
+use crate::member::{Batch, Member, Peers};
 use crate::redis::Keyspace;
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use leasekv::consensus::{Index, Members, RoleName, Time};
@@ -18,6 +17,9 @@ use leasekv::stored::codec;
 
 /// The maximum error of a clock's rate, in parts per billion.
 const DRIFT_PPB: u64 = 900_000;
+
+/// The seed for the hashes of keys.
+pub(super) const KEYSPACE_SEED: u64 = 7;
 
 /// A machine that runs one member.
 pub(super) struct Node {
@@ -56,7 +58,12 @@ impl Node {
         let rates = TRUE_RATE_PPB - DRIFT_PPB..=TRUE_RATE_PPB + DRIFT_PPB;
         Node {
             member: None,
-            peers: start_peers(peers, FIRST_VERSION, &Kept::new(), Time::ZERO),
+            peers: start_peers(
+                &Members::new(id, peers),
+                FIRST_VERSION,
+                &Kept::new(),
+                Time::ZERO,
+            ),
             kept: Kept::new(),
             may_speak: false,
             has_forgotten: false,
@@ -132,7 +139,14 @@ impl Node {
     /// Whether this member will refuse `peer` if `peer` returns with an old copy that has the values `copy`. Only
     /// durable information counts, because this member may lose power before `peer` returns.
     pub(super) fn refuses(&self, peer: Id, copy: &Kept) -> bool {
-        let start = |kept| start_peers(&[peer], FIRST_VERSION, kept, Time::ZERO);
+        let start = |kept| {
+            start_peers(
+                &Members::new(Id::UNKNOWN, &[peer]),
+                FIRST_VERSION,
+                kept,
+                Time::ZERO,
+            )
+        };
         let mut introduction = start(copy).introduction();
         introduction.state.has_log = true;
         let answer = start(&self.kept).greet(peer, Some(&introduction));
@@ -162,37 +176,18 @@ impl Node {
     /// Reads the directory for a new start of the member.
     pub(super) fn open(
         &mut self,
-        id: Id,
-        peers: &[Id],
         now: Duration,
         rng: &mut Xoshiro256PlusPlus,
     ) -> Found<Batch, Keyspace> {
-        let store = empty_keyspace(&Members::new(id, peers));
+        let store = Keyspace::new(KEYSPACE_SEED);
         self.disk.start(now, store, rng)
     }
 }
 
 /// Creates a member's information about the other members at its start.
-pub(super) fn start_peers(ids: &[Id], version: u32, kept: &Kept, now: Time) -> Peers {
-    Peers::start(ids, version, kept, now).expect("it was written by a member")
-}
-
-/// Updates a member's information about itself in `peers`.
-pub(super) fn inform(peers: &mut Peers, member: &Member) {
-    let consensus = member.consensus();
-    let term = consensus.term().0;
-    let log = |index: Index| LogEnd {
-        term,
-        index: index.0,
-    };
-    peers.set_state(State {
-        has_log: consensus.has_log(),
-        lacks_room: false,
-    });
-    peers.set_log(log(consensus.log().last_index()));
-    for (id, index) in consensus.matched() {
-        peers.note_acknowledged(id, log(index));
-    }
+pub(super) fn start_peers(members: &Members, version: u32, kept: &Kept, now: Time) -> Peers {
+    Peers::start(members, members.own().to_string(), version, kept, now)
+        .expect("it was written by a member")
 }
 
 /// Draws the error of a time-of-day clock in milliseconds: often small, sometimes hours.

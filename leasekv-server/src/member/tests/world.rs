@@ -7,7 +7,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use super::client::Client;
-use super::node::{Node, inform, start_peers};
+use super::node::{KEYSPACE_SEED, Node, start_peers};
 use super::things::Thing;
 use crate::member::peers::Link as Contact;
 use crate::member::peers::introduction::{self, Introduction, Notice};
@@ -357,7 +357,7 @@ impl World {
         let addresses = (0..size).map(|at| (id(at), id(at).to_string())).collect();
         let seed = self.rng.random();
         let node = &mut self.nodes[at];
-        let found = node.open(id(at), &peers(at, size), now, &mut self.rng);
+        let found = node.open(now, &mut self.rng);
         let (memory, kept) = match found {
             Found::Memory(memory, kept) => (memory.map(|memory| *memory), kept),
             Found::Refused(_) => return self.await_disk(at),
@@ -367,7 +367,15 @@ impl World {
         };
         let restored = memory.as_ref().map(|memory| memory.consensus.clone());
         let (clock, options) = (node.now(now), self.options.clone());
-        let member = Member::start(id(at), addresses, options, memory, seed, clock);
+        let member = Member::start(
+            id(at),
+            addresses,
+            KEYSPACE_SEED,
+            options,
+            memory,
+            seed,
+            clock,
+        );
         let member = member.expect("it has left that itself");
         if node.has_forgotten {
             self.promises.forget(id(at));
@@ -385,7 +393,7 @@ impl World {
             true => LATEST_VERSION,
             false => FIRST_VERSION,
         };
-        let mut peers = start_peers(&peers(at, size), version, &kept, clock);
+        let mut peers = start_peers(member.consensus().members(), version, &kept, clock);
         peers.begin(self.rng.random());
         self.nodes[at].begin(member, peers, kept);
         self.note(checked);
@@ -625,9 +633,7 @@ impl World {
         let Some(member) = &mut node.member else {
             return;
         };
-        inform(&mut node.peers, member);
-        member.allow_version(node.peers.version());
-        member.allow_founding(node.peers.may_found(now));
+        member.consult(now, &mut node.peers);
         member.advance(now, wall_ms);
         let consensus = member.consensus();
         let present = (consensus.role(), member.version(), consensus.leader());

@@ -1,10 +1,13 @@
 //! The log's clock, which shows the same time on all members and decides when keys expire. Also the version of the
 //! log's contents.
 
-/// The first version of the log's contents. In it, the log's time is the leader's time of day.
+/// The first version of the log's contents. In it, the log's time is the leader's time of day. From version 2 on, it
+/// does not depend on the time of day.
 pub const FIRST_VERSION: u32 = 1;
-/// The latest version of the log's contents. In it, the log's time does not depend on the leader's time of day.
-pub const LATEST_VERSION: u32 = 2;
+/// The first version whose log has the cluster's configuration.
+pub const CONFIGURED_VERSION: u32 = 3;
+/// The latest version of the log's contents.
+pub const LATEST_VERSION: u32 = 3;
 
 /// The state of the log's clock after an entry. Keys expire by this clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -97,6 +97,11 @@ impl Keyspace {
         }
     }
 
+    /// The seed for the hashes of keys.
+    pub fn seed(&self) -> u64 {
+        self.databases.seed()
+    }
+
     /// The log's time after the last write, in milliseconds. It never decreases.
     pub fn time_ms(&self) -> u64 {
         self.clock().ms

@@ -23,33 +23,42 @@ pub(super) struct Seen {
     pub(super) is_reachable: bool,
 }
 
-/// Returns all members, the master first.
+/// Returns the master, and then the other voters and this member. Other learners are left out, because they may have
+/// no keys yet.
 pub(super) fn members(shared: &Shared) -> Vec<Seen> {
-    let leader = shared.node.leader();
-    let addresses = shared.settings.addresses.iter();
-    let seen = addresses.map(|(&id, address)| {
-        let (host, port) = address.rsplit_once(':').unwrap_or((address, "0"));
-        Seen {
-            id,
-            name: node_id(&shared.node, id),
-            host: host.trim_matches(['[', ']']).to_owned(),
-            port: port.parse().unwrap_or_default(),
-            is_reachable: shared.node.is_reachable(id),
-        }
-    });
-    let mut seen: Vec<Seen> = seen.collect();
-    seen.sort_by_key(|member| member.id != leader);
-    seen
+    let (node, leader) = (&shared.node, shared.node.leader());
+    let mut ids = [
+        node.member.consensus().members().voters(),
+        &[leader, node.identity.id],
+    ]
+    .concat();
+    ids.sort_by_key(|id| (*id != leader, *id));
+    ids.dedup();
+    ids.into_iter().map(|id| seen(node, id)).collect()
+}
+
+pub(super) fn seen(node: &Node, id: Id) -> Seen {
+    let address = node
+        .address(id)
+        .and_then(|address| address.rsplit_once(':'));
+    let (host, port) = address.unwrap_or_default();
+    Seen {
+        id,
+        name: node_id(node, id),
+        host: host.trim_matches(['[', ']']).to_owned(),
+        port: port.parse().unwrap_or_default(),
+        is_reachable: node.is_reachable(id),
+    }
 }
 
 /// Returns a member's node ID. It has 40 hexadecimal digits, as in Redis: 32 of the cluster's ID and 8 of the member's
 /// ID.
 fn node_id(node: &Node, id: Id) -> String {
-    format!("{:032x}{:08x}", node.cluster, id.0)
+    format!("{:032x}{:08x}", node.identity.cluster, id.0)
 }
 
 pub(super) fn own_id(shared: &Shared) -> String {
-    node_id(&shared.node, shared.settings.id)
+    node_id(&shared.node, shared.node.identity.id)
 }
 
 pub(super) fn slots(shared: &Shared, reply: &mut Reply<'_>) {
@@ -119,7 +128,7 @@ pub(super) fn nodes(shared: &Shared) -> String {
             port,
             is_reachable,
         } = member;
-        let myself = if *id == shared.settings.id {
+        let myself = if *id == shared.node.identity.id {
             "myself,"
         } else {
             ""
@@ -144,7 +153,7 @@ pub(super) fn info(shared: &Shared, now: Time) -> String {
     };
     let failed = LAST_SLOT + 1 - served;
     let term = shared.node.member.consensus().term();
-    let count = shared.settings.addresses.len();
+    let count = members(shared).len();
     format!(
         "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:16384\r\ncluster_slots_ok:{served}\r\n\
          cluster_slots_pfail:0\r\ncluster_slots_fail:{failed}\r\ncluster_known_nodes:{count}\r\ncluster_size:1\r\n\

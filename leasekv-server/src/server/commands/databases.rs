@@ -10,10 +10,10 @@ use crate::server::Shared;
 const OUT_OF_RANGE: Error =
     Error::constant("ERR value is out of range, value must between -2147483648 and 2147483647");
 
-/// Returns the number of databases that clients can select. A member of a cluster has one database, as in Redis
-/// Cluster. A single server also has only one while its log must stay readable for the previous release.
+/// Returns the number of databases that clients can select. A store that has begun as a cluster has one, as in
+/// Redis Cluster. A single server also has only one while its log must stay readable for the previous release.
 pub(super) fn count(shared: &Shared) -> usize {
-    match is_cluster(shared) || is_held_back(shared) {
+    match !has_databases(shared) || is_held_back(shared) {
         true => 1,
         false => DATABASES,
     }
@@ -29,7 +29,19 @@ pub(super) fn mode(shared: &Shared) -> &'static str {
 }
 
 fn is_cluster(shared: &Shared) -> bool {
-    !shared.settings.peers().is_empty()
+    let members = shared.node.member.consensus().members();
+    !members.votes_alone() || !members.peers().is_empty()
+}
+
+/// Whether the store has begun as a single server. It keeps its databases when it grows to a cluster.
+fn has_databases(shared: &Shared) -> bool {
+    let node = &shared.node;
+    match node.member.consensus().log().configuration() {
+        Some(configuration) => configuration
+            .ids()
+            .any(|id| node.identity.is_only_founder(id)),
+        None => !is_cluster(shared),
+    }
 }
 
 fn is_held_back(shared: &Shared) -> bool {
@@ -57,7 +69,7 @@ pub(super) fn selected(args: &[&[u8]], shared: &Shared) -> Result<usize, Error> 
     let number =
         number.and_then(|text| text.parse().ok().filter(|it: &i64| it.to_string() == text));
     let number = i32::try_from(number.ok_or(Error::NOT_INTEGER)?).map_err(|_| OUT_OF_RANGE)?;
-    if number != 0 && is_cluster(shared) {
+    if number != 0 && !has_databases(shared) {
         return Err(Error::constant("ERR SELECT is not allowed in cluster mode"));
     }
     let database = usize::try_from(number).ok();

@@ -108,10 +108,11 @@ fn sections(shared: &Shared) -> [(&'static str, Lines); 8] {
 }
 
 fn replication(shared: &Shared) -> Lines {
-    let (settings, node) = (&shared.settings, &shared.node);
+    let node = &shared.node;
     let consensus = node.member.consensus();
     let leads = consensus.leads();
     let raft_role = match consensus.role() {
+        RoleName::Follower if !consensus.members().is_voter(node.identity.id) => "learner",
         RoleName::Follower => "follower",
         RoleName::PreCandidate => "pre-candidate",
         RoleName::Candidate => "candidate",
@@ -126,11 +127,11 @@ fn replication(shared: &Shared) -> Lines {
         .map_or("-1".to_owned(), |age| age.as_millis().to_string());
     let mut lines = vec![("role", (if leads { "master" } else { "slave" }).to_owned())];
     if leads {
-        let peers = settings.peers();
+        let peers = consensus.members().peers();
         let reached = peers.iter().filter(|&&peer| node.is_reachable(peer));
         lines.push(("connected_slaves", reached.count().to_string()));
     } else {
-        let master = settings.addresses.get(&node.leader());
+        let master = node.address(node.leader());
         let master = master.and_then(|address| address.rsplit_once(':'));
         let (host, port) = master.unwrap_or(("", "0"));
         let link = if consensus.leader().is_some() {
@@ -145,7 +146,7 @@ fn replication(shared: &Shared) -> Lines {
         ]);
     }
     lines.extend([
-        ("member", settings.id.to_string()),
+        ("member", node.identity.id.to_string()),
         ("leader", known),
         ("raft_role", raft_role.to_owned()),
         ("term", consensus.term().to_string()),

@@ -94,7 +94,7 @@ pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) ->
     if let Some(name) = name {
         caller.client.name = name;
     }
-    let leads = shared.node.leader() == shared.settings.id;
+    let leads = shared.node.leader() == shared.node.identity.id;
     let mode = databases::mode(shared);
     let number = i64::try_from(caller.number).unwrap_or(i64::MAX);
     caller.reply(|reply| {

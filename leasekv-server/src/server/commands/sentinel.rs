@@ -76,9 +76,7 @@ pub(super) fn sentinels(shared: &Shared, reply: &mut Reply<'_>) {
 /// Returns the messages that a Redis Sentinel sends when another master replaces `before`, each with its channel. Some
 /// clients subscribe to only one of the two channels.
 pub(super) fn messages(before: Id, shared: &Shared) -> [(&'static str, String); 2] {
-    let members = cluster::members(shared);
-    let before = members.iter().find(|member| member.id == before);
-    let (old, new) = (before.expect("a leader is a member"), &members[0]);
+    let [old, new] = [before, shared.node.leader()].map(|id| cluster::seen(&shared.node, id));
     let (old_host, old_port) = (&old.host, old.port);
     let new = format!("{} {}", new.host, new.port);
     [

@@ -6,15 +6,14 @@ use std::path::Path;
 
 use crate::member::{Memory, run_unheard};
 use crate::redis::Keyspace;
-use crate::server::directory::{empty_keyspace, starting};
+use crate::server::identity::{self, Identity};
 use crate::server::settings::Settings;
 use leasekv::disk::real::read_part;
 use leasekv::disk::{self, Files};
 use leasekv::stored::opening;
 
-/// Files in each data directory, as docs/disk.md describes them. A running server holds a lock on the file `lock`.
+/// The file on which a running server holds a lock.
 const LOCK: &str = "lock";
-const HEADER: &str = "header";
 
 /// Reads all keys from the directory in `settings`. Returns `None` if a server uses the directory. The result may
 /// contain writes from the end of the log that were never acknowledged: one member's directory does not show which of
@@ -27,7 +26,7 @@ pub(super) fn open(settings: &Settings) -> Result<Option<Keyspace>, String> {
     let path = &settings.data;
     let problem = |problem: &dyn std::fmt::Display| format!("--data {}: {problem}", path.display());
     fs::read_dir(path).map_err(|error| problem(&error))?;
-    if !path.join(HEADER).exists() {
+    if !identity::exists(settings) {
         return Err(problem(&"there is no store in this directory"));
     }
     // The lock prevents a server from starting while the files are read. If there is no lock file, the directory is a
@@ -38,14 +37,15 @@ pub(super) fn open(settings: &Settings) -> Result<Option<Keyspace>, String> {
         Some(Err(TryLockError::WouldBlock)) => return Ok(None),
         Some(Err(TryLockError::Error(error))) => return Err(problem(&error)),
     }
+    let identity = Identity::read(settings)?;
     let opened = opening::read(
         ReadOnly(path),
         disk::Settings::default(),
-        starting(settings),
+        identity.starting(),
     );
     let memory: Option<Memory> = opened?.1.memory;
     let Some(memory) = memory else {
-        return Ok(Some(empty_keyspace(settings)));
+        return Ok(Some(Keyspace::new(identity.seed)));
     };
     let mut keyspace = memory.store;
     for entry in &memory.consensus.entries {
@@ -58,7 +58,7 @@ pub(super) fn open(settings: &Settings) -> Result<Option<Keyspace>, String> {
 
 /// The files of a directory, read-only. Opening a directory repairs it and removes old files. Here these changes are
 /// ignored.
-struct ReadOnly<'a>(&'a Path);
+pub(crate) struct ReadOnly<'a>(pub &'a Path);
 
 impl Files for ReadOnly<'_> {
     type File = ();

@@ -1,0 +1,155 @@
+//! The leader's changes of the cluster's configuration: its members, their addresses, and the lease.
+
+use std::time::Duration;
+
+use ::log::info;
+
+use super::goal::{Goal, Health, Step, Unreached};
+use super::{Leadership, Member, Peers};
+use crate::redis::keyspace::clock::CONFIGURED_VERSION;
+use leasekv::consensus::{Change, Configuration};
+use leasekv::id::Id;
+
+impl Member {
+    /// Takes the next step towards a goal, and returns the ID of the new or removed member once the goal is reached.
+    ///
+    /// # Errors
+    ///
+    /// The reason why the goal is not reached.
+    pub fn pursue(&mut self, goal: &Goal, peers: &Peers) -> Result<Id, Unreached> {
+        let waiting = |reason: &str| Err(Unreached::Waiting(reason.to_owned()));
+        self.follow_leadership();
+        if !self.consensus.leads() || self.resigns_at.is_some() {
+            return waiting("a leader has to be elected");
+        }
+        if !self.consensus.may_configure() {
+            return waiting("a majority has to store the last change");
+        }
+        let Some(present) = self.consensus.log().configuration() else {
+            if let Some(old) = peers
+                .below_version(CONFIGURED_VERSION)
+                .filter(|_| self.log_time.version() < CONFIGURED_VERSION)
+            {
+                return Err(Unreached::Refused(format!(
+                    "member {old} runs an older release, or with --hold-version: upgrade it first"
+                )));
+            }
+            // A lost member never reports its version, and must not prevent its own replacement.
+            self.required_version = CONFIGURED_VERSION;
+            return waiting("the cluster switches to the present data format");
+        };
+        match goal.step(present, |id| self.health(id, peers)) {
+            Ok(Step::Reached(id)) => Ok(id),
+            Ok(Step::Configure(next)) if next.removed.contains(&self.id()) => {
+                let now = self.consensus.now();
+                self.resigns_at = Some(now);
+                self.steps_down_at = Some(now + 2 * self.patience());
+                waiting("the leader hands over to another member")
+            }
+            Ok(Step::Configure(next)) => {
+                self.consensus.configure(next);
+                waiting("a majority has to store the last change")
+            }
+            Err(unreached) => {
+                // Followers do not respond to heartbeats, so only a new entry shows which of them work.
+                self.requests.gathered.needs_time = true;
+                Err(unreached)
+            }
+        }
+    }
+
+    /// The time within which a working follower stores an entry.
+    fn patience(&self) -> Duration {
+        self.consensus.options().timing.quorum_doubt + 4 * self.pace.commit_time
+    }
+
+    /// The condition of a member, if this member leads.
+    pub fn health(&self, id: Id, peers: &Peers) -> Health {
+        let (consensus, log) = (&self.consensus, self.consensus.log());
+        let is_recent = |index| {
+            let age = log
+                .held_since(index)
+                .map(|since| consensus.now().since(since));
+            index >= log.base().index && age.is_some_and(|age| age < self.patience())
+        };
+        if id == self.id() {
+            Health::Current
+        } else if !peers.is_reachable(id) || consensus.is_silent(id, self.patience()) {
+            Health::Lost
+        } else if consensus
+            .matched()
+            .any(|(other, index)| other == id && is_recent(index))
+        {
+            Health::Current
+        } else {
+            Health::Behind
+        }
+    }
+
+    /// Logs the first configuration as soon as the log's version allows it, and later adapts the lease to the time
+    /// that commits take.
+    pub(super) fn tend_configuration(&mut self) {
+        if self.version() < CONFIGURED_VERSION || !self.may_configure() {
+            return;
+        }
+        let (present, longest) = (self.consensus.lease(), self.options.consensus.timing.lease);
+        let lease = match self.consensus.members().votes_alone() {
+            // No other member can take over, so a short lease would only cost syncs.
+            true => longest,
+            false => self.pace.lease(present, longest),
+        };
+        if self.consensus.log().configuration().is_none() {
+            let founders = self.consensus.members().voters().iter();
+            let addresses = founders.map(|id| (*id, self.addresses[id].clone()));
+            self.consensus
+                .configure(Configuration::first(addresses, lease));
+        } else if lease != present {
+            self.change(&Change::Lease(lease));
+        }
+    }
+
+    /// Notes the addresses that members have announced. The leader logs each new one that is known to work.
+    pub(super) fn follow_addresses(&mut self, peers: &Peers) {
+        for (id, address, works) in peers.announced() {
+            self.addresses
+                .entry(id)
+                .or_insert_with(|| address.to_owned());
+            let seat = self
+                .consensus
+                .log()
+                .configuration()
+                .and_then(|it| it.seats.get(&id));
+            if works && seat.is_some_and(|seat| seat.address != address) && self.may_configure() {
+                self.change(&Change::Move(id, address.to_owned()));
+            }
+        }
+    }
+
+    fn may_configure(&self) -> bool {
+        matches!(self.leadership, Leadership::Leading(_)) && self.consensus.may_configure()
+    }
+
+    fn change(&mut self, change: &Change) {
+        if let Some(Ok(next)) = self
+            .consensus
+            .log()
+            .configuration()
+            .map(|it| it.after(change))
+        {
+            info!("changing the configuration: {next}");
+            self.consensus.configure(next);
+        }
+    }
+
+    /// The address of a member, as "host:port"; `None` if it is unknown.
+    pub fn address(&self, id: Id) -> Option<&str> {
+        let seat = self
+            .consensus
+            .log()
+            .configuration()
+            .and_then(|it| it.seats.get(&id));
+        seat.map(|seat| &seat.address)
+            .or_else(|| self.addresses.get(&id))
+            .map(String::as_str)
+    }
+}

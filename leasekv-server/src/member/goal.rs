@@ -1,0 +1,271 @@
+//! Goals for the cluster's members, and the next change of the configuration that each one needs.
+//!
+//! A goal is stored nowhere. The operator's program repeats it until it is reached, and each time the leader derives
+//! the next step from the present configuration. So a goal can be repeated after any failure, and at any leader.
+
+use leasekv::consensus::{Change, Configuration};
+use leasekv::id::Id;
+
+/// A state that the cluster's members are to reach.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Goal {
+    /// A new server is a learner.
+    Join {
+        /// The ID that the server asks for; `None` for any unused one.
+        id: Option<Id>,
+        /// The server's address.
+        address: String,
+        /// A random number that identifies the request.
+        ticket: u64,
+    },
+    /// A learner has a vote.
+    Add(Id),
+    /// A member is removed.
+    Remove(Id),
+    /// A learner has a vote, and another member is removed.
+    Replace {
+        /// The member to remove.
+        old: Id,
+        /// The learner.
+        new: Id,
+    },
+}
+
+/// A member's condition from the leader's point of view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    /// The member has stored a recent entry.
+    Current,
+    /// The member responds, but has not stored a recent entry yet.
+    Behind,
+    /// The member cannot be reached, is refused, or does not respond.
+    Lost,
+}
+
+/// The reason why a goal is not reached, for the operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unreached {
+    /// The goal should be repeated in a moment.
+    Waiting(String),
+    /// The goal is impossible or unsafe.
+    Refused(String),
+}
+
+/// The next step towards a goal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// The goal is reached. The ID is that of the new member, or else of the removed one.
+    Reached(Id),
+    /// This configuration must be logged.
+    Configure(Configuration),
+}
+
+impl Goal {
+    /// The next step from the committed configuration `present`. A change is only made if a quorum of the new
+    /// configuration is current, so that writes need not wait.
+    pub(super) fn step(
+        &self,
+        present: &Configuration,
+        health: impl Fn(Id) -> Health,
+    ) -> Result<Step, Unreached> {
+        if let Some(id) = self.reached(present) {
+            return Ok(Step::Reached(id));
+        }
+        let change = self.change(present, &health)?;
+        let next = present.after(&change).map_err(Unreached::Refused)?;
+        let members = next.members(Id::UNKNOWN);
+        if members.is_quorum(|id| health(id) == Health::Current) {
+            return Ok(Step::Configure(next));
+        }
+        if members.is_quorum(|id| health(id) != Health::Lost) {
+            return Err(Unreached::Waiting(
+                "a majority has to store the latest writes".to_owned(),
+            ));
+        }
+        let lost = next.voters().filter(|id| health(*id) == Health::Lost);
+        let lost: Vec<String> = lost.map(|id| id.to_string()).collect();
+        let reason = format!(
+            "the cluster would have no working majority, because these members do not respond: {}",
+            lost.join(", ")
+        );
+        Err(match self {
+            Goal::Remove(_) => Unreached::Refused(reason),
+            _ => Unreached::Waiting(reason),
+        })
+    }
+
+    fn reached(&self, present: &Configuration) -> Option<Id> {
+        let is_removed = |id| present.removed.contains(&id);
+        match *self {
+            Goal::Join { ticket, .. } => {
+                let mut seats = present.seats.iter();
+                seats.find_map(|(id, seat)| (seat.ticket == Some(ticket)).then_some(*id))
+            }
+            Goal::Add(id) => votes(present, id).then_some(id),
+            Goal::Remove(id) => is_removed(id).then_some(id),
+            Goal::Replace { old, new } => (is_removed(old) && votes(present, new)).then_some(new),
+        }
+    }
+
+    fn change(
+        &self,
+        present: &Configuration,
+        health: impl Fn(Id) -> Health,
+    ) -> Result<Change, Unreached> {
+        let promote = |id| {
+            let change = Change::Promote(id);
+            present.after(&change).map_err(Unreached::Refused)?;
+            match health(id) {
+                Health::Current => Ok(change),
+                Health::Behind => Err(Unreached::Waiting(format!("member {id} is catching up"))),
+                Health::Lost => Err(Unreached::Waiting(format!("member {id} does not respond"))),
+            }
+        };
+        match *self {
+            Goal::Join {
+                id,
+                ref address,
+                ticket,
+            } => {
+                if let Some(id) = id.filter(|id| present.has_used(*id)) {
+                    return Err(Unreached::Refused(format!(
+                        "the ID {id} belongs to a present or removed member; start without --id to get a new one"
+                    )));
+                }
+                for (&other, seat) in present
+                    .seats
+                    .iter()
+                    .filter(|(_, seat)| seat.address == *address)
+                {
+                    if health(other) != Health::Lost {
+                        return Err(Unreached::Waiting(format!(
+                            "member {other} still responds at {address}"
+                        )));
+                    }
+                    // A learner at this address is left over from an earlier attempt to join.
+                    if !seat.is_voter {
+                        return Ok(Change::Remove(other));
+                    }
+                }
+                let id = id.unwrap_or_else(|| present.unused_id());
+                Ok(Change::Join {
+                    id,
+                    address: address.clone(),
+                    ticket,
+                })
+            }
+            Goal::Add(id) => promote(id),
+            Goal::Remove(id) => Ok(Change::Remove(id)),
+            Goal::Replace { old, new } if old == new => Err(Unreached::Refused(format!(
+                "member {old} cannot replace itself"
+            ))),
+            Goal::Replace { old, .. } if !present.has_used(old) => {
+                Err(Unreached::Refused(format!("there is no member {old}")))
+            }
+            Goal::Replace { new, .. }
+                if present
+                    .seats
+                    .get(&new)
+                    .is_some_and(|seat| seat.ticket.is_none()) =>
+            {
+                Err(Unreached::Refused(format!(
+                    "member {new} is not new: it is one of the cluster's first members"
+                )))
+            }
+            Goal::Replace { old, new } => {
+                let promotion = promote(new)?;
+                // A lost member is removed first: with it, a further voter would only raise the quorum.
+                let is_lost = present.seats.contains_key(&old) && health(old) == Health::Lost;
+                match is_lost || votes(present, new) {
+                    true => Ok(Change::Remove(old)),
+                    false => Ok(promotion),
+                }
+            }
+        }
+    }
+}
+
+fn votes(configuration: &Configuration, id: Id) -> bool {
+    configuration.voters().any(|voter| voter == id)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    const REPLACE: Goal = Goal::Replace {
+        old: Id(2),
+        new: Id(4),
+    };
+
+    fn join(ticket: u64) -> Goal {
+        Goal::Join {
+            id: None,
+            address: "new:1".to_owned(),
+            ticket,
+        }
+    }
+
+    fn three_and_a_learner() -> Configuration {
+        let addresses = (1..=3).map(|id| (Id(id), format!("old:{id}")));
+        let mut present = Configuration::first(addresses, Duration::from_secs(1));
+        assert_eq!(reach(&mut present, &join(7), &[]), Ok(vec![3]));
+        present
+    }
+
+    /// Takes all steps to a goal, and returns the number of voters after each.
+    fn reach(
+        present: &mut Configuration,
+        goal: &Goal,
+        lost: &[u16],
+    ) -> Result<Vec<usize>, Unreached> {
+        let health = |id: Id| match lost.contains(&id.0) {
+            true => Health::Lost,
+            false => Health::Current,
+        };
+        let mut sizes = Vec::new();
+        while let Step::Configure(next) = goal.step(present, health)? {
+            sizes.push(next.voters().count());
+            *present = next;
+        }
+        Ok(sizes)
+    }
+
+    #[test]
+    fn a_lost_member_is_removed_first_and_a_living_one_last() {
+        assert_eq!(
+            reach(&mut three_and_a_learner(), &REPLACE, &[2]),
+            Ok(vec![2, 3])
+        );
+        assert_eq!(
+            reach(&mut three_and_a_learner(), &REPLACE, &[]),
+            Ok(vec![4, 3])
+        );
+    }
+
+    #[test]
+    fn no_member_is_removed_before_its_replacement_has_caught_up() {
+        let mut present = three_and_a_learner();
+        assert!(matches!(
+            reach(&mut present, &REPLACE, &[2, 4]),
+            Err(Unreached::Waiting(_))
+        ));
+        assert_eq!(present, three_and_a_learner());
+    }
+
+    #[test]
+    fn a_removal_that_would_stop_the_cluster_is_refused() {
+        let removed = reach(&mut three_and_a_learner(), &Goal::Remove(Id(3)), &[2]);
+        assert!(matches!(removed, Err(Unreached::Refused(_))));
+    }
+
+    #[test]
+    fn a_server_that_joins_again_without_its_directory_gets_another_id() {
+        let mut present = three_and_a_learner();
+        assert_eq!(reach(&mut present, &join(7), &[4]), Ok(vec![]));
+        assert_eq!(reach(&mut present, &join(8), &[4]), Ok(vec![3, 3]));
+        assert!(present.removed.contains(&Id(4)) && present.seats.contains_key(&Id(5)));
+    }
+}

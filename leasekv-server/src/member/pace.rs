@@ -1,0 +1,77 @@
+//! The time that commits take, and the duration of the lease that suits it.
+//!
+//! After the failure of a leader, nothing is committed until its lease has ended. So a short lease makes outages
+//! short. But a lease begins when an entry is created, and can only be used once the entry is committed. If commits
+//! take too long for the lease, reads have to wait for the log.
+
+use std::time::Duration;
+
+use super::batch::Batch;
+use leasekv::consensus::{Consensus, Index, Time};
+
+/// The shortest lease. An election takes about half of it, and a leader with readers syncs twice in each lease.
+const SHORTEST_LEASE: Duration = Duration::from_millis(80);
+/// The minimum number of commits that fit into a lease.
+const COMMITS_PER_LEASE: u32 = 4;
+/// The number of commits over which their time is averaged.
+const SMOOTHING: u32 = 16;
+
+/// The average time from the creation of an entry until it is committed.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    pub commit_time: Duration,
+    /// The entry whose commit is being timed, and the time of its creation.
+    timed: Option<(Index, Time)>,
+}
+
+impl Pace {
+    /// Times one entry after the other. Called at the end of each step.
+    pub(super) fn measure(&mut self, consensus: &Consensus<Batch>) {
+        let (log, now) = (consensus.log(), consensus.now());
+        // The first commit of a term also waits for the previous leader's lease.
+        if !consensus.leads() || !consensus.is_up_to_date() {
+            self.timed = None;
+            return;
+        }
+        if let Some((_, since)) = self.timed.take_if(|(index, _)| *index <= log.commit()) {
+            // A single stall must not determine the average for long.
+            let time = now.since(since).min(SHORTEST_LEASE + 4 * self.commit_time);
+            self.commit_time = (self.commit_time * (SMOOTHING - 1) + time) / SMOOTHING;
+        }
+        let last = log.last_index();
+        if self.timed.is_none() && last > log.commit() {
+            self.timed = log.held_since(last).map(|since| (last, since));
+        }
+    }
+
+    /// The lease that should follow the `present` one. It only becomes shorter if the shorter one would also suit
+    /// commits that take twice as long, so that it does not change back and forth.
+    pub(super) fn lease(&self, present: Duration, longest: Duration) -> Duration {
+        let suiting = |time| {
+            let mut leases = [SHORTEST_LEASE, 2 * SHORTEST_LEASE].into_iter();
+            let lease = leases.find(|lease| *lease >= COMMITS_PER_LEASE * time);
+            lease.unwrap_or(longest).min(longest)
+        };
+        present.clamp(suiting(self.commit_time), suiting(2 * self.commit_time))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lease_grows_with_the_commit_time_and_shrinks_later() {
+        let longest = Duration::from_millis(350);
+        let mut lease = longest;
+        let leases = [1, 19, 21, 19, 1_000, 30, 19, 9].map(|ms| {
+            let pace = Pace {
+                commit_time: Duration::from_millis(ms),
+                timed: None,
+            };
+            lease = pace.lease(lease, longest);
+            lease.as_millis()
+        });
+        assert_eq!(leases, [80, 80, 160, 160, 350, 350, 160, 80]);
+    }
+}

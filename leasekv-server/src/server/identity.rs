@@ -1,0 +1,81 @@
+//! The identity of a member: its ID, its cluster's ID, and the seed of its keyspace.
+//!
+//! The first members of a cluster derive it from the options. A member that joins later receives it from the leader.
+//! From then on it is in the header of the data directory.
+
+use std::collections::BTreeMap;
+
+use super::dump::files::ReadOnly;
+use super::settings::Settings;
+use crate::member;
+use crate::redis::Keyspace;
+use leasekv::disk::{Whose, header};
+use leasekv::id::Id;
+use leasekv::stored::opening::{self, LOG_BYTES, Starting};
+
+/// The identity of a member.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// The member's ID.
+    pub id: Id,
+    /// The cluster's ID.
+    pub cluster: u128,
+    /// The seed for the hashes of keys. It is a hash of the IDs of the cluster's first members.
+    pub seed: u64,
+    /// The cluster's first members and their addresses, which count until the log has a configuration. Empty if the
+    /// options name other members than these.
+    pub founders: BTreeMap<Id, String>,
+}
+
+/// Whether the data directory belongs to a member already.
+pub fn exists(settings: &Settings) -> bool {
+    settings.data.join("header").exists()
+}
+
+impl Identity {
+    /// Reads the identity from the data directory. What is not stored there is derived from the options. Opening the
+    /// directory fails later if `--id` or `--cluster` contradict it.
+    ///
+    /// # Errors
+    ///
+    /// An error message: the directory's header cannot be read.
+    pub fn read(settings: &Settings) -> Result<Identity, String> {
+        let stored = exists(settings).then(|| header::owner(ReadOnly(&settings.data)));
+        let stored = stored.transpose().map_err(|error| error.to_string())?;
+        let id = settings.id.or(stored.map(|it| it.replica)).unwrap_or(Id(1));
+        let mut founders = settings.peers.clone();
+        founders.insert(id, settings.own_address(id, None));
+        let derived = opening::whose(id, member::founders(id, &founders).peers()).cluster;
+        // A directory without a seed has no configuration either. The options must then name its members.
+        let stored = stored.and_then(|it| Some((it.cluster, it.seed?)));
+        let (cluster, seed) = stored.unwrap_or((derived, derived as u64));
+        if seed != derived as u64 {
+            founders.clear();
+        }
+        Ok(Identity {
+            id,
+            cluster: settings.cluster.unwrap_or(cluster),
+            seed,
+            founders,
+        })
+    }
+
+    /// Whether the member `id` has founded the cluster as a single server.
+    pub fn is_only_founder(&self, id: Id) -> bool {
+        opening::whose(id, &[]).cluster as u64 == self.seed
+    }
+
+    /// Returns the parameters for opening the data directory.
+    pub fn starting(&self) -> Starting<Keyspace> {
+        Starting {
+            whose: Whose {
+                cluster: self.cluster,
+                replica: self.id,
+                seed: Some(self.seed),
+            },
+            members: member::founders(self.id, &self.founders),
+            store: Keyspace::new(self.seed),
+            log_bytes: LOG_BYTES,
+        }
+    }
+}

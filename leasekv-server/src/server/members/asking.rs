@@ -1,0 +1,195 @@
+//! Repeats a request about members until the leader has carried it out.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use log::info;
+
+use super::{COMMAND, TRY_AGAIN};
+use crate::server::remote::{Server, Trouble};
+use crate::server::settings::{Settings, read_address, read_id};
+use leasekv::disk::header::LATEST_FORMAT;
+use leasekv::disk::real::RealFiles;
+use leasekv::disk::{self, Directory, Whose};
+
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(40);
+/// The longest wait for a connection or a reply, after which another member is tried.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// The time for which a new member tries to join.
+const JOIN_PATIENCE: Duration = Duration::from_secs(60);
+/// The minimum interval between two reports on the reason for waiting.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The maximum number of known addresses. Beyond it, those that would be tried last are dropped.
+const MAX_ADDRESSES: usize = 64;
+
+/// Sends the operator's request to the cluster of the members `at`, and returns the text of the reply. `report` is
+/// told why the request has to wait.
+///
+/// # Errors
+///
+/// An error message: no member can be reached, the leader refuses, or `timeout` has passed.
+pub fn ask(
+    at: Vec<String>,
+    request: &[&str],
+    settings: &Settings,
+    timeout: Duration,
+    report: impl Fn(&str),
+) -> Result<String, String> {
+    let mut cluster = Cluster {
+        addresses: at.into(),
+        settings,
+        until: Instant::now() + timeout,
+        is_patient: false,
+    };
+    let list = cluster.insist(&["LIST"], &report)?;
+    if request == ["LIST"] {
+        return Ok(list);
+    }
+    // The member that has answered may fail, or be the one that is removed.
+    cluster
+        .addresses
+        .extend(list.split_whitespace().filter_map(read_address));
+    cluster.insist(request, &report)
+}
+
+/// Joins the cluster that `--join` names as a learner, and creates the data directory.
+///
+/// # Errors
+///
+/// An error message: the cluster cannot be reached or refuses, or the directory cannot be created.
+pub fn join(settings: &Settings) -> Result<(), String> {
+    // The lock is taken first, so that an unusable directory leaves no learner behind.
+    let files = RealFiles::lock(&settings.data).map_err(|error| error.to_string())?;
+    let address = settings
+        .advertise
+        .clone()
+        .unwrap_or_else(|| settings.listen.to_string());
+    let others: VecDeque<String> = settings
+        .join
+        .iter()
+        .filter(|other| **other != address)
+        .cloned()
+        .collect();
+    if others.is_empty() {
+        return Err(format!(
+            "--join {address}: expected the address of another member"
+        ));
+    }
+    let mut cluster = Cluster {
+        addresses: others,
+        settings,
+        until: Instant::now() + JOIN_PATIENCE,
+        is_patient: true,
+    };
+    let (ticket, wanted) = (
+        rand::random::<u64>().to_string(),
+        settings.id.map(|id| id.to_string()),
+    );
+    let mut request = vec!["JOIN", &address, &ticket];
+    request.extend(wanted.as_deref());
+    let reply = cluster.insist(&request, |reason| info!("waiting to join: {reason}"));
+    let reply = reply.map_err(|problem| format!("--join: {problem}"))?;
+    let whose = read_owner(&reply).ok_or_else(|| format!("--join: unexpected reply {reply:?}"))?;
+    let latest = disk::Settings {
+        first_format: LATEST_FORMAT,
+        ..disk::Settings::default()
+    };
+    Directory::open_in(files, whose, latest, |_| Ok(())).map_err(|error| error.to_string())?;
+    let id = whose.replica;
+    info!(
+        "joined as member {id}, without a vote; `leasekv-server member add {id}` or `member replace OLD {id}` gives it one"
+    );
+    Ok(())
+}
+
+fn read_owner(reply: &str) -> Option<Whose> {
+    let mut words = reply.split(' ');
+    Some(Whose {
+        replica: read_id(words.next()?)?,
+        cluster: u128::from_str_radix(words.next()?, 16).ok()?,
+        seed: Some(u64::from_str_radix(words.next()?, 16).ok()?),
+    })
+}
+
+/// The members that can be asked.
+struct Cluster<'s> {
+    /// The members' addresses, in the order in which they are tried. Never empty.
+    addresses: VecDeque<String>,
+    settings: &'s Settings,
+    /// The time at which to give up.
+    until: Instant,
+    /// Whether to go on if no member can be reached. For the operator this begins with the first reply, so that a
+    /// mistyped address is reported immediately.
+    is_patient: bool,
+}
+
+impl Cluster<'_> {
+    fn insist(&mut self, request: &[&str], report: impl Fn(&str)) -> Result<String, String> {
+        let request = [&[COMMAND], request].concat();
+        let mut reported = (Instant::now(), String::new());
+        let (mut reason, mut failures) = (String::new(), 0);
+        loop {
+            let address = self.addresses[0].clone();
+            let server = Server::find(&address, self.settings, PATIENCE);
+            // The next attempt goes to another member, because this one may be cut off from the majority.
+            self.addresses.rotate_left(1);
+            match server.and_then(|mut server| server.ask(&request)) {
+                Ok(text) => {
+                    self.prefer(&address);
+                    return Ok(text);
+                }
+                Err(Trouble::Connection(problem)) => {
+                    failures += 1;
+                    let are_all_down = failures >= self.addresses.len();
+                    if are_all_down || reason.is_empty() {
+                        reason = format!("the server at {address} cannot be reached: {problem}");
+                    }
+                    if are_all_down && !self.is_patient {
+                        return Err(reason);
+                    }
+                }
+                Err(Trouble::Reply(error)) => {
+                    failures = 0;
+                    if let Some(leader) = error.strip_prefix("MOVED 0 ") {
+                        self.prefer(leader);
+                    } else if let Some(waiting) = error.strip_prefix(TRY_AGAIN) {
+                        waiting.clone_into(&mut reason);
+                    } else {
+                        return Err(explained(&error, &address));
+                    }
+                }
+            }
+            if Instant::now() >= self.until {
+                return Err(format!("timed out, and it is safe to try again: {reason}"));
+            }
+            if reported.0.elapsed() >= REPORT_INTERVAL && reported.1 != reason {
+                report(&reason);
+                reported = (Instant::now(), reason.clone());
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    /// Makes `address` the next one to try, after a member has replied.
+    fn prefer(&mut self, address: &str) {
+        self.is_patient = true;
+        self.addresses.retain(|other| other != address);
+        self.addresses.push_front(address.to_owned());
+        self.addresses.truncate(MAX_ADDRESSES);
+    }
+}
+
+/// Turns a server's error into a message for the operator.
+fn explained(error: &str, address: &str) -> String {
+    match error.split_once(' ') {
+        Some(("ERR", reason)) if reason.starts_with("unknown command") => {
+            format!("the server at {address} is of an older release, or is no leasekv-server")
+        }
+        Some(("ERR", reason)) => reason.to_owned(),
+        Some(("NOAUTH" | "WRONGPASS", _)) => format!(
+            "the server at {address} needs its password, from --password-file FILE or LEASEKV_PASSWORD: {error}"
+        ),
+        _ => format!("the server at {address}: {error}"),
+    }
+}

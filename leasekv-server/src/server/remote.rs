@@ -1,0 +1,186 @@
+//! A blocking connection to a server, for `--dump`, `--join` and `leasekv-server member`.
+
+use std::fmt;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::time::Duration;
+
+use super::settings::Settings;
+use super::tls;
+
+/// The maximum length of a line or a text in a reply. All expected ones are shorter.
+const MAX_BYTES: u64 = 16 << 10;
+
+/// The reason why a request has failed.
+#[derive(Debug)]
+pub(super) enum Trouble {
+    /// The server cannot be reached, or the connection has broken.
+    Connection(String),
+    /// The server has replied with this error.
+    Reply(String),
+}
+
+impl From<io::Error> for Trouble {
+    fn from(error: io::Error) -> Trouble {
+        Trouble::Connection(match error.kind() {
+            ErrorKind::WouldBlock => "it does not reply".to_owned(),
+            _ => error.to_string(),
+        })
+    }
+}
+
+impl fmt::Display for Trouble {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Trouble::Connection(text) | Trouble::Reply(text)) = self;
+        f.write_str(text)
+    }
+}
+
+/// Returns the address for connecting to a server on this machine that listens on `listen`. For a server that listens
+/// on all interfaces, this is the loopback address.
+pub fn own_address(mut listen: SocketAddr) -> SocketAddr {
+    match listen.ip() {
+        ip if !ip.is_unspecified() => {}
+        IpAddr::V4(_) => listen.set_ip(Ipv4Addr::LOCALHOST.into()),
+        IpAddr::V6(_) => listen.set_ip(Ipv6Addr::LOCALHOST.into()),
+    }
+    listen
+}
+
+/// Resolves an address of the form "host:port".
+fn resolve(address: &str) -> Result<SocketAddr, String> {
+    let (host, port) = address.rsplit_once(':').ok_or("it has no port")?;
+    let host = host.trim_matches(['[', ']']);
+    let port = port.parse::<u16>().map_err(|error| error.to_string())?;
+    let found = (host, port).to_socket_addrs();
+    let found = found.map_err(|error| error.to_string())?.next();
+    found.ok_or_else(|| "the name has no address".to_owned())
+}
+
+trait Wire: Read + Write {}
+
+impl<T: Read + Write> Wire for T {}
+
+/// A connection to a server, after authentication.
+pub(super) struct Server {
+    pub address: SocketAddr,
+    wire: BufReader<Box<dyn Wire>>,
+}
+
+impl Server {
+    /// Looks up an address of the form "host:port", and [connects](Self::connect) to it.
+    pub(super) fn find(
+        name: &str,
+        settings: &Settings,
+        patience: Duration,
+    ) -> Result<Server, Trouble> {
+        Server::connect(
+            resolve(name).map_err(Trouble::Connection)?,
+            name,
+            settings,
+            patience,
+        )
+    }
+
+    /// Connects to `address` and sends the password, if there is one. `name` is the address that the members use for
+    /// this server, as "host:port". With TLS, the server's certificate must be valid for this host.
+    /// `patience` is the longest wait for the connection, and for each read or write.
+    pub(super) fn connect(
+        address: SocketAddr,
+        name: &str,
+        settings: &Settings,
+        patience: Duration,
+    ) -> Result<Server, Trouble> {
+        let socket = TcpStream::connect_timeout(&address, patience)?;
+        socket.set_read_timeout(Some(patience))?;
+        socket.set_write_timeout(Some(patience))?;
+        socket.set_nodelay(true)?;
+        let wire: Box<dyn Wire> = match &settings.tls {
+            Some(files) => Box::new(tls::ask(files, socket, name).map_err(Trouble::Connection)?),
+            None => Box::new(socket),
+        };
+        let mut server = Server {
+            address,
+            wire: BufReader::new(wire),
+        };
+        let asked = match &settings.password {
+            Some(password) => server.ask(&["AUTH", password.text()]),
+            None => server.ask(&["PING"]),
+        };
+        match asked {
+            // The error `ERR AUTH` means that the server has no password. That is no failure: the environment variable
+            // with the password may be set although the server was started without it.
+            Err(Trouble::Reply(problem)) if problem.starts_with("ERR AUTH") => Ok(server),
+            Err(Trouble::Reply(problem)) => Err(Trouble::Reply(match &settings.no_password {
+                Some(reason) => format!("{problem} {reason}"),
+                None => problem,
+            })),
+            asked => asked.map(|_| server),
+        }
+    }
+
+    /// Sends a request, and returns its reply, which must be a single line or a short bulk string.
+    ///
+    /// # Errors
+    ///
+    /// The error in the reply, or the error of the connection.
+    pub(super) fn ask(&mut self, words: &[&str]) -> Result<String, Trouble> {
+        self.send(words)?;
+        let line = self.line()?;
+        match line.strip_prefix('-') {
+            Some(problem) => Err(Trouble::Reply(problem.to_owned())),
+            None if line.starts_with('$') => {
+                let mut text = Vec::new();
+                self.copy_bulk(&line, MAX_BYTES, &mut text)?;
+                Ok(printable(&String::from_utf8_lossy(&text)))
+            }
+            None => Ok(line),
+        }
+    }
+
+    pub(super) fn send(&mut self, words: &[&str]) -> io::Result<()> {
+        let mut request = format!("*{}\r\n", words.len());
+        for word in words {
+            request += &format!("${}\r\n{word}\r\n", word.len());
+        }
+        let wire = self.wire.get_mut();
+        wire.write_all(request.as_bytes())?;
+        wire.flush()
+    }
+
+    pub(super) fn line(&mut self) -> io::Result<String> {
+        let mut line = String::new();
+        (&mut self.wire).take(MAX_BYTES).read_line(&mut line)?;
+        match line.strip_suffix("\r\n") {
+            Some(line) => Ok(printable(line)),
+            None => Err(io::Error::new(
+                ErrorKind::UnexpectedEof,
+                "the server has closed the connection",
+            )),
+        }
+    }
+
+    /// Copies the bulk string that begins with `line` to `to`, and returns its length, which is at most `max_bytes`.
+    pub(super) fn copy_bulk(
+        &mut self,
+        line: &str,
+        max_bytes: u64,
+        to: &mut impl Write,
+    ) -> io::Result<u64> {
+        let bytes = line.strip_prefix('$').and_then(|line| line.parse().ok());
+        let bytes = bytes
+            .filter(|bytes| *bytes <= max_bytes)
+            .ok_or_else(|| io::Error::other(line))?;
+        let copied = io::copy(&mut (&mut self.wire).take(bytes), to)?;
+        // The string is followed by CRLF.
+        match copied == bytes && self.line()?.is_empty() {
+            true => Ok(bytes),
+            false => Err(ErrorKind::UnexpectedEof.into()),
+        }
+    }
+}
+
+/// Replaces the characters that could control a terminal.
+fn printable(text: &str) -> String {
+    text.replace(|it: char| it.is_control() && it != '\n', "?")
+}

@@ -1,0 +1,270 @@
+//! The configuration of a cluster whose members can change: its members, their addresses, and the leader's lease.
+//!
+//! A configuration is the payload of a log entry, and snapshots keep the last one that they cover. Each replica uses
+//! the latest configuration in its log, committed or not (thesis §4.1). Until the log has one, a replica uses the
+//! members and the lease with which it was started.
+//!
+//! A [`Change`] adds or removes at most one voter, so each quorum before it overlaps each quorum after it.
+//! `changing.rs` has the rules for when a leader may make a change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::members::{MAX_MEMBERS, Members};
+use super::options::MAX_LEASE;
+use crate::id::Id;
+
+/// The maximum length of an address in bytes: a host name, a colon and a port.
+pub const MAX_ADDRESS_BYTES: usize = 260;
+/// The maximum number of present and removed members together. With it, a configuration fits into the description
+/// of a snapshot on the disk.
+const MAX_IDS: usize = 10_000;
+
+/// The members of a cluster, and the duration of its leader's lease.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Configuration {
+    /// The members.
+    pub seats: BTreeMap<Id, Seat>,
+    /// The IDs of removed members, which are never used again.
+    pub removed: BTreeSet<Id>,
+    /// The duration of the leader's lease.
+    pub lease: Duration,
+}
+
+/// One member in a configuration.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Seat {
+    /// The member's address. Consensus does not interpret it.
+    pub address: String,
+    /// Whether the member counts for quorums. A member that only receives the log is a *learner*.
+    pub is_voter: bool,
+    /// The random number in the member's request to join, by which a repeated request is recognized; `None` for
+    /// the cluster's first members.
+    pub ticket: Option<u64>,
+}
+
+/// A step from one configuration to the next.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Change {
+    /// Add a learner.
+    Join {
+        /// The learner's ID.
+        id: Id,
+        /// The learner's address.
+        address: String,
+        /// The number in the learner's request: see [`Seat::ticket`].
+        ticket: u64,
+    },
+    /// Make a learner a voter.
+    Promote(Id),
+    /// Remove a voter or a learner.
+    Remove(Id),
+    /// Change a member's address.
+    Move(Id, String),
+    /// Change the duration of the lease.
+    Lease(Duration),
+}
+
+impl Configuration {
+    /// The configuration of a new cluster, in which all members vote.
+    pub fn first(
+        addresses: impl IntoIterator<Item = (Id, String)>,
+        lease: Duration,
+    ) -> Configuration {
+        let seat = |address| Seat {
+            address,
+            is_voter: true,
+            ticket: None,
+        };
+        Configuration {
+            seats: addresses
+                .into_iter()
+                .map(|(id, address)| (id, seat(address)))
+                .collect(),
+            removed: BTreeSet::new(),
+            lease,
+        }
+    }
+
+    /// The configuration after a change.
+    ///
+    /// # Errors
+    ///
+    /// The reason why the change is impossible, for the operator.
+    pub fn after(&self, change: &Change) -> Result<Configuration, String> {
+        let mut next = self.clone();
+        match change {
+            Change::Join {
+                id,
+                address,
+                ticket,
+            } => {
+                if self.has_used(*id) {
+                    return Err(format!(
+                        "the ID {id} belongs to a present or removed member"
+                    ));
+                }
+                let seat = Seat {
+                    address: address.clone(),
+                    is_voter: false,
+                    ticket: Some(*ticket),
+                };
+                next.seats.insert(*id, seat);
+            }
+            Change::Promote(id) => next.seat(*id)?.is_voter = true,
+            Change::Remove(id) => {
+                next.seat(*id)?;
+                next.seats.remove(id);
+                next.removed.insert(*id);
+            }
+            Change::Move(id, address) => next.seat(*id)?.address.clone_from(address),
+            Change::Lease(lease) => next.lease = *lease,
+        }
+        next.check()?;
+        Ok(next)
+    }
+
+    fn seat(&mut self, id: Id) -> Result<&mut Seat, String> {
+        self.seats
+            .get_mut(&id)
+            .ok_or_else(|| match self.removed.contains(&id) {
+                true => format!("member {id} was removed, and its ID cannot be used again"),
+                false => format!("there is no member {id}"),
+            })
+    }
+
+    /// Checks that a cluster can work with this configuration.
+    ///
+    /// # Errors
+    ///
+    /// The violated rule.
+    pub fn check(&self) -> Result<(), String> {
+        let is_unusable = |id: &&Id| id.is_unknown() || self.removed.contains(id);
+        if self.voters().next().is_none() {
+            Err("a cluster needs at least one member with a vote".to_owned())
+        } else if self.seats.len() > MAX_MEMBERS {
+            Err(format!("a cluster has at most {MAX_MEMBERS} members"))
+        } else if self.ids().count() > MAX_IDS {
+            Err(format!(
+                "a cluster has at most {MAX_IDS} present and removed members"
+            ))
+        } else if let Some(id) = self.seats.keys().find(is_unusable) {
+            Err(format!("no member can have the ID {id}"))
+        } else if self
+            .seats
+            .values()
+            .any(|seat| seat.address.len() > MAX_ADDRESS_BYTES)
+        {
+            Err(format!("an address has at most {MAX_ADDRESS_BYTES} bytes"))
+        } else if self.lease.is_zero() || self.lease > MAX_LEASE {
+            Err("a lease must be above 0 and at most an hour".to_owned())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The IDs of the voters, in ascending order.
+    pub fn voters(&self) -> impl Iterator<Item = Id> {
+        self.seats
+            .iter()
+            .filter(|(_, seat)| seat.is_voter)
+            .map(|(id, _)| *id)
+    }
+
+    /// The IDs of all present and removed members.
+    pub fn ids(&self) -> impl Iterator<Item = Id> {
+        self.seats.keys().chain(&self.removed).copied()
+    }
+
+    /// Whether a present or removed member has this ID.
+    pub fn has_used(&self, id: Id) -> bool {
+        self.seats.contains_key(&id) || self.removed.contains(&id)
+    }
+
+    /// The lowest ID above 0 that no member has had.
+    pub fn unused_id(&self) -> Id {
+        (1..u16::MAX)
+            .map(Id)
+            .find(|id| !self.has_used(*id))
+            .expect("fewer IDs are used than exist")
+    }
+
+    /// The members from the point of view of the replica `own`, which need not be one of them.
+    pub fn members(&self, own: Id) -> Members {
+        Members::of(own, self.seats.keys().copied(), self.voters())
+    }
+
+    /// An upper bound for the encoded size, in bytes.
+    pub(super) fn size_bound(&self) -> usize {
+        let seats = self.seats.values().map(|seat| 20 + seat.address.len());
+        20 + seats.sum::<usize>() + 3 * self.removed.len()
+    }
+}
+
+impl fmt::Display for Configuration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (id, seat) in &self.seats {
+            let kind = if seat.is_voter { "voter" } else { "learner" };
+            write!(f, "{kind} {id} at {}, ", seat.address.escape_debug())?;
+        }
+        write!(f, "lease {} ms", self.lease.as_millis())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(count: u16) -> Configuration {
+        Configuration::first(
+            (1..=count).map(|id| (Id(id), String::new())),
+            Duration::from_secs(1),
+        )
+    }
+
+    fn join(id: u16) -> Change {
+        Change::Join {
+            id: Id(id),
+            address: String::new(),
+            ticket: 7,
+        }
+    }
+
+    #[test]
+    fn a_learner_changes_the_quorum_only_when_it_is_promoted() -> Result<(), String> {
+        let joined = of(3).after(&join(4))?;
+        assert_eq!(joined.members(Id(1)).quorum(), 2);
+        assert_eq!(
+            joined
+                .after(&Change::Promote(Id(4)))?
+                .members(Id(1))
+                .quorum(),
+            3
+        );
+        Ok(())
+    }
+
+    #[test]
+    fn a_removed_id_never_returns() -> Result<(), String> {
+        let two = of(3).after(&Change::Remove(Id(3)))?;
+        assert_eq!(two.unused_id(), Id(4));
+        assert!(two.after(&join(3)).is_err());
+        assert!(two.after(&Change::Promote(Id(3))).is_err());
+        Ok(())
+    }
+
+    #[test]
+    fn a_cluster_keeps_a_voter_and_has_a_limited_size() -> Result<(), String> {
+        assert!(
+            of(1)
+                .after(&join(2))?
+                .after(&Change::Remove(Id(1)))
+                .is_err()
+        );
+        assert!(of(20).after(&join(21))?.after(&join(22)).is_err());
+        Ok(())
+    }
+}
