@@ -1,4 +1,4 @@
-//! Measures how long no put is acknowledged after the leader was killed under load.
+//! Measures how long no put is acknowledged after the leader was killed or frozen under load.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -10,20 +10,29 @@ use crate::language::{Answer, Patient, key};
 use crate::systems::{Kind, System};
 use crate::table::{Table, median};
 
-/// The number of times that each system's leader is killed.
-const KILLS: usize = 9;
+/// The number of times that each system's leader is killed, and that it is frozen.
+const KILLS: usize = 20;
 const CLIENTS: u64 = 8;
 /// The timeout after which a client connects to another server.
 const PATIENCE: Duration = Duration::from_millis(100);
 /// The time without faults before each kill, in which the restarted server catches up.
 const PEACE: Duration = Duration::from_secs(2);
 
-/// Measures the outages of each system in turn.
+/// A way to make the server with an index fail.
+type Fault = fn(&mut System, usize);
+
+/// Measures the outages after both kinds of failure.
 pub(crate) fn measure(systems: &mut [System], table: &mut Table) {
+    compare(systems, System::kill, "kill -9", 120.0, table);
+    compare(systems, System::freeze, "SIGSTOP", 1_000.0, table);
+}
+
+/// Measures the outages of each system in turn.
+fn compare(systems: &mut [System], fault: Fault, name: &str, wanted_ms: f64, table: &mut Table) {
     let mut all: Vec<(Kind, Vec<f64>)> = systems.iter().map(|it| (it.kind, Vec::new())).collect();
     for _ in 0..KILLS {
         for (system, (_, outages)) in systems.iter_mut().zip(&mut all) {
-            outages.push(outage(system).as_secs_f64() * 1_000.0);
+            outages.push(outage(system, fault).as_secs_f64() * 1_000.0);
         }
     }
     let medians: Vec<(Kind, f64)> = all
@@ -35,9 +44,9 @@ pub(crate) fn measure(systems: &mut [System], table: &mut Table) {
         .map(|(kind, outages)| (*kind, outages.iter().copied().fold(0.0, f64::max)))
         .collect();
     table.below(
-        "outage after kill -9 of the leader, median, ms",
+        &format!("outage after {name} of the leader, median, ms"),
         &medians,
-        400.0,
+        wanted_ms,
     );
     table.below(&format!("  the longest of {KILLS}, ms"), &longest, 1_000.0);
 }
@@ -52,8 +61,8 @@ struct Shared {
     acknowledged_at: Mutex<Option<Instant>>,
 }
 
-/// Kills the leader. Returns the time from the kill to the first acknowledgement of a put that was sent after it.
-fn outage(system: &mut System) -> Duration {
+/// Makes the leader fail. Returns the time from the fault to the first acknowledgement of a put that was sent after it.
+fn outage(system: &mut System, fault: Fault) -> Duration {
     let shared = Shared::default();
     let (kind, addresses) = (system.kind, system.addresses.clone());
     let leader = system.leader();
@@ -64,7 +73,7 @@ fn outage(system: &mut System) -> Duration {
         }
         thread::sleep(PEACE);
         let killed_at = Instant::now();
-        system.kill(leader);
+        fault(system, leader);
         *shared.dead_at.lock().expect("nobody panics") = Some(Instant::now());
         while shared
             .acknowledged_at
@@ -81,6 +90,8 @@ fn outage(system: &mut System) -> Duration {
         shared.is_over.store(true, Ordering::Relaxed);
         killed_at
     });
+    // A frozen leader still exists.
+    system.kill(leader);
     system.restart(leader);
     let acknowledged_at = shared.acknowledged_at.into_inner().expect("nobody panics");
     acknowledged_at.expect("waited for") - killed_at

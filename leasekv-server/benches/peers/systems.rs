@@ -7,6 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use tempfile::TempDir;
 
 use crate::addresses::free_addresses;
@@ -306,6 +307,14 @@ impl System {
     pub(crate) fn kill(&mut self, place: usize) {
         self.processes[place].kill().expect("it lives");
         self.processes[place].wait().expect("a child");
+    }
+
+    /// Stops a server with SIGSTOP. Its connections stay open, like those of a machine that has lost power.
+    pub(crate) fn freeze(&mut self, place: usize) {
+        let pid = Pid::from_child(&self.processes[place]);
+        kill_process(pid, Signal::STOP).expect("it lives");
+        // The signal takes effect later, and until then the server may acknowledge puts.
+        waitpid(Some(pid), WaitOptions::UNTRACED).expect("a child");
     }
 
     /// Restarts a killed server, and waits until it accepts connections.
