@@ -154,6 +154,12 @@ fn member(arguments: &[String]) -> Result<ExitCode, String> {
     let (said, found) = read_options(options, MEMBER_WORDS)?;
     let settings = |purpose| Settings::read(said, |name| std::env::var_os(name), purpose);
     let done = if command == ["recover"] {
+        if found.contains_key("at") {
+            return Err(
+                "--at: recover works in the directory that --data names, not at a running server"
+                    .to_owned(),
+            );
+        }
         members::recovery::recover(&settings(Purpose::Dump)?)
     } else {
         let (request, settings) = (member_request(&command)?, settings(Purpose::Ask)?);

@@ -13,6 +13,7 @@ use log::{debug, error, info, warn};
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token, Waker};
+use rustix::net::{AddressFamily, SocketType};
 
 use super::Shared;
 use super::commands::{channels, transactions};
@@ -100,19 +101,23 @@ struct Server {
     ends_at: Option<Time>,
 }
 
-fn listen(
-    word: &str,
-    address: SocketAddr,
-    poll: &Poll,
-    token: Token,
-) -> Result<TcpListener, String> {
-    let problem = |error: io::Error| format!("--{word} {address}: {error}");
-    let mut listener = TcpListener::bind(address).map_err(problem)?;
-    // Raise mio's limit of 128 waiting connections. Clients beyond the limit would try again only after a second.
-    rustix::net::listen(&listener, MAX_UNACCEPTED).map_err(|error| problem(error.into()))?;
-    let registry = poll.registry();
-    let registered = registry.register(&mut listener, token, Interest::READABLE);
-    registered.map_err(problem)?;
+/// Reserves an address. Connections to it are refused until [`listen`] is called.
+fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let family = match address {
+        SocketAddr::V4(_) => AddressFamily::INET,
+        SocketAddr::V6(_) => AddressFamily::INET6,
+    };
+    let socket = rustix::net::socket(family, SocketType::STREAM, None)?;
+    rustix::net::sockopt::set_socket_reuseaddr(&socket, true)?;
+    rustix::io::ioctl_fionbio(&socket, true)?;
+    rustix::net::bind(&socket, &address)?;
+    Ok(TcpListener::from_std(socket.into()))
+}
+
+fn listen(mut listener: TcpListener, poll: &Poll, token: Token) -> io::Result<TcpListener> {
+    rustix::net::listen(&listener, MAX_UNACCEPTED)?;
+    poll.registry()
+        .register(&mut listener, token, Interest::READABLE)?;
     Ok(listener)
 }
 
@@ -126,10 +131,15 @@ impl Server {
         let poll = Poll::new().map_err(system)?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(system)?);
         let tls = settings.tls.as_ref().map(Tls::read).transpose()?;
-        let listener = listen("listen", settings.listen, &poll, LISTENER)?;
+        let address = settings.listen;
+        let unusable = |error: io::Error| format!("--listen {address}: {error}");
+        let listener = bind(address).map_err(unusable)?;
         let http = settings
             .http
-            .map(|address| listen("http", address, &poll, HTTP))
+            .map(|address| {
+                let http = bind(address).and_then(|http| listen(http, &poll, HTTP));
+                http.map_err(|error| format!("--http {address}: {error}"))
+            })
             .transpose()?;
         if settings.listen.port() == 0 {
             settings.listen = listener.local_addr().map_err(system)?;
@@ -154,6 +164,9 @@ impl Server {
             waker,
         );
         links.follow(&node);
+        // Joining and reading the directory may take seconds. A client that is refused meanwhile asks another member,
+        // but one that is connected would wait.
+        let listener = listen(listener, &poll, LISTENER).map_err(unusable)?;
         info!("listening on {}", settings.listen);
         Ok(Server {
             next_tick: node.now(),

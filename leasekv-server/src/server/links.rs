@@ -286,6 +286,11 @@ impl Links {
     /// may take seconds.
     fn seek(&mut self, index: usize, now: Time, peers: &mut Peers) {
         let (to, address) = (self.links[index].to, self.links[index].address.clone());
+        if address == peers.own_address() {
+            // A member may have the address of a lost one, and must not wait to be accepted by it.
+            let problem = Problem::Absent("that is this member's own address".to_owned());
+            return self.links[index].give_up(now, &problem, peers);
+        }
         self.links[index].state = State::Sought;
         if let Ok(address) = address.parse() {
             if let Err(problem) = self.open(index, address, now, peers) {

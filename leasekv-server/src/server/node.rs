@@ -295,7 +295,13 @@ impl Node {
 
     fn present_problem(&self) -> Option<Problem> {
         let (consensus, now) = (self.member.consensus(), self.now());
-        if let Some(problem) = self.peers.problem(now) {
+        let admission = self.peers.problem(now);
+        let is_new = (admission.is_some() || !consensus.has_log())
+            && !consensus.members().is_voter(self.identity.id);
+        if is_new && self.peers.refused().is_none() {
+            return Some(Problem::Joining);
+        }
+        if let Some(problem) = admission {
             return Some(Problem::NotAdmitted(problem));
         }
         if consensus.leader().is_none() {
@@ -320,6 +326,7 @@ impl Node {
             return;
         }
         match problem {
+            Some(problem @ Problem::Joining) => info!("not ready: {problem}"),
             Some(problem) => warn!("not ready: {problem}"),
             None => info!("ready: member {} leads", self.last_leader),
         }

@@ -11,6 +11,8 @@ pub enum Problem {
     /// Either another member refuses to let this member take part in consensus. Or this member's directory is empty,
     /// and it must not found a new cluster, because another member has data or may have some.
     NotAdmitted(peers::Problem),
+    /// This member has joined a cluster, and has no data yet.
+    Joining,
     /// No leader is known. If too few members are reachable for a majority, the value is the ID of a member that this
     /// member refuses to admit to the cluster. `None` if no member is refused, or if enough members are reachable.
     NoLeader(Option<Id>),
@@ -25,6 +27,7 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Problem::NotAdmitted(problem) => problem.fmt(f),
+            Problem::Joining => f.write_str("this member is new, and waits for the leader's data. If this lasts, see its address and state in `leasekv-server member list`"),
             Problem::NoLeader(missed) => write!(f, "there is no leader{}", Missed(*missed)),
             Problem::NoMajority(missed) => write!(
                 f,

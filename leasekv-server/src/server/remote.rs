@@ -115,6 +115,11 @@ impl Server {
                 Some(reason) => format!("{problem} {reason}"),
                 None => problem,
             })),
+            Err(Trouble::Connection(problem)) if settings.tls.is_none() => {
+                Err(Trouble::Connection(format!(
+                    "{problem}. If it uses TLS, --tls-ca FILE is needed"
+                )))
+            }
             asked => asked.map(|_| server),
         }
     }

@@ -24,6 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Cluster {
     directory: TempDir,
     addresses: Vec<SocketAddr>,
+    /// The addresses in `--peers`. Servers beyond them are started without `--id` and `--peers`.
+    peers: Vec<SocketAddr>,
     /// Additional command-line options for all servers.
     words: Vec<String>,
     /// Shell commands that run before a server is started.
@@ -45,9 +47,11 @@ impl Cluster {
         words: &[&str],
         tls: Option<Arc<ClientConfig>>,
     ) -> Cluster {
+        let addresses = free_addresses(count);
         let mut cluster = Cluster {
             directory: tempfile::tempdir().expect("a directory"),
-            addresses: free_addresses(count),
+            peers: addresses.clone(),
+            addresses,
             words: words.iter().map(|&word| word.to_owned()).collect(),
             before: String::new(),
             tls,
@@ -59,6 +63,29 @@ impl Cluster {
 
     pub(crate) fn address(&self, place: usize) -> SocketAddr {
         self.addresses[place]
+    }
+
+    /// Adds a server without starting it, and returns its index.
+    pub(crate) fn add(&mut self, address: SocketAddr) -> usize {
+        self.addresses.push(address);
+        self.processes.push(None);
+        self.addresses.len() - 1
+    }
+
+    /// Gives a stopped server a new address to listen on. `--peers` stays as it is.
+    pub(crate) fn relocate(&mut self, place: usize) -> SocketAddr {
+        self.addresses[place] = free_addresses(1)[0];
+        self.addresses[place]
+    }
+
+    /// Sets `--peers` for all later starts. Without addresses, `--peers` and `--id` are left out.
+    pub(crate) fn set_peers(&mut self, peers: &[SocketAddr]) {
+        self.peers = peers.to_vec();
+    }
+
+    /// The indexes of the servers that were started and not stopped.
+    pub(crate) fn running(&self) -> impl Iterator<Item = usize> {
+        (0..self.processes.len()).filter(|place| self.processes[*place].is_some())
     }
 
     /// The directory of a server.
@@ -118,7 +145,7 @@ impl Cluster {
 
     /// Returns the command that starts a server.
     fn command(&self, place: usize) -> Command {
-        let peers = self.addresses.iter().zip(1..);
+        let peers = self.peers.iter().zip(1..);
         let peers: Vec<String> = peers
             .map(|(address, id)| format!("{id}={address}"))
             .collect();
@@ -126,15 +153,21 @@ impl Cluster {
         command
             .args(["-c", &format!("{}exec \"$@\"", self.before), "sh"])
             .arg(env!("CARGO_BIN_EXE_leasekv-server"))
-            .args(["--id", &format!("{}", place + 1)])
             .args(["--listen", &self.addresses[place].to_string()])
-            .args(["--peers", &peers.join(",")])
             .arg("--data")
             .arg(self.data(place))
             .env_remove("RUST_LOG")
             .env_remove("LEASEKV_PASSWORD")
             .stdin(Stdio::null())
             .stdout(Stdio::null());
+        if place < peers.len() {
+            command.args([
+                "--id",
+                &format!("{}", place + 1),
+                "--peers",
+                &peers.join(","),
+            ]);
+        }
         command
     }
 
@@ -198,7 +231,7 @@ impl Cluster {
     /// Waits until there is a leader, and returns its index.
     pub(crate) fn leader(&self) -> usize {
         wait_until("somebody leads", || {
-            (0..self.addresses.len()).find(|&place| {
+            self.running().find(|&place| {
                 let client = self.try_client(place);
                 let info = client.and_then(|mut client| client.try_ask(&["INFO", "replication"]));
                 info.is_ok_and(|info| info.text().contains("raft_role:leader"))

@@ -5,6 +5,7 @@ mod addresses;
 mod certificates;
 mod client;
 mod cluster;
+mod operator;
 
 mod backup;
 mod clients;
@@ -14,6 +15,8 @@ mod forgetting;
 mod invalid;
 mod large_items;
 mod limits;
+mod members;
+mod moving;
 mod operating;
 mod pipelines;
 mod scripts;

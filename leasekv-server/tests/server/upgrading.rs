@@ -13,7 +13,7 @@ use crate::cluster::{Addresses, Cluster, wait_until};
 const RELEASE: &str = "3f83848";
 /// A part of the message that a member prints when the replicated log switches to a version that the release cannot
 /// read.
-const SWITCHED: &str = "the log's contents have version 2";
+const SWITCHED: &str = "the log's contents have version 3";
 
 /// Returns the path of the release's program. Builds it from the repository's history if that was not done before.
 fn release() -> PathBuf {
@@ -147,5 +147,5 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
     assert_eq!(cluster.ended(0).code(), Some(2));
     let log = cluster.log(0);
     let last = log.lines().last().unwrap_or_default();
-    assert!(last.contains("format 3"), "{last}");
+    assert!(last.contains("format 4"), "{last}");
 }

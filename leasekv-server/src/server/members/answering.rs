@@ -3,7 +3,7 @@
 //! | request | reply |
 //! | --- | --- |
 //! | `LIST` | a table of the members |
-//! | `JOIN address ticket [id]` | the new member's ID, the cluster's ID and the seed, in hexadecimal digits |
+//! | `JOIN address ticket id cluster`, where the last two may be empty | the new member's ID, the cluster's ID and the seed, in hexadecimal digits |
 //! | `ADD new`, `REMOVE old`, `REPLACE old new` | a sentence for the operator |
 
 use std::net::SocketAddr;
@@ -50,11 +50,17 @@ fn run(words: &[&str], shared: &mut Shared) -> Result<String, Unreached> {
     };
     let goal = match *words {
         ["LIST"] => return Ok(list(&shared.node)),
-        ["JOIN", address, ticket, ref wanted @ ..] if wanted.len() < 2 => {
+        ["JOIN", address, ticket, wanted, cluster] => {
+            let own = format!("{:032x}", shared.node.identity.cluster);
+            if !cluster.is_empty() && cluster != own {
+                return Err(Unreached::Refused(format!(
+                    "these members belong to the cluster {own}, but --cluster names another one"
+                )));
+            }
             let address = read_address(address).ok_or_else(invalid)?;
             check_growth(&address, shared).map_err(Unreached::Refused)?;
             Goal::Join {
-                id: wanted.first().copied().map(id).transpose()?,
+                id: (!wanted.is_empty()).then(|| id(wanted)).transpose()?,
                 address,
                 ticket: ticket.parse().map_err(|_| invalid())?,
             }
@@ -77,8 +83,8 @@ fn run(words: &[&str], shared: &mut Shared) -> Result<String, Unreached> {
     })
 }
 
-/// Finds the member at an address, except `old`. A learner is preferred, because it may have the address of a lost
-/// voter.
+/// Finds the member at an address, except `old`. Unreachable voters are ignored, because the new member may be about to
+/// join at the address of a lost one.
 fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, Unreached> {
     let seats = node
         .member
@@ -88,7 +94,9 @@ fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, Unreached> {
         .into_iter()
         .flat_map(|it| &it.seats);
     let there = seats.filter(|(id, seat)| seat.address == address && Some(**id) != old);
-    let found = there.min_by_key(|(id, seat)| (seat.is_voter, !node.is_reachable(**id)));
+    let found = there
+        .filter(|(id, seat)| !seat.is_voter || node.is_reachable(**id))
+        .min_by_key(|(_, seat)| seat.is_voter);
     found.map(|(id, _)| *id).ok_or_else(|| {
         Unreached::Waiting(format!(
             "no new member at {address} has joined yet; start it with --join"

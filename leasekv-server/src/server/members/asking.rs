@@ -82,12 +82,12 @@ pub fn join(settings: &Settings) -> Result<(), String> {
         until: Instant::now() + JOIN_PATIENCE,
         is_patient: true,
     };
-    let (ticket, wanted) = (
-        rand::random::<u64>().to_string(),
-        settings.id.map(|id| id.to_string()),
-    );
-    let mut request = vec!["JOIN", &address, &ticket];
-    request.extend(wanted.as_deref());
+    let ticket = rand::random::<u64>().to_string();
+    let wanted = settings.id.map_or(String::new(), |id| id.to_string());
+    let expected = settings
+        .cluster
+        .map_or(String::new(), |id| format!("{id:032x}"));
+    let request = ["JOIN", &address, &ticket, &wanted, &expected];
     let reply = cluster.insist(&request, |reason| info!("waiting to join: {reason}"));
     let reply = reply.map_err(|problem| format!("--join: {problem}"))?;
     let whose = read_owner(&reply).ok_or_else(|| format!("--join: unexpected reply {reply:?}"))?;

@@ -1,0 +1,285 @@
+//! Tests of the procedures in docs/members.md that replace, add and remove members.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Stdio};
+
+use crate::addresses::free_addresses;
+use crate::certificates::Authority;
+use crate::client::{Client, Value};
+use crate::cluster::{Cluster, wait_until};
+use crate::operator::{member, printed};
+
+#[test]
+fn a_lost_member_is_replaced_and_ends_if_it_returns() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    cluster.kill(1);
+    let new = cluster.join();
+    let list = cluster.member("list");
+    assert!(
+        list.contains("unreachable") && list.contains("learner"),
+        "{list}"
+    );
+    for _ in 0..2 {
+        let text = cluster.member(&format!("replace 2 {}", cluster.address(new)));
+        assert!(
+            text.contains("member 0004 has replaced member 0002"),
+            "{text}"
+        );
+    }
+    cluster.assert_works();
+    assert!(!cluster.log(new).contains("directory is empty"));
+
+    cluster.spawn(1, &[]);
+    cluster.assert_leaves(1);
+    // The majority now depends on the new member.
+    cluster.kill(0);
+    assert_eq!(cluster.insist(&["SET", "a", "1"]), Value::ok());
+}
+
+#[test]
+fn a_lost_member_is_replaced_at_its_own_address() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    let lost = cluster.leader();
+    let address = cluster.address(lost);
+    cluster.kill(lost);
+    cluster.leader();
+    cluster.assert_fails(&format!("add {address} --timeout 1"), 1, "timed out");
+    cluster.join_at(address);
+    cluster.member(&format!("replace {} {address}", lost + 1));
+    cluster.assert_works();
+}
+
+#[test]
+fn a_follower_and_the_leader_are_replaced_while_they_run() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    let leader = cluster.leader();
+    for old in [(leader + 1) % 3, leader] {
+        let new = cluster.join();
+        // The command knows only the member that it removes.
+        let line = format!(
+            "replace {} {} --at {}",
+            old + 1,
+            new + 1,
+            cluster.address(old)
+        );
+        printed(&mut member(&line), 0);
+        cluster.assert_leaves(old);
+        cluster.assert_works();
+    }
+}
+
+/// Starts a command, and returns when it reports that it has to wait.
+fn waiting(cluster: &Cluster, line: &str) -> Child {
+    let mut command = member(line);
+    command
+        .args(["--at", &cluster.at()])
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped());
+    let mut child = command.spawn().expect("the server's program");
+    let mut report = String::new();
+    BufReader::new(child.stderr.as_mut().expect("a pipe"))
+        .read_line(&mut report)
+        .expect("a line");
+    assert!(report.starts_with("waiting: "), "{report}");
+    child
+}
+
+#[test]
+fn a_replacement_goes_on_after_the_command_and_the_leader_were_killed() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    let new = cluster.join();
+    cluster.kill(new);
+    wait_until("the leader misses the learner", || {
+        cluster.member("list").contains("unreachable").then_some(())
+    });
+    let mut command = waiting(&cluster, "replace 2 4");
+    command.kill().expect("it runs");
+    command.wait().expect("a child");
+
+    let mut command = waiting(&cluster, "replace 2 4");
+    let leader = cluster.leader();
+    cluster.kill(leader);
+    cluster.restart(leader);
+    cluster.restart_with(new, &["--join", &cluster.at()]);
+    assert!(command.wait().expect("a child").success());
+    cluster.assert_leaves(1);
+    cluster.assert_works();
+}
+
+#[test]
+fn another_leader_finishes_a_replacement_that_is_half_done() {
+    for half in ["add 4", "remove 2"] {
+        let mut cluster = Cluster::with_data(3, &[]);
+        cluster.join();
+        cluster.member(half);
+        let leader = cluster.leader();
+        cluster.kill(leader);
+        cluster.restart(leader);
+        cluster.member("replace 2 4");
+        cluster.assert_leaves(1);
+        cluster.assert_works();
+    }
+}
+
+#[test]
+fn a_single_server_grows_and_shrinks_with_all_its_databases() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    let in_database = |cluster: &Cluster, request: &[&str]| {
+        let mut client = cluster.leaders_client();
+        assert_eq!(client.ask(&["SELECT", "5"]), Value::ok());
+        client.ask(request)
+    };
+    in_database(&cluster, &["SET", "a", "five"]);
+    for _ in 0..2 {
+        let new = cluster.join();
+        cluster.member(&format!("add {}", cluster.address(new)));
+    }
+    cluster.assert_works();
+    for old in 0..2 {
+        cluster.member(&format!("remove {}", old + 1));
+        cluster.assert_leaves(old);
+        cluster.assert_works();
+    }
+    cluster.assert_fails("remove 3", 1, "vote");
+    cluster.kill(2);
+    cluster.restart_with(2, &["--join", &cluster.address(0).to_string()]);
+    cluster.assert_works();
+    assert_eq!(in_database(&cluster, &["GET", "a"]), Value::bulk("five"));
+}
+
+#[test]
+fn a_new_member_gets_keys_and_members_from_a_snapshot() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    let large = "x".repeat(1_000_000);
+    for _ in 0..50 {
+        assert_eq!(cluster.insist(&["SET", "large", &large]), Value::ok());
+    }
+    let new = cluster.join();
+    cluster.member("add 2");
+    cluster.await_log(new, "installing a snapshot");
+    assert!(!cluster.log(new).contains("directory is empty"));
+    cluster.kill(new);
+    cluster.restart(new);
+    cluster.assert_works();
+    cluster.await_value(new, "large", &large);
+}
+
+#[test]
+fn a_server_joins_only_the_cluster_that_it_names() {
+    let mut cluster = Cluster::with_data(1, &["--cluster", &"a".repeat(32)]);
+    cluster.join();
+    cluster.member("add 2");
+    cluster.set_words(&[]);
+    cluster.join();
+    cluster.member("add 3");
+    cluster.assert_cannot_join(
+        &["--cluster", &"b".repeat(32)],
+        "--cluster names another one",
+    );
+    cluster.assert_works();
+}
+
+#[test]
+fn a_server_refuses_connections_until_it_can_answer() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    let new = cluster.add(free_addresses(1)[0]);
+    cluster.kill(0);
+    cluster.spawn(new, &["--join", &cluster.address(0).to_string()]);
+    cluster.await_log(new, "waiting to join");
+    assert!(Client::connect(cluster.address(new)).is_err());
+    cluster.restart(0);
+    cluster.member(&format!("add {}", cluster.address(new)));
+    cluster.assert_works();
+}
+
+#[test]
+fn members_change_with_a_password_and_tls() {
+    let (directory, authority) = (tempfile::tempdir().expect("a directory"), Authority::new());
+    authority.write(directory.path(), "127.0.0.1");
+    let [cert, key, ca, password, config] = ["cert", "key", "ca", "password", "config"]
+        .map(|name| directory.path().join(name).display().to_string());
+    fs::write(&password, "secret").expect("a file");
+    let text =
+        format!("tls-cert = {cert}\ntls-key = {key}\ntls-ca = {ca}\npassword-file = {password}\n");
+    fs::write(&config, text).expect("a file");
+    let mut cluster = Cluster::start_with(1, &["--config", &config], Some(authority.trusted()));
+    cluster.join();
+    cluster.assert_fails("add 2", 1, "--tls-ca");
+    cluster.assert_fails(&format!("add 2 --tls-ca {ca}"), 1, "needs its password");
+    cluster.member(&format!("add 2 --tls-ca {ca} --password-file {password}"));
+    cluster.member(&format!("remove 1 --config {config}"));
+    cluster.assert_leaves(0);
+    cluster.set_words(&["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &ca]);
+    cluster.assert_cannot_join(&[], "needs its password");
+}
+
+#[test]
+fn the_last_survivor_becomes_a_new_cluster_that_refuses_former_members() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    let mut recover = member("recover");
+    recover.arg("--data").arg(cluster.data(2));
+    assert!(printed(&mut recover, 1).contains("stop the server first"));
+    (0..2).for_each(|place| cluster.kill(place));
+    cluster.terminate(2);
+    for _ in 0..2 {
+        let report = printed(&mut recover, 0);
+        assert!(report.contains("may be missing"), "{report}");
+    }
+    cluster.restart(2);
+    cluster.assert_works();
+
+    cluster.restart(0);
+    cluster.await_log(0, "it is of cluster");
+    cluster.kill(0);
+    cluster.join();
+    cluster.member("add 4");
+    cluster.assert_works();
+}
+
+#[test]
+fn mistakes_are_explained_and_change_nothing() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    for (line, status, reason) in [
+        ("lsit", 2, "expected list, add NEW"),
+        ("replace 2", 2, "replace OLD NEW"),
+        ("remove two", 2, "expected a member's ID"),
+        ("add 127.0.0.1", 2, "or HOST:PORT"),
+        ("list --timeout 0", 2, "at least 1"),
+        ("list --tiemout 5", 2, "--tiemout"),
+        ("recover", 2, "not at a running server"),
+        ("remove 9", 1, "there is no member 0009"),
+        ("add 9", 1, "there is no member 0009"),
+        ("replace 2 9", 1, "there is no member 0009"),
+        ("replace 2 2", 1, "cannot replace itself"),
+        ("replace 2 3", 1, "is not new"),
+    ] {
+        cluster.assert_fails(line, status, reason);
+    }
+    cluster.assert_cannot_join(&["--id", "2"], "start without --id");
+
+    cluster.kill(2);
+    let text = printed(&mut member(&format!("list --at {}", cluster.address(2))), 1);
+    assert!(text.contains("cannot be reached"), "{text}");
+    cluster.assert_fails("remove 2", 1, "no working majority");
+    cluster.restart(2);
+    cluster.assert_works();
+}
+
+#[test]
+fn members_change_only_after_all_working_ones_have_left_the_old_format() {
+    let mut cluster = Cluster::with_data(3, &["--hold-version"]);
+    cluster.set_words(&[]);
+    cluster.assert_cannot_join(&[], "upgrade it first");
+    cluster.kill(2);
+    for place in 0..2 {
+        cluster.assert_fails("remove 3", 1, "upgrade it first");
+        cluster.terminate(place);
+        cluster.restart(place);
+    }
+    cluster.join();
+    cluster.member("replace 3 4");
+    cluster.assert_works();
+    cluster.spawn(2, &[]);
+    cluster.assert_leaves(2);
+}

@@ -1,0 +1,69 @@
+//! Tests of members that restart with other addresses, or with options that differ from the stored members.
+
+use crate::cluster::{Cluster, wait_until};
+
+fn restart_all(cluster: &mut Cluster) {
+    let places: Vec<usize> = cluster.running().collect();
+    places.iter().for_each(|place| cluster.kill(*place));
+    places.iter().for_each(|place| cluster.restart(*place));
+    cluster.assert_works();
+}
+
+#[test]
+fn the_stored_members_count_if_peers_is_stale_or_missing() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    cluster.join();
+    cluster.member("replace 2 4");
+    cluster.assert_leaves(1);
+    restart_all(&mut cluster);
+    cluster.set_peers(&[]);
+    restart_all(&mut cluster);
+}
+
+#[test]
+fn a_directory_of_the_old_format_needs_peers_only_until_it_is_migrated() {
+    let mut cluster = Cluster::with_data(3, &["--hold-version"]);
+    cluster.set_words(&[]);
+    restart_all(&mut cluster);
+    for place in 0..3 {
+        cluster.await_log(place, "contents have version 3");
+    }
+    cluster.assert_works();
+    cluster.set_peers(&[]);
+    for place in 0..3 {
+        cluster.terminate(place);
+        cluster.restart(place);
+    }
+    cluster.assert_works();
+}
+
+#[test]
+fn a_member_moves_by_a_restart_with_another_address() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    cluster.set_peers(&[]);
+    let moved = cluster.leader();
+    cluster.terminate(moved);
+    let address = cluster.relocate(moved);
+    cluster.restart(moved);
+    cluster.assert_works();
+
+    cluster.terminate(moved);
+    // This is another name of 127.0.0.1. Unlike `localhost`, it has no IPv6 address.
+    let name = format!("127.1:{}", address.port());
+    cluster.restart_with(moved, &["--advertise", &name]);
+    wait_until("the name is listed", || {
+        cluster.member("list").contains(&name).then_some(())
+    });
+}
+
+#[test]
+fn all_members_move_at_once_with_new_peers() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    (0..3).for_each(|place| cluster.kill(place));
+    let addresses = [0, 1, 2].map(|place| cluster.relocate(place));
+    cluster.set_peers(&addresses);
+    (0..3).for_each(|place| cluster.restart(place));
+    cluster.assert_works();
+    cluster.set_peers(&[]);
+    restart_all(&mut cluster);
+}
