@@ -86,10 +86,10 @@ impl<C: Command> Disks<C> {
         }
     }
 
-    /// The number of replicas on which an entry is durable; `None` without stable storage.
-    pub(super) fn count(&self, at: LogId) -> Option<usize> {
-        let holds = |disk: &&Disk<C>| disk.image.id_at(at.index) == Some(at);
-        (!self.0.is_empty()).then(|| self.0.iter().filter(holds).count())
+    /// Whether a replica has stable storage, and an entry is not durable there.
+    pub(super) fn lacks(&self, id: Id, at: LogId) -> bool {
+        let disk = self.0.get(usize::from(id.0));
+        disk.is_some_and(|disk| disk.image.id_at(at.index) != Some(at))
     }
 
     /// Checks that a message claims only what is durable at its sender.

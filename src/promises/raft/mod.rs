@@ -5,11 +5,13 @@
 //! | --- | --- |
 //! | `mod.rs` | votes, leaders, commits and leases |
 //! | `broken` | the violation of a guarantee |
+//! | `configurations` | changes of members, and quorums |
 //! | `logs` | fast comparison of logs |
 //! | `lives` | restarts of replicas |
 //! | `disks` | stable storage |
 
 mod broken;
+mod configurations;
 mod disks;
 mod lives;
 mod logs;
@@ -68,6 +70,8 @@ pub struct Raft<C> {
     entries: Entries<C>,
     /// The committed entries by index, as in the log of the replica that committed them first.
     committed: Vec<(Term, Chain)>,
+    /// The indices of the committed configurations.
+    configured: Vec<Index>,
     /// The highest term whose leader has committed anything.
     committing_term: Term,
     disks: Disks<C>,
@@ -92,6 +96,7 @@ impl<C: Command> Raft<C> {
             leaders: BTreeMap::new(),
             entries: Entries::default(),
             committed: Vec::new(),
+            configured: Vec::new(),
             committing_term: Term(0),
             disks: Disks::none(),
             compactions: 0,
@@ -302,9 +307,6 @@ impl<C: Command> Raft<C> {
     /// decreases, and only committed entries are applied.
     fn check_commit(&mut self, replica: &Consensus<C>, applied: Index) -> Checked {
         let (id, commit) = (replica.members().own(), replica.log().commit());
-        // A replica that has lost its stored state may have had the entry when it acknowledged it, so it counts as
-        // having the entry.
-        let forgetful = self.replicas.iter().filter(|it| it.has_forgotten).count();
         let known = &mut self.replicas[usize::from(id.0)];
         if commit < known.commit || applied < known.applied || applied > commit {
             return broken(
@@ -347,14 +349,6 @@ impl<C: Command> Raft<C> {
             term: own.0,
             index: commit,
         };
-        let holders = self.disks.count(at).map(|holders| holders + forgetful);
-        let quorum = replica.members().quorum();
-        if commit > through && holders.is_some_and(|holders| holders < quorum) {
-            return broken(
-                "a quorum holds what is committed",
-                format!("{id} commits {at}, which is on {holders:?} disks"),
-            );
-        }
         for index in (through.next().0..=commit.0).map(Index) {
             let entry = known
                 .mirror
@@ -365,7 +359,10 @@ impl<C: Command> Raft<C> {
         // The first replica to commit an entry need not be the leader. Followers forward an append to each other, and
         // the last one of them may commit its entries before the leader does.
         self.committing_term = self.committing_term.max(own.0);
-        Ok(())
+        if commit > through {
+            self.check_quorum(replica, at)?;
+        }
+        self.check_configurations(replica, through)
     }
 
     /// Checks that no leader of a later term commits anything while a replica has a lease according to its own clock.
@@ -420,6 +417,8 @@ impl<C: Command> Raft<C> {
             // The numbers of log prefixes in `entries` only show the order in which the prefixes were seen.
             entries: _,
             committed,
+            // Follows from `committed`.
+            configured: _,
             committing_term,
             disks,
             // The values of these fields do not affect later checks.

@@ -43,12 +43,12 @@ fn the_switch_waits_for_permission_and_reaches_every_member() {
     machines.allow_version(99);
     machines.run(SECOND);
     assert_eq!(machines.versions(), [LATEST_VERSION; 3]);
-    assert_eq!(machines.formats(), [3; 3]);
+    assert_eq!(machines.formats(), [4; 3]);
     assert_eq!(machines.ask("ttl a"), ":99");
     // After the switch to the latest version of the log's contents, an earlier allowed version has no effect.
     machines.allow_version(FIRST_VERSION);
     machines.restart_all(SECOND);
-    assert_eq!(machines.formats(), [3; 3]);
+    assert_eq!(machines.formats(), [4; 3]);
     assert_eq!(machines.ask("exists a"), ":1");
     machines.run(SECOND);
     assert_eq!(machines.versions(), [LATEST_VERSION; 3]);

@@ -193,7 +193,7 @@ impl World {
 
     /// Returns a member that takes part in the cluster, because real clients are only directed to such members. If
     /// there is none, returns any member.
-    fn ready_member(&mut self) -> usize {
+    pub(super) fn ready_member(&mut self) -> usize {
         let size = self.nodes.len();
         let first = self.rng.random_range(0..size);
         let mut members = (first..first + size).map(|at| at % size);

@@ -17,7 +17,7 @@ impl World {
     pub(super) fn break_something(&mut self) {
         let at = match self.rng.random_bool(0.5) {
             true => self.leader(),
-            false => self.rng.random_range(0..self.nodes.len()),
+            false => self.any_machine(),
         };
         let for_a_while = Duration::from_millis(self.rng.random_range(1..1_500));
         match self.rng.random_range(0..11) {
@@ -34,6 +34,10 @@ impl World {
                 let cut = self.cut;
                 self.sides.fill(true);
                 self.sides[at] = false;
+                // A partition may also separate new members from the first ones.
+                for new in self.founders..self.nodes.len() {
+                    self.sides[new] &= self.rng.random_bool(0.7);
+                }
                 self.after(for_a_while, Event::Heals { cut });
                 if self.rng.random() {
                     self.break_connections(at);
@@ -99,23 +103,32 @@ impl World {
     /// Replaces a member's directory by an old copy or an empty directory. Does nothing if half of the members or
     /// more would then have lost data.
     fn replace_directory(&mut self, at: usize, for_a_while: Duration) {
+        let members = self.members();
         let others = self.nodes.iter().enumerate();
         let others = others.filter(|(other, node)| *other != at && node.has_forgotten);
-        if 2 * (others.count() + 1) >= self.nodes.len() {
+        // A configuration in any voter's log may still come into force.
+        let voters = members.voters().iter().map(|id| self.node(*id).voters);
+        let voters = voters.fold(members.voters().len(), usize::min);
+        if 2 * (others.count() + 1) >= voters || !members.is_voter(id(at)) {
             return;
         }
+        self.cancel_goals();
         self.crash_for(at, for_a_while);
         // The old copy is used only if all other members will refuse it. They may accept a very recent copy, because
         // they store the history of other members with a delay.
         let copy = self.nodes[at].copy.take();
-        let mut others = (0..self.nodes.len()).filter(|other| *other != at);
-        let copy = copy.filter(|(_, kept)| others.all(|it| self.nodes[it].refuses(id(at), kept)));
+        let mut others = members.peers().iter().filter(|other| **other != id(at));
+        let copy = copy.filter(|(_, kept)| others.all(|it| self.node(*it).refuses(id(at), kept)));
+        // With a directory from its time as the only voter, a member needs no other member's consent to serve.
+        let copy = copy.filter(|_| !self.nodes[at].was_alone);
         let is_empty = copy.is_none();
         self.tell(|| format!("{at}'s directory is replaced; by an empty one: {is_empty}"));
         let Self { nodes, rng, .. } = self;
         nodes[at].has_forgotten = true;
         match copy {
             Some((copy, _)) => nodes[at].disk.put_back(copy),
+            // With `--join`, an empty directory gets a new ID, so this member is lost.
+            None if at >= self.founders || self.founders == 1 => self.switch_off(at),
             None => nodes[at].disk.wipe(rng),
         }
     }
@@ -135,6 +148,14 @@ impl World {
             member.is_some_and(|member| member.consensus().leads())
         };
         let leader = self.nodes.iter().position(leads);
-        leader.unwrap_or(self.rng.random_range(0..self.nodes.len()))
+        leader.unwrap_or(self.any_machine())
+    }
+
+    /// Returns a random machine that is in use.
+    fn any_machine(&mut self) -> usize {
+        let used: Vec<usize> = (0..self.nodes.len())
+            .filter(|at| !self.nodes[*at].is_off)
+            .collect();
+        used[self.rng.random_range(0..used.len())]
     }
 }

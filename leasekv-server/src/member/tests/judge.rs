@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::client::{COUNTED, Fate, PAIR, Pushed};
 use super::locks;
 use super::things::Look;
-use super::world::World;
+use super::world::{World, id};
 use crate::member::{Connection, Member};
 use crate::redis::{Protocol, Reply, find};
 use leasekv::linearizability::{Outcome, check};
@@ -73,6 +73,9 @@ fn members_agree(world: &World) -> Result<(), String> {
     let mut states = BTreeMap::new();
     let mut applied = Vec::new();
     for (at, node) in world.nodes.iter().enumerate() {
+        if node.is_off && (node.has_forgotten || !world.members().is_peer(id(at))) {
+            continue;
+        }
         let member = node.member.as_ref().ok_or("a member is down")?;
         match (node.takes_part(world.now), node.has_forgotten) {
             (true, _) => {}

@@ -4,11 +4,14 @@
 //!
 //! A run is determined by its seed. The test `one_seed` prints the events of a run.
 
+mod changes;
 mod client;
+mod failover;
 mod faults;
 mod judge;
 mod locks;
 mod node;
+mod operators;
 mod scenarios;
 mod slow_disks;
 mod snapshots;
@@ -33,6 +36,10 @@ fn play(seed: u64, plan: &Plan) -> Result<(), String> {
         world.run_until(Duration::from_secs(6));
         world.calm();
         world.run_until(Duration::from_secs(14));
+        if plan.has_changes {
+            world.finish_changes();
+            world.run_until(Duration::from_secs(15));
+        }
         match world.violation.take() {
             Some(violation) => Err(violation),
             None => judge::judge(&mut world),
@@ -77,7 +84,13 @@ fn play_all(members: usize, seeds: Range<u64>) {
         members,
         ..Plan::default()
     };
-    let broken = find(seeds, usize::MAX, &plan).into_iter();
+    assert_kept(seeds, &plan);
+}
+
+/// Asserts that none of these seeds has a violation.
+fn assert_kept(seeds: Range<u64>, plan: &Plan) {
+    let members = plan.members;
+    let broken = find(seeds, usize::MAX, plan).into_iter();
     let broken: Vec<String> = broken
         .map(|(seed, what)| format!("{members} members, seed {seed}: {what}"))
         .collect();
@@ -113,7 +126,8 @@ fn thousands_of_seeds() {
 }
 
 /// Prints the events of a run: `SEED=N MEMBERS=3 cargo test --lib one_seed -- --ignored --nocapture`. To repeat a run
-/// of [`assert_found`], add `LEASE_MS=1500`, and for one in which clients take locks, `LOCKS=1`.
+/// of [`assert_found`], add `LEASE_MS=1500`, for one in which clients take locks, `LOCKS=1`, and for one with changes of
+/// members, `CHANGES=1`.
 #[test]
 #[ignore = "for a person who looks for the reason of a failure"]
 fn one_seed() {
@@ -121,6 +135,7 @@ fn one_seed() {
     let mut plan = Plan {
         members: members(),
         is_told: true,
+        has_changes: env::var("CHANGES").is_ok(),
         has_locks: env::var("LOCKS").is_ok(),
         ..Plan::default()
     };
@@ -206,11 +221,15 @@ fn search_for_the_rarest_mistakes() {
 /// have no violation without the error. The lease is longer than usual, so that the error has more time to cause a
 /// violation.
 fn assert_found(mistake: Mistake, seeds: u64) {
-    let plan = |mistake| Plan {
-        mistake,
+    let plan = Plan {
         lease: Duration::from_millis(1_500),
         ..Plan::default()
     };
+    assert_found_in(plan, mistake, seeds);
+}
+
+fn assert_found_in(plan: Plan, mistake: Mistake, seeds: u64) {
+    let plan = |mistake| Plan { mistake, ..plan };
     let found = find(0..seeds, 1, &plan(Some(mistake)));
     let (seed, what) = found
         .first()

@@ -25,6 +25,14 @@ pub(super) const KEYSPACE_SEED: u64 = 7;
 pub(super) struct Node {
     pub(super) member: Option<Member>,
     pub(super) peers: Peers,
+    /// The members to which the process opens connections.
+    pub(super) linked: Vec<Id>,
+    /// Whether the machine is out of use: it has not joined yet, was removed, or is lost.
+    pub(super) is_off: bool,
+    /// The lowest number of voters among the log's committed and latest configurations, as of the last step.
+    pub(super) voters: usize,
+    /// Whether the member has ever been the only voter.
+    pub(super) was_alone: bool,
     /// The values of `peers` that are stored in the member's directory.
     pub(super) kept: Kept,
     /// Whether the member's present start is durably recorded in its directory. Before that, it must not send anything
@@ -54,16 +62,15 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) fn new(id: Id, peers: &[Id], rng: &mut Xoshiro256PlusPlus) -> Node {
+    pub(super) fn new(founders: Members, rng: &mut Xoshiro256PlusPlus) -> Node {
         let rates = TRUE_RATE_PPB - DRIFT_PPB..=TRUE_RATE_PPB + DRIFT_PPB;
         Node {
             member: None,
-            peers: start_peers(
-                &Members::new(id, peers),
-                FIRST_VERSION,
-                &Kept::new(),
-                Time::ZERO,
-            ),
+            linked: Vec::new(),
+            is_off: false,
+            voters: 0,
+            was_alone: false,
+            peers: start_peers(&founders, FIRST_VERSION, &Kept::new(), Time::ZERO),
             kept: Kept::new(),
             may_speak: false,
             has_forgotten: false,
@@ -76,7 +83,7 @@ impl Node {
             day: TimeOfDay {
                 ahead_ms: wrong_by_ms(rng),
             },
-            disk: Disk::new(Members::new(id, peers), DiskFaults::default(), None, rng),
+            disk: Disk::new(founders, DiskFaults::default(), None, rng),
             disk_at: Duration::MAX,
             restored: Index::ZERO,
             knows_time: false,
@@ -128,6 +135,18 @@ impl Node {
         self.member.is_some() && self.peers.takes_part(self.clock.shows(now))
     }
 
+    /// The peers whose addresses the member knows.
+    pub(super) fn wanted_links(&self) -> Vec<Id> {
+        let has_address = |id: &Id| {
+            self.linked.contains(id)
+                || self
+                    .member
+                    .as_ref()
+                    .is_some_and(|it| it.address(*id).is_some())
+        };
+        self.peers.ids().filter(has_address).collect()
+    }
+
     /// Starts a member on this machine.
     pub(super) fn begin(&mut self, member: Member, peers: Peers, kept: Kept) {
         self.kept = kept;
@@ -163,9 +182,22 @@ impl Node {
         }
     }
 
+    /// Notes the number of voters. Called after each step of the member.
+    pub(super) fn note_voters(&mut self) {
+        if let Some(member) = &self.member {
+            let (members, log) = (member.consensus().members(), member.consensus().log());
+            let committed = log
+                .configuration_at(log.commit())
+                .map_or(usize::MAX, |it| it.voters().count());
+            self.voters = members.voters().len().min(committed);
+            self.was_alone |= members.votes_alone();
+        }
+    }
+
     /// Ends the member's process.
     pub(super) fn end(&mut self) {
         self.member = None;
+        self.linked.clear();
         self.may_speak = false;
         self.knows_time = false;
         self.life += 1;

@@ -5,18 +5,23 @@ use std::time::Duration;
 use super::client::Fate;
 use super::world::{Plan, World};
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 /// Creates a cluster without random faults, and runs it for a second.
 fn calm_world(members: usize) -> World {
-    calm_world_of(1, members)
+    calm_world_of(
+        1,
+        Plan {
+            members,
+            ..Plan::default()
+        },
+    )
 }
 
-fn calm_world_of(seed: u64, members: usize) -> World {
+pub(super) fn calm_world_of(seed: u64, plan: Plan) -> World {
     let plan = Plan {
-        members,
         has_faults: false,
-        ..Plan::default()
+        ..plan
     };
     let mut world = World::new(seed, &plan);
     world.run_until(SECOND);
@@ -25,7 +30,7 @@ fn calm_world_of(seed: u64, members: usize) -> World {
 }
 
 impl World {
-    fn run_for(&mut self, time: Duration) {
+    pub(super) fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
         self.run_until(end);
         assert_eq!(self.violation, None);
@@ -85,7 +90,7 @@ fn an_old_copy_is_refused_even_if_all_have_lost_power() {
 /// last restart of its member. After that restart, the member took part in the cluster for the time `ran`, until the
 /// power loss.
 fn assert_refused_after_power_loss(seed: u64, ran: Duration) {
-    let mut world = calm_world_of(seed, 3);
+    let mut world = calm_world_of(seed, Plan::default());
     let old = (world.leader() + 1) % 3;
     world.crash(old);
     let copy = world.nodes[old].disk.copy(&mut world.rng);
@@ -108,7 +113,7 @@ fn assert_refused_after_power_loss(seed: u64, ran: Duration) {
 #[test]
 fn a_follower_that_restarts_before_its_receipt_arrives_delays_writes_only_for_a_moment() {
     for seed in 0..20 {
-        let mut world = calm_world_of(seed, 3);
+        let mut world = calm_world_of(seed, Plan::default());
         let leader = world.leader();
         let follower = (leader + 1) % 3;
         world.crash((leader + 2) % 3);

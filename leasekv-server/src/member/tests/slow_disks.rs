@@ -28,7 +28,7 @@ fn cluster(seed: u64, syncs: &[u64]) -> World {
 }
 
 /// Waits until another write is acknowledged.
-fn await_write(world: &mut World) {
+pub(super) fn await_write(world: &mut World) {
     let acknowledged = |world: &World| {
         let values = world.clients.iter().flat_map(|it| &it.operations);
         let values = values.filter(|it| it.kind == Kind::Put && it.returned_ns.is_some());
@@ -61,7 +61,7 @@ fn assert_short_outage(world: &mut World, present: &[u64], what: &str) {
     assert!(outage <= longest, "{syncs:?}, {what}: {outage:?}");
 }
 
-fn term(world: &mut World) -> u64 {
+pub(super) fn term(world: &mut World) -> u64 {
     let leader = world.leader();
     let member = world.nodes[leader].member.as_ref();
     member.expect("it leads").consensus().term().0

@@ -8,27 +8,34 @@ use rand::{RngExt, SeedableRng};
 
 use super::client::Client;
 use super::node::{KEYSPACE_SEED, Node, start_peers};
+use super::operators::{OPERATORS, Operator};
 use super::things::Thing;
+use crate::member::goal::Goal;
 use crate::member::peers::Link as Contact;
 use crate::member::peers::introduction::{self, Introduction, Notice};
 use crate::member::{self, Answer, Batch, Connection, Member, Options};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::redis::{Protocol, find, find_write};
 use leasekv::consensus::mistakes::Mistake;
-use leasekv::consensus::{Body, Message, RoleName};
+use leasekv::consensus::{Body, Configuration, Members, Message, RoleName};
 use leasekv::id::Id;
 use leasekv::machine::disk::{Found, Work};
 use leasekv::promises::raft::{Checked, Raft, Step};
 
 const CLIENTS: usize = 6;
+/// The maximum number of machines in a run, including those of removed members.
+pub(super) const MAX_MACHINES: usize = 16;
 
 /// The settings of a run.
+#[derive(Clone, Copy)]
 pub(super) struct Plan {
     pub(super) members: usize,
     pub(super) mistake: Option<Mistake>,
     pub(super) lease: Duration,
     /// Whether there are random faults.
     pub(super) has_faults: bool,
+    /// Whether all members allow configurations from the beginning. With faults, operators then change the members.
+    pub(super) has_changes: bool,
     /// Whether reads on `READONLY` connections are checked.
     pub(super) judges_followers: bool,
     /// Whether clients take locks.
@@ -44,6 +51,7 @@ impl Default for Plan {
             mistake: None,
             lease: Options::default().consensus.timing.lease,
             has_faults: true,
+            has_changes: false,
             judges_followers: false,
             has_locks: false,
             is_told: false,
@@ -113,6 +121,8 @@ pub(super) enum Event {
     },
     /// A client may send requests.
     Acts { client: usize },
+    /// An operator sends a goal.
+    Operates { operator: usize },
     /// A random fault occurs.
     Fault,
     /// A member is started.
@@ -139,7 +149,13 @@ pub(super) struct World {
     events: BTreeMap<(Duration, u64), Event>,
     /// The last number given to an event, a connection or a partition.
     numbers: u64,
+    /// The machines, by the IDs of their members.
     pub(super) nodes: Vec<Node>,
+    /// The number of the cluster's first members.
+    pub(super) founders: usize,
+    pub(super) operators: [Operator; OPERATORS],
+    /// The goals that a leader has reported as reached.
+    pub(super) reached: Vec<Goal>,
     pub(super) clients: Vec<Client>,
     pub(super) things: Vec<Thing>,
     /// Whether clients write values of several megabytes.
@@ -194,16 +210,19 @@ impl World {
             events: BTreeMap::new(),
             numbers: 0,
             nodes: (0..plan.members)
-                .map(|at| Node::new(id(at), &peers(at, plan.members), &mut rng))
+                .map(|at| Node::new(Members::new(id(at), &peers(at, plan.members)), &mut rng))
                 .collect(),
             clients: (0..CLIENTS)
                 .map(|client| Client::new(client, client == 0 && !plan.has_locks))
                 .collect(),
+            founders: plan.members,
+            operators: Default::default(),
+            reached: Vec::new(),
             things: Vec::new(),
             has_large,
             trusted_since: None,
             // Most clusters use the latest version of the log's contents from the beginning.
-            switches_at: match rng.random_bool(0.8) {
+            switches_at: match rng.random_bool(0.8) || plan.has_changes {
                 true => Duration::ZERO,
                 false => Duration::from_millis(rng.random_range(0..8_000)),
             },
@@ -211,13 +230,13 @@ impl World {
             bandwidth: None,
             snapshot_bytes: 0,
             links: BTreeMap::new(),
-            sides: vec![true; plan.members],
+            sides: vec![true; MAX_MACHINES],
             cut: 0,
             has_faults: plan.has_faults,
             is_calm: false,
             is_idle: false,
             steps_at_once: 0,
-            promises: Raft::with_disks(plan.members),
+            promises: Raft::with_disks(MAX_MACHINES),
             violation: None,
             is_told: plan.is_told,
             judges_followers: plan.judges_followers,
@@ -234,7 +253,33 @@ impl World {
         if plan.has_faults {
             world.after(Duration::from_secs(1), Event::Fault);
         }
+        if plan.has_faults && plan.has_changes {
+            for operator in 0..OPERATORS {
+                world.after(Duration::from_millis(300), Event::Operates { operator });
+            }
+        }
         world
+    }
+
+    pub(super) fn node(&self, id: Id) -> &Node {
+        &self.nodes[usize::from(id.0)]
+    }
+
+    /// The members by the latest committed configuration. All of them are peers in the result.
+    pub(super) fn members(&self) -> Members {
+        let founders = (0..self.founders).map(|at| (id(at), String::new()));
+        let first = Configuration::first(founders, Duration::ZERO);
+        self.promises
+            .configuration()
+            .unwrap_or(&first)
+            .members(Id::UNKNOWN)
+    }
+
+    /// Whether the removal of a member is committed.
+    pub(super) fn is_removed(&self, id: Id) -> bool {
+        self.promises
+            .configuration()
+            .is_some_and(|it| it.removed.contains(&id))
     }
 
     pub(super) fn number(&mut self) -> u64 {
@@ -342,6 +387,7 @@ impl World {
             } => self.on_answer(client, connection, reply),
             Event::Acts { client } if !self.is_idle => self.client_acts(client),
             Event::Acts { .. } => {}
+            Event::Operates { operator } => self.operate(operator),
             Event::Fault if !self.is_calm => self.break_something(),
             Event::Starts { at, life } if self.nodes[at].life == life => self.start(at),
             Event::Heals { cut } if self.cut == cut => self.sides.fill(true),
@@ -350,11 +396,14 @@ impl World {
     }
 
     pub(super) fn start(&mut self, at: usize) {
-        if self.nodes[at].member.is_some() {
+        if self.nodes[at].member.is_some() || self.nodes[at].is_off {
             return;
         }
         let (size, now) = (self.nodes.len(), self.now);
-        let addresses = (0..size).map(|at| (id(at), id(at).to_string())).collect();
+        let founders = if at < self.founders { self.founders } else { 0 };
+        let addresses = (0..founders)
+            .map(|at| (id(at), id(at).to_string()))
+            .collect();
         let seed = self.rng.random();
         let node = &mut self.nodes[at];
         let found = node.open(now, &mut self.rng);
@@ -396,6 +445,7 @@ impl World {
         let mut peers = start_peers(member.consensus().members(), version, &kept, clock);
         peers.begin(self.rng.random());
         self.nodes[at].begin(member, peers, kept);
+        self.nodes[at].linked = self.nodes[at].wanted_links();
         self.note(checked);
         for peer in (0..size).filter(|peer| *peer != at) {
             self.connect_members(at, peer);
@@ -409,6 +459,12 @@ impl World {
     pub(super) fn crash(&mut self, at: usize) {
         self.nodes[at].disk.crash(&mut self.rng);
         self.end(at);
+    }
+
+    /// Crashes a machine, which then stays out of use.
+    pub(super) fn switch_off(&mut self, at: usize) {
+        self.crash(at);
+        self.nodes[at].is_off = true;
     }
 
     /// Ends a member's process, which breaks all its connections.
@@ -448,6 +504,34 @@ impl World {
         }
     }
 
+    /// Opens and closes a member's connections as its peers change.
+    fn follow_links(&mut self, at: usize) {
+        let wanted = self.nodes[at].wanted_links();
+        if wanted == self.nodes[at].linked {
+            return;
+        }
+        let before = std::mem::replace(&mut self.nodes[at].linked, wanted.clone());
+        for peer in 0..self.nodes.len() {
+            match (before.contains(&id(peer)), wanted.contains(&id(peer))) {
+                (false, true) => self.connect_members(at, peer),
+                (true, false) => {
+                    self.links.remove(&(at, peer));
+                    self.connect_members(peer, at);
+                    let (life, delay) = (self.nodes[peer].life, self.travel());
+                    self.after(
+                        delay,
+                        Event::Lost {
+                            at: peer,
+                            life,
+                            peer: at,
+                        },
+                    );
+                }
+                _ => {}
+            }
+        }
+    }
+
     /// Replaces the connection from one member to another by a new one, which opens after a delay.
     fn connect_members(&mut self, from: usize, to: usize) {
         let connected = self.number();
@@ -457,7 +541,7 @@ impl World {
             arrives: self.now,
         };
         self.links.insert((from, to), link);
-        if self.nodes[from].member.is_some() {
+        if self.nodes[from].linked.contains(&id(to)) {
             self.nodes[from].peers.note_link(id(to), Contact::Sought);
         }
         let delay = self.travel();
@@ -480,7 +564,7 @@ impl World {
     fn seek(&mut self, from: usize, to: usize, connected: u64) {
         let link = self.links.get(&(from, to)).copied();
         let is_wanted = link.is_some_and(|link| link.connected == connected && !link.is_open);
-        if !is_wanted || self.nodes[from].member.is_none() {
+        if !is_wanted || !self.nodes[from].linked.contains(&id(to)) {
             return;
         }
         let is_there = self.nodes[to].may_speak && self.sides[from] == self.sides[to];
@@ -514,6 +598,9 @@ impl World {
             return;
         }
         let node = &mut self.nodes[to];
+        if !node.peers.may_be_member(id(from), Some(introduction)) {
+            return;
+        }
         let answer = node.peers.greet(id(from), Some(introduction));
         let answer = answer.expect("an introduction is answered");
         if let Some(refusal) = answer.refusal {
@@ -543,6 +630,7 @@ impl World {
         let node = &mut self.nodes[from];
         if node.peers.hear_answer(id(to), Some(answer)).is_ok() {
             node.peers.note_link(id(to), Contact::Open);
+            node.peers.note_linked_at(id(to), &id(to).to_string());
             let link = self.links.get_mut(&(from, to));
             link.expect("it reaches the other").is_open = true;
         }
@@ -679,6 +767,8 @@ impl World {
             // time of day, which may be wrong.
             self.trusted_since = None;
         }
+        self.follow_links(at);
+        self.nodes[at].note_voters();
         self.nodes[at].note_time();
         if present.0 == RoleName::Leader && present.1 == LATEST_VERSION {
             self.trusted_since.get_or_insert(self.now);
@@ -729,6 +819,9 @@ impl World {
                 self.after(delay, message);
             }
         }
+        if self.nodes[at].peers.is_removed() {
+            self.end_removed(at);
+        }
     }
 
     /// Returns the delay of a message that is sent now and the number of its connection; `None` if no connection is
@@ -772,7 +865,9 @@ impl World {
             self.nodes[at].disk.calm();
             // A member that is handing over the leadership would stop, so it is restarted.
             let member = self.nodes[at].member.as_ref();
-            if member.is_some_and(|member| lose_power || member.resigns_at.is_some()) {
+            if member.is_some_and(|member| {
+                lose_power || member.resigns_at.is_some() && member.steps_down_at.is_none()
+            }) {
                 self.crash(at);
             }
         }

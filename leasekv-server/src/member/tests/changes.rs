@@ -1,0 +1,128 @@
+//! Tests of changes of members: single scenarios, and runs with random goals and faults.
+
+use super::operators::PAUSE;
+use super::scenarios::{SECOND, calm_world_of};
+use super::world::{Plan, World, id};
+use super::{assert_found_in, assert_kept, judge, members, seeds};
+use crate::member::goal::{Goal, Unreached};
+use leasekv::consensus::mistakes::Mistake;
+use leasekv::id::Id;
+
+fn changing(members: usize) -> Plan {
+    Plan {
+        members,
+        has_changes: true,
+        ..Plan::default()
+    }
+}
+
+#[test]
+fn members_come_and_go_whatever_breaks() {
+    assert_kept(0..8, &changing(1));
+    assert_kept(0..20, &changing(3));
+    assert_kept(0..4, &changing(5));
+}
+
+/// The environment variables `SEEDS=A..B` and `MEMBERS=N` select other seeds and another number of first members.
+#[test]
+#[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
+fn thousands_of_seeds_with_changes() {
+    if let Some(seeds) = seeds() {
+        return assert_kept(seeds, &changing(members()));
+    }
+    assert_kept(0..2_000, &changing(1));
+    assert_kept(0..6_000, &changing(3));
+    assert_kept(0..2_000, &changing(5));
+}
+
+#[test]
+fn mistakes_in_changes_are_found() {
+    for mistake in [
+        Mistake::LearnersCount,
+        Mistake::ChangeBeforeOwnCommit,
+        Mistake::OverlappingChanges,
+    ] {
+        assert_found_in(changing(3), mistake, 300);
+    }
+}
+
+impl World {
+    /// Repeats a goal until it is reached.
+    fn reach(&mut self, goal: &Goal) -> Id {
+        let until = self.now + 3 * SECOND;
+        loop {
+            match self.attempt(goal) {
+                Ok(id) => return id,
+                Err(Unreached::Waiting(_)) if self.now < until => self.run_for(PAUSE),
+                Err(unreached) => panic!("{goal:?}: {unreached:?}"),
+            }
+        }
+    }
+
+    fn join(&mut self) -> Id {
+        let goal = self.new_machine();
+        self.reach(&goal)
+    }
+
+    /// Asserts that the cluster works, and that only its voters run.
+    fn assert_works_with(mut self, voters: usize) {
+        self.run_for(3 * SECOND);
+        assert_eq!(self.members().voters().len(), voters);
+        assert_eq!(
+            self.nodes.iter().filter(|it| it.member.is_some()).count(),
+            voters
+        );
+        assert_eq!(judge::judge(&mut self), Ok(()));
+    }
+}
+
+#[test]
+fn one_server_grows_to_three_and_shrinks_by_removing_its_leaders() {
+    for seed in 0..3 {
+        let mut world = calm_world_of(seed, changing(1));
+        for _ in 0..2 {
+            let new = world.join();
+            world.reach(&Goal::Add(new));
+        }
+        assert_eq!(world.members().voters().len(), 3);
+        for _ in 0..2 {
+            let leader = id(world.leader());
+            world.reach(&Goal::Remove(leader));
+        }
+        world.assert_works_with(1);
+    }
+}
+
+#[test]
+fn all_members_are_replaced_whether_lost_or_living() {
+    for is_lost in [false, true] {
+        let mut world = calm_world_of(1, changing(3));
+        for old in 0..3 {
+            if is_lost {
+                world.switch_off(old);
+            }
+            let new = world.join();
+            world.reach(&Goal::Replace { old: id(old), new });
+        }
+        world.assert_works_with(3);
+    }
+}
+
+#[test]
+fn a_founder_that_never_started_is_replaced() {
+    let mut world = World::new(
+        1,
+        &Plan {
+            has_faults: false,
+            ..changing(3)
+        },
+    );
+    world.switch_off(2);
+    world.run_for(2 * SECOND);
+    let new = world.join();
+    world.reach(&Goal::Replace { old: id(2), new });
+    // Its late start does no harm: it learns of its removal, and ends.
+    world.nodes[2].is_off = false;
+    world.start(2);
+    world.assert_works_with(3);
+}

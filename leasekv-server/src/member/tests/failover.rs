@@ -1,0 +1,78 @@
+//! Tests of the lease that adapts to the disks, and of the outage after a leader's failure.
+
+use std::time::Duration;
+
+use super::scenarios::{SECOND, calm_world_of};
+use super::slow_disks::{await_write, term};
+use super::world::{Plan, World};
+
+fn cluster(seed: u64) -> World {
+    let mut world = calm_world_of(
+        seed,
+        Plan {
+            has_changes: true,
+            ..Plan::default()
+        },
+    );
+    set_syncs(&mut world, 1);
+    world.run_for(SECOND);
+    world
+}
+
+fn set_syncs(world: &mut World, ms: u64) {
+    for node in &mut world.nodes {
+        node.disk.slow_down(Duration::from_millis(ms));
+    }
+}
+
+#[test]
+fn writes_are_back_soon_after_a_leaders_crash() {
+    let outage = |seed| {
+        let mut world = cluster(seed);
+        let (leader, began) = (world.leader(), world.now);
+        world.crash(leader);
+        await_write(&mut world);
+        (world.now - began).as_millis()
+    };
+    let mut outages: Vec<u128> = (0..20).map(outage).collect();
+    outages.sort_unstable();
+    println!("outages in ms: {outages:?}");
+    assert!(outages[10] <= 120 && outages[19] < 350, "{outages:?}");
+}
+
+#[test]
+fn a_frozen_leader_is_replaced_within_a_second() {
+    for seed in 0..20 {
+        let mut world = cluster(seed);
+        let (leader, before) = (world.leader(), term(&mut world));
+        world.nodes[leader].paused_until = world.now + 2 * SECOND;
+        world.run_for(SECOND);
+        let mut all = world
+            .nodes
+            .iter()
+            .filter_map(|it| Some(it.member.as_ref()?.consensus()));
+        assert!(
+            all.any(|it| it.leads() && it.term().0 > before && it.is_up_to_date()),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn slow_disks_lengthen_the_lease_and_cause_no_election() {
+    for seed in 0..3 {
+        let mut world = cluster(seed);
+        let (leader, before) = (world.leader(), term(&mut world));
+        for (sync_ms, lease_ms) in [(1, 80), (100, 350), (200, 350), (1, 80)] {
+            set_syncs(&mut world, sync_ms);
+            world.run_for(4 * SECOND);
+            let member = world.nodes[leader].member.as_ref().expect("it runs");
+            let found = (member.consensus().lease().as_millis(), term(&mut world));
+            assert_eq!(
+                found,
+                (lease_ms, before),
+                "seed {seed}, syncs of {sync_ms} ms"
+            );
+        }
+    }
+}

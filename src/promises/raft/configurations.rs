@@ -1,0 +1,122 @@
+//! Checks of configurations: how one follows from another, and whose copies of an entry count.
+
+use super::Raft;
+use super::broken::{Checked, broken};
+use crate::consensus::{Command, Configuration, Consensus, Index, LogId, Members, Payload};
+use crate::id::Id;
+
+impl<C: Command> Raft<C> {
+    /// The latest configuration that any replica has committed.
+    pub fn configuration(&self) -> Option<&Configuration> {
+        self.configuration_at(self.committed())
+    }
+
+    fn configuration_at(&self, index: Index) -> Option<&Configuration> {
+        self.configuration_in(*self.configured.iter().rfind(|at| **at <= index)?)
+    }
+
+    fn configuration_in(&self, index: Index) -> Option<&Configuration> {
+        match &self.committed_entry(index)?.payload {
+            Payload::Configuration(configuration) => Some(configuration),
+            Payload::Noop | Payload::Command(_) => None,
+        }
+    }
+
+    /// Checks the configurations that were committed after the index `checked`. Also checks that the replica has the
+    /// right configuration for its commit index, which it may have taken from a snapshot.
+    pub(super) fn check_configurations(
+        &mut self,
+        replica: &Consensus<C>,
+        checked: Index,
+    ) -> Checked {
+        for index in (checked.next().0..=self.committed().0).map(Index) {
+            if let Some(next) = self.configuration_in(index) {
+                self.configuration()
+                    .map_or(Ok(()), |before| check_change(before, next))?;
+                self.configured.push(index);
+            }
+        }
+        let (id, commit) = (replica.members().own(), replica.log().commit());
+        let (own, right) = (
+            replica.log().configuration_at(commit),
+            self.configuration_at(commit),
+        );
+        if own != right {
+            return broken(
+                "all have the same configuration",
+                format!("{id} has {own:?} at index {commit}, instead of {right:?}"),
+            );
+        }
+        Ok(())
+    }
+
+    /// Checks that an entry is durable on a quorum of voters when the first replica commits it.
+    pub(super) fn check_quorum(&self, replica: &Consensus<C>, at: LogId) -> Checked {
+        let id = replica.members().own();
+        // A replica that has lost its stored state may have had the entry when it acknowledged it.
+        let holds =
+            |id: Id| !self.disks.lacks(id, at) || self.replicas[usize::from(id.0)].has_forgotten;
+        let suffice = |members: &Members| members.is_quorum(holds);
+        // The leader may have appended the next configuration after the commit, in the same step.
+        let committed = replica.log().configuration_at(at.index);
+        if suffice(replica.members()) || committed.is_some_and(|it| suffice(&it.members(id))) {
+            return Ok(());
+        }
+        let voters = replica.members().voters();
+        let holders = voters.iter().filter(|id| holds(**id)).count();
+        broken(
+            "a quorum holds what is committed",
+            format!(
+                "{id} commits {at}, which is on the disks of {holders} of {} voters",
+                voters.len()
+            ),
+        )
+    }
+}
+
+fn check_change(before: &Configuration, next: &Configuration) -> Checked {
+    let returns = |id: &Id| before.removed.contains(id) && next.seats.contains_key(id);
+    if let Some(id) = before.ids().find(|id| returns(id) || !next.has_used(*id)) {
+        return broken(
+            "a removed ID never returns",
+            format!("{id} is a member again, or free for one, in: {next}"),
+        );
+    }
+    let votes = |it: &Configuration, id| it.voters().any(|voter| voter == id);
+    if next
+        .ids()
+        .filter(|id| votes(before, *id) != votes(next, *id))
+        .count()
+        > 1
+    {
+        return broken(
+            "one voter changes at a time",
+            format!("({before}) is followed by ({next})"),
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::consensus::Change;
+
+    #[test]
+    fn wrong_changes_are_found() -> Result<(), String> {
+        let addresses = (0..3).map(|id| (Id(id), String::new()));
+        let three = Configuration::first(addresses, Duration::from_secs(1));
+        let two = three.after(&Change::Remove(Id(2)))?;
+        let one = two.after(&Change::Remove(Id(1)))?;
+        let mut forgetful = two.clone();
+        forgetful.removed.clear();
+        let check = |before, next| check_change(before, next).map_err(|it| it.promise);
+        assert_eq!(check(&three, &two), Ok(()));
+        assert_eq!(check(&two, &three), Err("a removed ID never returns"));
+        assert_eq!(check(&three, &forgetful), Err("a removed ID never returns"));
+        assert_eq!(check(&three, &one), Err("one voter changes at a time"));
+        Ok(())
+    }
+}
