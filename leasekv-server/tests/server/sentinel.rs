@@ -124,7 +124,8 @@ fn subscribed_clients_get_no_message_when_a_started_member_hears_of_the_leader()
 
 #[test]
 fn subscribed_clients_get_the_address_of_a_new_leader() {
-    let mut cluster = Cluster::start(3, &[]);
+    // A member that has never had data would not vote for the new leader.
+    let mut cluster = Cluster::with_data(3, &[]);
     let old = cluster.leader();
     let [mut plain, mut newer] = [(); 2].map(|()| cluster.client((old + 1) % 3));
     wait_for_leader(&mut plain);
