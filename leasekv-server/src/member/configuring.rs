@@ -96,7 +96,9 @@ impl Member {
         let lease = match self.consensus.members().votes_alone() {
             // No other member can take over, so a short lease would only cost syncs.
             true => longest,
-            false => self.pace.lease(present, longest),
+            false => self
+                .pace
+                .lease(present, self.options.shortest_lease, longest),
         };
         if self.consensus.log().configuration().is_none() {
             let founders = self.consensus.members().voters().iter();

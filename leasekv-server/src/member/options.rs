@@ -10,6 +10,9 @@ use leasekv::consensus::{self, Storage};
 pub struct Options {
     /// The constants of consensus.
     pub consensus: consensus::Options,
+    /// The shortest lease that a leader chooses; the longest is that of `consensus`. An election takes about half of
+    /// it, and a leader with readers syncs twice in each lease.
+    pub shortest_lease: Duration,
     /// The maximum time that a request waits for a leader. Most clients time out after 5 seconds; they should get an
     /// error before that.
     pub leader_patience: Duration,
@@ -38,6 +41,7 @@ impl Default for Options {
     fn default() -> Self {
         Options {
             consensus: consensus_options(),
+            shortest_lease: Duration::from_millis(80),
             leader_patience: Duration::from_secs(4),
             commit_patience: Duration::from_secs(10),
             max_under_way: 2,

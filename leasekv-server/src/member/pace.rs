@@ -9,8 +9,8 @@ use std::time::Duration;
 use super::batch::Batch;
 use leasekv::consensus::{Consensus, Index, Time};
 
-/// The shortest lease. An election takes about half of it, and a leader with readers syncs twice in each lease.
-const SHORTEST_LEASE: Duration = Duration::from_millis(80);
+/// The most by which one commit counts as slower than four average ones.
+const LONGEST_STALL: Duration = Duration::from_millis(80);
 /// The minimum number of commits that fit into a lease.
 const COMMITS_PER_LEASE: u32 = 4;
 /// The number of commits over which their time is averaged.
@@ -35,7 +35,7 @@ impl Pace {
         }
         if let Some((_, since)) = self.timed.take_if(|(index, _)| *index <= log.commit()) {
             // A single stall must not determine the average for long.
-            let time = now.since(since).min(SHORTEST_LEASE + 4 * self.commit_time);
+            let time = now.since(since).min(LONGEST_STALL + 4 * self.commit_time);
             self.commit_time = (self.commit_time * (SMOOTHING - 1) + time) / SMOOTHING;
         }
         let last = log.last_index();
@@ -46,9 +46,14 @@ impl Pace {
 
     /// The lease that should follow the `present` one. It only becomes shorter if the shorter one would also suit
     /// commits that take twice as long, so that it does not change back and forth.
-    pub(super) fn lease(&self, present: Duration, longest: Duration) -> Duration {
+    pub(super) fn lease(
+        &self,
+        present: Duration,
+        shortest: Duration,
+        longest: Duration,
+    ) -> Duration {
         let suiting = |time| {
-            let mut leases = [SHORTEST_LEASE, 2 * SHORTEST_LEASE].into_iter();
+            let mut leases = [shortest, 2 * shortest].into_iter();
             let lease = leases.find(|lease| *lease >= COMMITS_PER_LEASE * time);
             lease.unwrap_or(longest).min(longest)
         };
@@ -69,7 +74,7 @@ mod tests {
                 commit_time: Duration::from_millis(ms),
                 timed: None,
             };
-            lease = pace.lease(lease, longest);
+            lease = pace.lease(lease, Duration::from_millis(80), longest);
             lease.as_millis()
         });
         assert_eq!(leases, [80, 80, 160, 160, 350, 350, 160, 80]);

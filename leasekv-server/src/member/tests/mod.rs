@@ -140,7 +140,7 @@ fn one_seed() {
         ..Plan::default()
     };
     if let Ok(ms) = env::var("LEASE_MS") {
-        plan.lease = Duration::from_millis(ms.parse().expect("LEASE_MS=N"));
+        plan.lease = Some(Duration::from_millis(ms.parse().expect("LEASE_MS=N")));
     }
     assert_eq!(play(seed.unwrap_or(0), &plan), Ok(()));
 }
@@ -222,7 +222,7 @@ fn search_for_the_rarest_mistakes() {
 /// violation.
 fn assert_found(mistake: Mistake, seeds: u64) {
     let plan = Plan {
-        lease: Duration::from_millis(1_500),
+        lease: Some(Duration::from_millis(1_500)),
         ..Plan::default()
     };
     assert_found_in(plan, mistake, seeds);

@@ -31,7 +31,8 @@ pub(super) const MAX_MACHINES: usize = 16;
 pub(super) struct Plan {
     pub(super) members: usize,
     pub(super) mistake: Option<Mistake>,
-    pub(super) lease: Duration,
+    /// A fixed lease; `None` if it adapts to the time that commits take.
+    pub(super) lease: Option<Duration>,
     /// Whether there are random faults.
     pub(super) has_faults: bool,
     /// Whether all members allow configurations from the beginning. With faults, operators then change the members.
@@ -49,7 +50,7 @@ impl Default for Plan {
         Plan {
             members: 3,
             mistake: None,
-            lease: Options::default().consensus.timing.lease,
+            lease: None,
             has_faults: true,
             has_changes: false,
             judges_followers: false,
@@ -204,7 +205,10 @@ impl World {
         };
         options.consensus.limits.max_append_bytes = rng.random_range(200..5_000);
         options.consensus.mistake = plan.mistake;
-        options.consensus.timing.lease = plan.lease;
+        if let Some(lease) = plan.lease {
+            options.consensus.timing.lease = lease;
+            options.shortest_lease = lease;
+        }
         let mut world = World {
             now: Duration::ZERO,
             events: BTreeMap::new(),
