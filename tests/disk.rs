@@ -160,10 +160,10 @@ fn a_later_format_is_refused() {
     fill(place.path());
     let header = place.path().join("header");
     let text = fs::read(&header).expect("a header");
-    let text = String::from_utf8_lossy(&text).replace("format 2", "format 4");
+    let text = String::from_utf8_lossy(&text).replace("format 2", "format 5");
     fs::write(&header, text).expect("written");
     let said = line_of(&open(place.path()).expect_err("it is refused"));
-    assert!(said.contains("format 4, and format 3"), "{said}");
+    assert!(said.contains("format 5, and format 4"), "{said}");
 }
 
 #[test]

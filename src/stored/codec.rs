@@ -208,6 +208,45 @@ pub(super) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, String>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kv;
+
+    /// Voter 1 at "a:1", learner 3 at "b:1" with the ticket 9, the removed member 2, and a lease of one second.
+    const ENTRY: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\0\x02\x01\x03a:1\x01\0\x03\x03b:1\0\x01\x09\x01\x02\x01\0";
+
+    #[test]
+    fn a_configuration_keeps_its_encoding_in_entries_and_snapshots() {
+        let payload = read_payload::<kv::Command>(ENTRY).expect("an entry");
+        let mut written = Vec::new();
+        write_payload(&payload, &mut written);
+        assert_eq!(written, ENTRY);
+        let last = LogId {
+            term: Term(1),
+            index: Index(5),
+        };
+        let spans = [1, 1, 1];
+        assert_eq!(read_extra(&spans, last).expect("format 2").1, None);
+        let extra = read_extra(&[&spans, &ENTRY[CONFIGURATION.len()..]].concat(), last);
+        let read = extra.expect("format 4").1.expect("a configuration");
+        assert_eq!(
+            read.to_string(),
+            "voter 0001 at a:1, learner 0003 at b:1, lease 1000 ms"
+        );
+        assert_eq!(payload, Payload::Configuration(Box::new(read)));
+    }
+
+    #[test]
+    fn a_damaged_configuration_is_refused_or_usable() {
+        for at in CONFIGURATION.len()..ENTRY.len() {
+            assert!(read_payload::<kv::Command>(&ENTRY[..at]).is_err());
+            for byte in 0..=u8::MAX {
+                let mut bytes = ENTRY.to_vec();
+                bytes[at] = byte;
+                if let Ok(Payload::Configuration(read)) = read_payload::<kv::Command>(&bytes) {
+                    assert_eq!(read.check(), Ok(()));
+                }
+            }
+        }
+    }
 
     #[test]
     fn the_lives_of_others_are_read_back() {

@@ -2,7 +2,7 @@
 
 use super::model::{self, Change, State, batch};
 use crate::disk::directory::Directory;
-use crate::disk::header::LATEST_FORMAT;
+use crate::disk::header::{self, LATEST_FORMAT, Whose};
 use crate::disk::inspect::inspect_in;
 use crate::disk::settings::Settings;
 use crate::disk::simulated::{Faults, SimulatedDisk};
@@ -42,7 +42,7 @@ fn wherever_power_is_lost_no_new_entry_is_in_a_directory_of_the_old_format() {
         let (_, found) = open(&disk);
         let format = format(&disk).expect("a header");
         assert!(found.last_index() < 2 || format == LATEST_FORMAT);
-        formats[format as usize - 2] += 1;
+        formats[usize::from(format == LATEST_FORMAT)] += 1;
     }
     assert!(formats.iter().all(|&count| count > 20), "{formats:?}");
 }
@@ -62,4 +62,23 @@ fn a_format_is_never_lowered() {
         .raise_format(LATEST_FORMAT)
         .expect("the disk works");
     assert_eq!(disk.calls(), calls, "nothing is written again");
+}
+
+#[test]
+fn the_header_has_the_seed_from_format_4_on() {
+    let disk = SimulatedDisk::new(0);
+    let whose = Whose {
+        seed: Some(7),
+        ..model::WHOSE
+    };
+    let (mut directory, _) =
+        Directory::open_in(disk.clone(), whose, Settings::default(), |_| Ok(()))
+            .expect("a new directory");
+    for (format, seed) in [(2, None), (3, None), (4, Some(7))] {
+        directory.raise_format(format).expect("the disk works");
+        assert_eq!(
+            header::owner(disk.clone()).expect("a header"),
+            Whose { seed, ..whose }
+        );
+    }
 }

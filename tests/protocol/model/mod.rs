@@ -12,6 +12,7 @@ mod disks;
 mod event;
 mod five;
 mod forget;
+mod members;
 mod options;
 mod past;
 mod scenes;

@@ -1,0 +1,538 @@
+//! Searches changes of the configuration, on consensus without routes, as the server uses it.
+//!
+//! A replacement takes too many messages to try each order of them. So a step is a whole exchange here: a campaign
+//! among some replicas, or the leader's appends to one follower. Writes are durable immediately.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasekv::consensus::image::Image;
+use leasekv::consensus::mistakes::Mistake;
+use leasekv::consensus::{
+    self, Body, Change, Configuration, Consensus, Envelope, Index, LogId, Members, Options, Term,
+    Time,
+};
+use leasekv::id::Id;
+use stateright::{Checker, HasDiscoveries, Model, Property};
+
+use super::options::{TICK, batched, stable};
+
+const FOUNDERS: [Id; 3] = [Id(0), Id(1), Id(2)];
+const NEW: Id = Id(3);
+/// The time that [`Step::Wait`] takes. All other steps together take far less than a short lease.
+const WAIT: Duration = Duration::from_secs(600);
+const SHORT: Duration = Duration::from_secs(300);
+const LONG: Duration = Duration::from_secs(900);
+
+const ONE_LEADER: &str = "one leader in a term";
+const KEPT: &str = "committed entries are kept";
+const LEASED: &str = "no lease outlasts a later leader's commit";
+const DONE: &str = "a later leader commits the last configuration";
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Put;
+
+impl consensus::Command for Put {
+    fn size_bound(&self) -> usize {
+        1
+    }
+
+    fn check(&self, _: Index, _: &Members) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+/// The changes that leaders may make.
+#[derive(Clone, Copy, Debug)]
+enum Scene {
+    /// 3 → 4 → 3 voters: the learner is promoted, and then replica 0 or 1 is removed.
+    AddFirst,
+    /// 3 → 2 → 3 voters: the same in the other order.
+    RemoveFirst,
+    /// The lease changes from the first duration to the second.
+    Lease(Duration, Duration),
+}
+
+impl Scene {
+    fn changes(self, present: &Configuration) -> Vec<Change> {
+        let is_promoted = present.voters().any(|id| id == NEW);
+        match (self, is_promoted, present.removed.is_empty()) {
+            (Scene::AddFirst, false, _) | (Scene::RemoveFirst, false, false) => {
+                vec![Change::Promote(NEW)]
+            }
+            (Scene::AddFirst | Scene::RemoveFirst, _, true) => {
+                vec![Change::Remove(Id(0)), Change::Remove(Id(1))]
+            }
+            (Scene::Lease(_, to), ..) if present.lease != to => vec![Change::Lease(to)],
+            _ => Vec::new(),
+        }
+    }
+}
+
+/// The number of steps of each kind that may still happen.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+struct Budget {
+    campaigns: u8,
+    crashes: u8,
+    puts: u8,
+    lost_receipts: u8,
+    waits: u8,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum Step {
+    /// A replica campaigns, and reaches only these others.
+    Campaign(Id, Vec<Id>),
+    Replicate {
+        leader: Id,
+        to: Id,
+        is_receipt_lost: bool,
+    },
+    Put(Id),
+    Change(Id, Change),
+    /// A replica crashes, and restarts from its disk.
+    Crash(Id),
+    Wait,
+}
+
+#[derive(Clone, Debug)]
+struct Replica {
+    consensus: Consensus<Put>,
+    disk: Image<Put>,
+}
+
+#[derive(Clone, Debug)]
+struct Cluster {
+    replicas: Vec<Arc<Replica>>,
+    now: Time,
+    budget: Budget,
+    /// Each term that had a leader, with that leader.
+    leaders: Vec<(Term, Id)>,
+    /// The entries that any replica has committed, each with the term in which that first happened.
+    committed: Vec<(LogId, Term)>,
+    /// A hash of the terms, votes, logs, receipts and leases. States with the same one are searched once.
+    summary: u64,
+}
+
+impl Hash for Cluster {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.summary.hash(hasher);
+    }
+}
+
+impl PartialEq for Cluster {
+    fn eq(&self, other: &Cluster) -> bool {
+        self.summary == other.summary
+    }
+}
+
+fn founders(id: Id) -> Members {
+    let peers: Vec<Id> = FOUNDERS.into_iter().filter(|it| *it != id).collect();
+    match id {
+        NEW => Members::unknown(id),
+        _ => Members::new(id, &peers),
+    }
+}
+
+impl Cluster {
+    fn all(&self) -> impl Iterator<Item = &Consensus<Put>> {
+        self.replicas.iter().map(|it| &it.consensus)
+    }
+
+    fn replica(&mut self, id: Id) -> &mut Replica {
+        let replica = Arc::make_mut(&mut self.replicas[usize::from(id.0)]);
+        replica.consensus.set_clock(self.now);
+        replica
+    }
+
+    /// Stores a replica's writes, and returns its messages.
+    fn output(&mut self, id: Id) -> Vec<Envelope<Put>> {
+        let now = self.now;
+        let Replica { consensus, disk } = self.replica(id);
+        while let Some(write) = consensus.writes() {
+            disk.store(&write);
+            consensus.durable(now, write.number);
+        }
+        consensus.flush(now);
+        consensus.outbox().collect()
+    }
+
+    /// Lets a replica's timers end, and delivers messages until there are no more. Those that `arrives` rejects are lost.
+    fn exchange(&mut self, id: Id, arrives: impl Fn(&Envelope<Put>) -> bool) {
+        self.now = self.now + TICK;
+        let now = self.now;
+        self.replica(id).consensus.advance(now);
+        let mut senders = vec![id];
+        while let Some(from) = senders.pop() {
+            for envelope in self.output(from).into_iter().filter(&arrives) {
+                self.replica(envelope.to)
+                    .consensus
+                    .receive(now, from, envelope.message);
+                senders.push(envelope.to);
+            }
+        }
+    }
+
+    fn replicate(&mut self, leader: Id, to: Id) {
+        self.exchange(leader, |it| it.to == leader || it.to == to);
+    }
+
+    fn campaign(&mut self, id: Id, voters: &[Id]) {
+        self.replica(id).consensus.step_down();
+        // The first attempt may only show the candidate that there is a later term.
+        for _ in 0..2 {
+            self.exchange(id, |it| {
+                !matches!(it.message.body, Body::Append(_))
+                    && (it.to == id || voters.contains(&it.to))
+            });
+        }
+    }
+
+    /// Takes a step; `None` if the budget does not allow it.
+    fn take(&mut self, step: Step) -> Option<()> {
+        let spend = |left: &mut u8| left.checked_sub(1).map(|rest| *left = rest);
+        match step {
+            Step::Campaign(id, voters) => {
+                spend(&mut self.budget.campaigns)?;
+                self.campaign(id, &voters);
+                // Campaigns that fail are the subject of the other scenes.
+                self.replica(id).consensus.leads().then_some(())?;
+            }
+            Step::Replicate {
+                leader,
+                to,
+                is_receipt_lost: false,
+            } => self.replicate(leader, to),
+            Step::Replicate { leader, to, .. } => {
+                spend(&mut self.budget.lost_receipts)?;
+                self.exchange(leader, |it| it.to == to);
+            }
+            Step::Put(id) => {
+                spend(&mut self.budget.puts)?;
+                self.replica(id).consensus.propose(Put).expect("it leads");
+                self.output(id);
+            }
+            Step::Change(id, change) => {
+                let consensus = &mut self.replica(id).consensus;
+                consensus.configure(
+                    configuration(consensus)
+                        .after(&change)
+                        .expect("a possible change"),
+                );
+                self.output(id);
+            }
+            Step::Crash(id) => {
+                spend(&mut self.budget.crashes)?;
+                let Replica { consensus, disk } = self.replica(id);
+                let (options, stored) = (
+                    consensus.options().clone(),
+                    disk.restored().expect("a state"),
+                );
+                *consensus = Consensus::restore(founders(id), options, stored, 0, consensus.now())
+                    .expect("its own state");
+            }
+            Step::Wait => {
+                spend(&mut self.budget.waits)?;
+                self.now = self.now + WAIT;
+            }
+        }
+        self.observe();
+        Some(())
+    }
+
+    fn has_lease(&self, replica: &Consensus<Put>) -> bool {
+        replica
+            .lease_left()
+            .is_some_and(|left| replica.now() + left > self.now)
+    }
+
+    fn observe(&mut self) {
+        let mut hasher = DefaultHasher::new();
+        for replica in &self.replicas {
+            let (its, log) = (&replica.consensus, replica.consensus.log());
+            let leader = (its.term(), its.members().own());
+            if its.leads() && !self.leaders.contains(&leader) {
+                self.leaders.push(leader);
+            }
+            for index in self.committed.len() as u64 + 1..=log.commit().0 {
+                self.committed
+                    .push((log.id_at(Index(index)).expect("an entry"), its.term()));
+            }
+            (
+                its.term(),
+                its.voted_for(),
+                its.role(),
+                log.commit(),
+                log.last(),
+            )
+                .hash(&mut hasher);
+            its.matched().for_each(|receipt| receipt.hash(&mut hasher));
+            for (index, entry) in log.entries() {
+                let waits = log
+                    .held_since(index)
+                    .map(|at| at.since_epoch().as_secs() / WAIT.as_secs());
+                (entry, waits).hash(&mut hasher);
+            }
+        }
+        (self.budget, &self.leaders, &self.committed).hash(&mut hasher);
+        self.summary = hasher.finish();
+    }
+}
+
+fn configuration(replica: &Consensus<Put>) -> &Configuration {
+    replica
+        .log()
+        .configuration()
+        .expect("each scene begins with one")
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Search {
+    scene: Scene,
+    budget: Budget,
+    mistake: Option<Mistake>,
+}
+
+impl Model for Search {
+    type State = Cluster;
+    type Action = Step;
+
+    /// Replica 0 leads, and all replicas have its log.
+    fn init_states(&self) -> Vec<Cluster> {
+        let options = Options {
+            members_change: true,
+            mistake: self.mistake,
+            ..stable(batched()).consensus
+        };
+        let first = |lease| Configuration::first(FOUNDERS.map(|id| (id, String::new())), lease);
+        let join = Change::Join {
+            id: NEW,
+            address: String::new(),
+            ticket: 0,
+        };
+        let first = match self.scene {
+            Scene::Lease(from, _) => first(from),
+            _ => first(options.timing.lease)
+                .after(&join)
+                .expect("an unused ID"),
+        };
+        let start = |id| {
+            Arc::new(Replica {
+                consensus: Consensus::among(founders(id), options.clone(), id.0.into(), Time::ZERO),
+                disk: Image::default(),
+            })
+        };
+        let mut cluster = Cluster {
+            replicas: first.ids().map(start).collect(),
+            now: Time::ZERO,
+            budget: self.budget,
+            leaders: Vec::new(),
+            committed: Vec::new(),
+            summary: 0,
+        };
+        first.ids().for_each(|id| drop(cluster.output(id)));
+        cluster.campaign(Id(0), &FOUNDERS);
+        cluster.exchange(Id(0), |_| true);
+        cluster.replica(Id(0)).consensus.configure(first);
+        (0..2).for_each(|_| cluster.exchange(Id(0), |_| true));
+        assert!(cluster.all().all(|it| it.log().commit() == Index(2)));
+        cluster.observe();
+        vec![cluster]
+    }
+
+    fn actions(&self, cluster: &Cluster, steps: &mut Vec<Step>) {
+        steps.push(Step::Wait);
+        for replica in cluster.all() {
+            let (id, others) = (replica.members().own(), replica.members().other_voters());
+            steps.push(Step::Crash(id));
+            // Each smallest quorum by the candidate's own configuration.
+            for chosen in (0..1_u32 << others.len())
+                .filter(|it| it.count_ones() as usize + 1 == replica.members().quorum())
+            {
+                let voters = others
+                    .iter()
+                    .zip(0..)
+                    .filter(|(_, bit)| chosen >> bit & 1 == 1);
+                steps.push(Step::Campaign(id, voters.map(|(id, _)| *id).collect()));
+            }
+            if replica.leads() {
+                steps.push(Step::Put(id));
+            }
+            for (to, _) in replica.matched() {
+                steps.extend([false, true].map(|is_receipt_lost| Step::Replicate {
+                    leader: id,
+                    to,
+                    is_receipt_lost,
+                }));
+            }
+            if replica.may_configure() {
+                let changes = self.scene.changes(configuration(replica)).into_iter();
+                steps.extend(
+                    changes
+                        .filter(|it| *it != Change::Remove(id))
+                        .map(|it| Step::Change(id, it)),
+                );
+            }
+        }
+    }
+
+    fn next_state(&self, cluster: &Cluster, step: Step) -> Option<Cluster> {
+        let mut next = cluster.clone();
+        next.take(step).map(|()| next)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always(ONE_LEADER, |_, cluster: &Cluster| {
+                cluster.leaders.iter().all(|(term, id)| {
+                    cluster
+                        .leaders
+                        .iter()
+                        .all(|other| other.0 != *term || other.1 == *id)
+                })
+            }),
+            Property::always(KEPT, |_, cluster: &Cluster| {
+                cluster.committed.iter().all(|(entry, term)| {
+                    let must_hold = |it: &&Consensus<Put>| {
+                        it.log().commit() >= entry.index || it.leads() && it.term() >= *term
+                    };
+                    cluster
+                        .all()
+                        .filter(must_hold)
+                        .all(|it| it.log().holds(*entry))
+                })
+            }),
+            Property::always(LEASED, |_, cluster: &Cluster| {
+                let mut leased = cluster.all().filter(|it| cluster.has_lease(it));
+                leased.all(|it| cluster.committed.iter().all(|(_, term)| *term <= it.term()))
+            }),
+            Property::always(
+                "the members are those in the log",
+                |_, cluster: &Cluster| {
+                    cluster
+                        .all()
+                        .all(|it| *it.members() == configuration(it).members(it.members().own()))
+                },
+            ),
+            Property::sometimes(DONE, |search: &Search, cluster: &Cluster| {
+                cluster.all().any(|it| {
+                    it.term() > Term(1)
+                        && it.may_configure()
+                        && search.scene.changes(configuration(it)).is_empty()
+                })
+            }),
+        ]
+    }
+}
+
+impl Search {
+    fn run(self) -> impl Checker<Search> {
+        let checker = self
+            .checker()
+            .finish_when(HasDiscoveries::AnyFailures)
+            .spawn_bfs()
+            .join();
+        println!(
+            "{self:?}: {} states, {} different, depth {}",
+            checker.state_count(),
+            checker.unique_state_count(),
+            checker.max_depth()
+        );
+        checker
+    }
+}
+
+fn check(scene: Scene, budget: Budget) {
+    Search {
+        scene,
+        budget,
+        mistake: None,
+    }
+    .run()
+    .assert_properties();
+}
+
+const FAULTS: Budget = Budget {
+    campaigns: 1,
+    crashes: 1,
+    puts: 0,
+    lost_receipts: 1,
+    waits: 0,
+};
+const CONTEST: Budget = Budget {
+    campaigns: 2,
+    crashes: 0,
+    lost_receipts: 0,
+    ..FAULTS
+};
+const WAITS: Budget = Budget { waits: 2, ..FAULTS };
+
+#[test]
+fn three_four_three_is_safe() {
+    check(Scene::AddFirst, FAULTS);
+    check(Scene::AddFirst, CONTEST);
+}
+
+#[test]
+fn three_two_three_is_safe() {
+    check(Scene::RemoveFirst, FAULTS);
+    check(Scene::RemoveFirst, CONTEST);
+}
+
+#[test]
+fn changes_of_the_lease_are_safe() {
+    check(Scene::Lease(SHORT, LONG), WAITS);
+    check(Scene::Lease(LONG, SHORT), WAITS);
+}
+
+#[test]
+fn mistakes_about_configurations_are_found() {
+    for (mistake, scene, budget, promise) in [
+        (Mistake::LearnersCount, Scene::RemoveFirst, FAULTS, KEPT),
+        (Mistake::OverlappingChanges, Scene::AddFirst, FAULTS, KEPT),
+        (
+            Mistake::ChangeBeforeOwnCommit,
+            Scene::AddFirst,
+            CONTEST,
+            KEPT,
+        ),
+        (
+            Mistake::LongerLeaseTooEarly,
+            Scene::Lease(SHORT, LONG),
+            WAITS,
+            LEASED,
+        ),
+        (
+            Mistake::ShorterLeaseTooLate,
+            Scene::Lease(LONG, SHORT),
+            WAITS,
+            LEASED,
+        ),
+    ] {
+        let search = Search {
+            scene,
+            budget,
+            mistake: Some(mistake),
+        };
+        println!(
+            "  {:?}",
+            search.run().assert_any_discovery(promise).into_actions()
+        );
+    }
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn replacements_are_safe_within_wider_bounds() {
+    for scene in [Scene::RemoveFirst, Scene::AddFirst] {
+        check(scene, Budget { puts: 1, ..FAULTS });
+        check(
+            scene,
+            Budget {
+                crashes: 1,
+                ..CONTEST
+            },
+        );
+    }
+}
