@@ -1,0 +1,15 @@
+# From the top of the repository: docker build -f leasekv-server/packaging/Dockerfile -t leasekv .
+FROM rust:1-bookworm AS build
+WORKDIR /source
+COPY . .
+RUN cargo build --release --locked --package leasekv-server
+
+FROM debian:bookworm-slim
+RUN useradd --system --uid 999 --user-group leasekv && install -d -o leasekv -g leasekv /data
+COPY --from=build /source/target/release/leasekv-server /usr/bin/
+# Options after the image's name override this file.
+RUN mkdir /etc/leasekv && printf 'data = /data\nlisten = 0.0.0.0:6379\n' >/etc/leasekv/server.conf
+USER 999
+VOLUME /data
+EXPOSE 6379
+ENTRYPOINT ["leasekv-server", "--config", "/etc/leasekv/server.conf"]
