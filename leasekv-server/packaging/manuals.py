@@ -93,7 +93,7 @@ case $words[CURRENT-1] in
     {options(words, True)}) _files; return ;;
     {options(words, False)}) return ;;
 esac
-case $words[CURRENT > 2 ? 2 : 1] in
+case ${{words[$((CURRENT > 2 ? 2 : 1))]}} in
 {cases}
 esac
 _describe argument choices"""
