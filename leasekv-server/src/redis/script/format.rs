@@ -132,7 +132,7 @@ impl Options {
 }
 
 /// Writes a number with up to `precision` significant digits, as `%.*g` does.
-pub(super) fn general(number: f64, precision: usize) -> Vec<u8> {
+pub(crate) fn general(number: f64, precision: usize) -> Vec<u8> {
     // Most numbers are small integers, which need no rounding.
     if number.fract() == 0.0 && number.abs() < 1e14 && precision >= 14 && number != 0.0 {
         return itoa::Buffer::new()

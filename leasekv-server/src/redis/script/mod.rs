@@ -20,7 +20,7 @@
 mod arguments;
 pub mod budget;
 mod commands;
-mod format;
+pub(super) mod format;
 mod header;
 mod json;
 mod library;
