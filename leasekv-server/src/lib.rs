@@ -7,6 +7,7 @@
 //! | module | contents | I/O |
 //! | --- | --- | --- |
 //! | [`trie`] | an ordered map that is cheap to copy | no |
+//! | [`rope`] | a sequence that is cheap to copy | no |
 //! | [`redis`] | Redis requests, replies and the keyspace | no |
 //! | [`member`] | a member of a cluster: replicates a keyspace by consensus | no |
 //! | [`server`] | the server process: connections, disk, TLS, metrics | yes |
@@ -15,5 +16,6 @@
 pub mod launcher;
 pub mod member;
 pub mod redis;
+pub mod rope;
 pub mod server;
 pub mod trie;

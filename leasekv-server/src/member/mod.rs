@@ -16,6 +16,7 @@
 //! | --- | --- |
 //! | this one | the [`Member`], in the order of its steps |
 //! | `requests` | requests that wait for the log or for a leader |
+//! | `blocked` | blocking requests that wait for a change of their keys |
 //! | `replies` | replies that the driver has not taken yet |
 //! | [`batch`] | the command in a log entry: the requests of one iteration |
 //! | `store` | the keyspace with all applied entries, and its snapshots |
@@ -28,6 +29,7 @@
 //! | [`options`] | all constants, with their units and reasons |
 
 pub mod batch;
+mod blocked;
 mod configuring;
 mod freshness;
 pub mod goal;
@@ -60,7 +62,7 @@ use leasekv::id::Id;
 use leasekv::stored::opening;
 use log_time::LogTime;
 use pace::Pace;
-use requests::Requests;
+use requests::{Packed, Requests};
 use store::Store;
 
 pub use batch::Batch;
@@ -168,6 +170,8 @@ pub struct Numbers {
     pub waiting: usize,
     /// The number of requests that are held until a leader with a quorum is known.
     pub held: usize,
+    /// The number of blocking requests that wait for a change of their keys.
+    pub blocked: usize,
 }
 
 impl Member {
@@ -281,6 +285,13 @@ impl Member {
         self.requests.note_gone(connection);
     }
 
+    /// Ends the wait of a client's blocking request as its timeout would, because the client seems to be gone.
+    pub fn unblock(&mut self, connection: Connection) {
+        if let Some(request) = self.requests.blocked.cancel(connection) {
+            self.requests.time_out(request);
+        }
+    }
+
     /// Returns the error for a request that would exceed the limit of memory or disk space. The driver must not pass
     /// such a request to [`ask`](Self::ask). Only the leader refuses requests; the other members redirect clients to
     /// it. Reads are always accepted, and so are writes that delete keys or let them expire, so that clients can free
@@ -314,11 +325,29 @@ impl Member {
         (used > max_memory).then_some(MEMORY_FULL)
     }
 
-    /// Handles a client's request.
+    /// Handles a client's request. After one that [may block](Spec::may_block), the driver must pass no other request
+    /// of the same connection until it has the reply.
     pub fn ask(&mut self, request: Request, args: &[&[u8]]) {
         self.consensus.set_clock(request.arrived_at);
         self.follow_leadership();
+        if request.spec.may_block() {
+            self.requests.blocked.expect(&request);
+        }
         self.serve(request, args);
+    }
+
+    /// Serves requests that were blocked, as if they had just arrived.
+    fn wake(&mut self, blocked: Vec<Packed>) {
+        for (request, args) in blocked {
+            let (args, _) = unpack(&args).expect("it was packed here");
+            self.serve(
+                Request {
+                    arrived_at: self.consensus.now(),
+                    ..request
+                },
+                &args,
+            );
+        }
     }
 
     /// Answers a request, gathers it for the next log entry, holds it until a leader is known, or redirects the client.
@@ -390,12 +419,14 @@ impl Member {
 
     fn read(&mut self, request: &Request, args: &[&[u8]]) {
         self.has_readers = true;
+        let start = self.requests.replies.bytes();
         let (keyspace, now_ms) = (&self.store.keyspace, self.log_ms());
         self.requests
             .replies
             .add(request.connection, request.protocol, |reply| {
                 keyspace.read(request.spec, args, now_ms, reply);
             });
+        self.requests.block_if_empty(request, args, keyspace, start);
     }
 
     fn refuse(&mut self, request: &Request, error: &Error) {
@@ -418,6 +449,8 @@ impl Member {
         self.store.install_snapshot(&mut self.consensus);
         self.follow_leadership();
         self.apply();
+        let ready = self.requests.blocked.take_ready(&self.store.keyspace);
+        self.wake(ready);
         self.requests.give_up(self.consensus.now(), &self.options);
         self.tend_configuration();
         self.propose();
@@ -450,6 +483,8 @@ impl Member {
         if !again.is_empty() {
             info!("processing {} requests again: {leadership:?}", again.len());
         }
+        let blocked = self.requests.blocked.take_all();
+        self.wake(blocked);
         for (request, args) in again {
             let (args, _) = unpack(&args).expect("it was packed here");
             self.serve(request, &args);
@@ -478,12 +513,18 @@ impl Member {
                 bytes += batch.requests.len();
                 let (version, now_ms) = (self.version(), self.log_ms());
                 match group {
-                    Some(group) => {
-                        let replies = &mut self.requests.replies;
-                        self.store.run(batch, &group, now_ms, replies);
+                    Some(group) => self.store.run(batch, &group, now_ms, &mut self.requests),
+                    None => {
+                        run_unheard(&mut self.store.keyspace, batch);
+                        // Until this member has caught up after its start, its entries may be older than its subscribers.
+                        if self.age(self.consensus.now()).is_none() {
+                            self.store.keyspace.channels().messages.clear();
+                        }
                     }
-                    None => run_unheard(&mut self.store.keyspace, batch),
                 }
+                self.requests
+                    .blocked
+                    .note_changes(self.store.keyspace.changed());
                 let clock = self.store.keyspace.clock();
                 self.log_time.note_applied(&self.consensus, id, clock);
                 if self.version() != version {
@@ -675,6 +716,7 @@ impl Member {
             applied: self.store.applied,
             waiting: self.requests.for_log(),
             held: self.requests.held(),
+            blocked: self.requests.blocked.len(),
         }
     }
 }

@@ -46,9 +46,8 @@ impl Member {
             true => self.allowed_version,
             false => FIRST_VERSION,
         };
-        if self.log_time.version().max(version) == FIRST_VERSION {
-            self.requests.refuse_later_writes();
-        }
+        self.requests
+            .refuse_later_writes(self.log_time.version().max(version));
         let writes = &self.requests.gathered.writes;
         let batch = self.log_time.stamp(self.consensus.now(), version, writes);
         let id = self.consensus.propose(batch);

@@ -36,6 +36,14 @@ impl Replies {
         self.ends.push((to, Some(self.bytes.len())));
     }
 
+    /// Removes the last reply, which begins at `start`, if `is_withheld` returns `true` for it.
+    pub(super) fn withhold(&mut self, start: usize, is_withheld: impl FnOnce(&[u8]) -> bool) {
+        if is_withheld(&self.bytes[start..]) {
+            self.bytes.truncate(start);
+            self.ends.pop();
+        }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.bytes.len()
     }

@@ -1,10 +1,11 @@
 //! The requests of clients that have no reply yet, and the replies that the driver has not taken yet.
 //!
-//! A request is in one of three states:
+//! A request is in one of four states:
 //!
 //! - *gathered*: it waits for the next log entry.
 //! - *proposed*: it waits for a log entry to be applied.
 //! - *held*: it waits until it is known which member serves clients.
+//! - *blocked*: it has run and found nothing, and waits for a change of its keys (`blocked.rs`).
 //!
 //! A request that is not in the log has had no effect, so it can be served again or redirected to another member. A
 //! write that is in the log of a deposed leader may still be committed or not, so no reply would be right. Its
@@ -16,10 +17,12 @@ use std::mem::take;
 
 use ::log::info;
 
+use super::blocked::Blocked;
 use super::options::Options;
 use super::replies::{Connection, Replies};
+use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::redis::keyspace::gap_bytes;
-use crate::redis::{Args, Command, Error, Kind, Protocol, Spec, find, pack, unpack};
+use crate::redis::{Args, Command, Error, Keyspace, Kind, Protocol, Spec, find, pack, unpack};
 use leasekv::consensus::{LogId, Time};
 
 /// A client's request without its arguments.
@@ -104,7 +107,7 @@ fn next<'g>(rest: &mut &'g [u8]) -> Args<'g> {
 }
 
 /// A request with its packed arguments.
-type Packed = (Request, Vec<u8>);
+pub(super) type Packed = (Request, Vec<u8>);
 
 fn packed(request: Request, args: &[&[u8]]) -> Packed {
     let mut bytes = Vec::new();
@@ -125,6 +128,7 @@ pub(super) struct Requests {
     held_bytes: usize,
     /// The number of waiting requests of each connection. Connections without waiting requests have no entry.
     waiting: HashMap<Connection, u32, BuildHasherDefault<rustc_hash::FxHasher>>,
+    pub blocked: Blocked,
     pub replies: Replies,
 }
 
@@ -177,12 +181,48 @@ impl Requests {
         group
     }
 
-    /// Replaces the gathered writes that version 1 of the log's contents does not have. Release 3f83848 rejects log
-    /// entries with commands that it does not know, so these writes are put inside `ONCE`, which it knows. There, each
+    /// Takes back the last reply, which begins at `start`, if it is that to a blocking request that has to wait.
+    pub(super) fn block_if_empty(
+        &mut self,
+        request: &Request,
+        args: &[&[u8]],
+        keyspace: &Keyspace,
+        start: usize,
+    ) {
+        if request.spec.may_block()
+            && let Some(wait) = keyspace.wait(request.spec, args)
+        {
+            self.replies.withhold(start, |reply| {
+                self.blocked.note_run(
+                    *request,
+                    wait,
+                    matches!(reply, b"_\r\n" | b"*-1\r\n" | b"$-1\r\n"),
+                )
+            });
+        }
+    }
+
+    /// Answers a blocking request that waits no longer.
+    pub(super) fn time_out(&mut self, request: Request) {
+        self.replies
+            .add(request.connection, request.protocol, |reply| {
+                reply.null_array()
+            });
+    }
+
+    /// Replaces the gathered writes that `version` of the log's contents does not have. Older releases reject log
+    /// entries with commands that they do not know, so these writes are put inside `ONCE`, which all know. There, each
     /// member answers them with an error and changes nothing.
-    pub(super) fn refuse_later_writes(&mut self) {
-        let is_later = |request: &Request| request.spec.needs_later_log();
-        if !self.gathered.requests.iter().any(is_later) {
+    pub(super) fn refuse_later_writes(&mut self, version: u32) {
+        let is_later = |request: &Request, args: &[&[u8]]| {
+            request.writes() && request.spec.version_for(args) > version
+        };
+        if version == LATEST_VERSION
+            || !self
+                .gathered
+                .each(&self.gathered.writes)
+                .any(|(request, args)| is_later(request, &args))
+        {
             return;
         }
         let gathered = take(&mut self.gathered);
@@ -190,7 +230,7 @@ impl Requests {
         let once: [&[u8]; 2] = [b"once", b""];
         for (request, args) in gathered.each(&gathered.writes) {
             let mut request = *request;
-            match is_later(&request) {
+            match is_later(&request, &args) {
                 true => {
                     // A transaction is put into `ONCE` without its commands. The error in the reply is the same, and
                     // the log entry is shorter.
@@ -264,12 +304,16 @@ impl Requests {
 
     /// Notes that a client has disconnected. Its requests may still take effect.
     pub(super) fn note_gone(&mut self, connection: Connection) {
+        self.blocked.cancel(connection);
         self.waiting.remove(&connection);
     }
 
     /// Gives up requests that have waited too long. It begins with the requests in the log, because closing their
     /// connections also drops held requests.
     pub(super) fn give_up(&mut self, now: Time, options: &Options) {
+        while let Some(request) = self.blocked.take_late(now) {
+            self.time_out(request);
+        }
         let mut lost = BTreeSet::new();
         for (_, group) in &mut self.proposed {
             let first = group.requests.first();
@@ -296,7 +340,11 @@ impl Requests {
         let proposed = proposed.map(|first| first.arrived_at + options.commit_patience);
         let held = self.held.front();
         let held = held.map(|(first, _)| first.arrived_at + options.leader_patience);
-        proposed.into_iter().chain(held).min()
+        proposed
+            .into_iter()
+            .chain(held)
+            .chain(self.blocked.next_timeout())
+            .min()
     }
 
     /// Refuses the request that has been held longest. Replies must keep the order of requests. So if an earlier

@@ -9,8 +9,7 @@ use ::log::{debug, error, info};
 use smallvec::SmallVec;
 
 use super::batch::Batch;
-use super::replies::Replies;
-use super::requests::Group;
+use super::requests::{Group, Requests};
 use crate::redis::database::split;
 use crate::redis::{Args, Frozen, Keyspace, Kind, Protocol, Reply, Spec, find_write, unpack};
 use leasekv::consensus::snapshot::State;
@@ -22,6 +21,8 @@ use leasekv::stored::opening::Rebuilt;
 /// snapshot, the first write to each part of the keyspace has to copy that part. So the more keys there are, the
 /// rarer snapshots must be.
 const SHARE_OF_KEYS: usize = 16;
+/// The number of branches of removed collections that each step frees.
+const FREED_AT_ONCE: usize = 16;
 /// The number of requests whose keys are prefetched together.
 const FETCHED_AT_ONCE: usize = 16;
 
@@ -53,17 +54,20 @@ impl Store {
     }
 
     /// Applies a batch to the keyspace. `group` contains the clients' requests that wait for this batch: its writes and
-    /// the reads between them. They are run in order, and their replies are added to `replies`. Reads use the log's
+    /// the reads between them. They are run in order, and their replies are added to `all`. Reads use the log's
     /// time `now_ms` as the present time.
-    pub(super) fn run(&mut self, batch: &Batch, group: &Group, now_ms: u64, replies: &mut Replies) {
+    pub(super) fn run(&mut self, batch: &Batch, group: &Group, now_ms: u64, all: &mut Requests) {
         set_clock(&mut self.keyspace, batch);
         let requests = group.each(batch.writes());
         let requests = requests.map(|(request, args)| (request.spec, args, request));
         run_each(&mut self.keyspace, requests, |keyspace, spec, args, its| {
-            replies.add(its.connection, its.protocol, |reply| match spec.kind {
-                Kind::Write => keyspace.write(spec, args, reply),
-                Kind::Read | Kind::Connection => keyspace.read(spec, args, now_ms, reply),
-            });
+            let start = all.replies.bytes();
+            all.replies
+                .add(its.connection, its.protocol, |reply| match spec.kind {
+                    Kind::Write => keyspace.write(spec, args, reply),
+                    Kind::Read | Kind::Connection => keyspace.read(spec, args, now_ms, reply),
+                });
+            all.block_if_empty(its, args, keyspace, start);
         });
     }
 
@@ -81,6 +85,7 @@ impl Store {
             self.take_snapshot(consensus);
         }
         consensus.compact(limit);
+        crate::rope::free_some(FREED_AT_ONCE);
         // Frees a part of each old snapshot, so that memory is freed faster if there are many of them.
         self.retired
             .retain_mut(|old| Arc::get_mut(old).is_none_or(Frozen::dismantle));
@@ -122,7 +127,7 @@ impl Store {
             return;
         }
         info!("a snapshot through {} has replaced the log", parts.last);
-        keyspace.take_texts(&mut self.keyspace);
+        keyspace.take_unshared(&mut self.keyspace);
         let before = std::mem::replace(&mut self.keyspace, keyspace);
         self.retired.push(Arc::new(before.freeze()));
         self.retired.extend(self.snapshot.replace(snapshot));

@@ -59,7 +59,7 @@ fn info(spec: &Spec, reply: &mut Reply) {
     reply.set(words(spec.tips).count());
     words(spec.tips).for_each(|tip| reply.bulk(tip.as_bytes()));
     match first {
-        0 if spec.counts_keys() => counted_keys(spec, reply),
+        _ if spec.counts_keys() => counted_keys(spec, reply),
         0 => reply.set(0),
         _ => key_specs(spec, reply),
     }
@@ -78,37 +78,66 @@ fn key_specs(spec: &Spec, reply: &mut Reply) {
         false => last - first,
     };
     reply.set(uses.len());
-    for (flags, first) in uses.into_iter().zip(first..) {
-        key_spec(flags, (first, range, step), reply);
+    for (number, flags) in uses.iter().enumerate() {
+        let range = if number + 1 == uses.len() { range } else { 0 };
+        key_spec(flags, (first + number as i8, range, step), reply);
     }
 }
 
 fn key_spec(flags: &str, (first, range, step): (i8, i8, i8), reply: &mut Reply) {
     let numbers = [("lastkey", range), ("keystep", step), ("limit", 0)];
-    search(flags, first, ("range", &numbers), reply);
+    search(flags, ("index", first), ("range", &numbers), reply);
 }
 
-/// Writes the key specification of a command that is followed by the number of its keys.
+/// Writes the key specifications of a command with a varying number of keys. A destination may come before them.
 fn counted_keys(spec: &Spec, reply: &mut Reply) {
-    reply.set(1);
-    let numbers = [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)];
-    search(spec.key_flags, 2, ("keynum", &numbers), reply);
+    let mut flags = spec.key_flags;
+    reply.set(flags.split('|').count());
+    if let Some((destination, others)) = flags.split_once('|') {
+        key_spec(destination, (1, 0, 1), reply);
+        flags = others;
+    }
+    match spec.count_at() {
+        Some(at) => search(
+            flags,
+            ("index", at as i8),
+            (
+                "keynum",
+                &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)],
+            ),
+            reply,
+        ),
+        // The keys are the first half of the words after STREAMS. That keyword, a key and an ID end the shortest request.
+        None => search(
+            flags,
+            ("keyword", spec.arity.abs() - 3),
+            ("range", &[("lastkey", -1), ("keystep", 1), ("limit", 2)]),
+            reply,
+        ),
+    }
 }
 
 /// Writes how the keys are used, where their part of the request begins, and how to find them there.
-fn search(flags: &str, first: i8, find: (&str, &[(&str, i8)]), reply: &mut Reply) {
+fn search(flags: &str, (how, first): (&str, i8), find: (&str, &[(&str, i8)]), reply: &mut Reply) {
     reply.map(3);
     reply.bulk(b"flags");
     reply.set(words(flags).count());
     words(flags).for_each(|flag| reply.simple(flag));
-    let begin = ("index", &[("index", first)][..]);
+    let begin = (
+        how,
+        &[(if how == "keyword" { "startfrom" } else { how }, first)][..],
+    );
     for (name, (kind, numbers)) in [("begin_search", begin), ("find_keys", find)] {
         reply.bulk(name.as_bytes());
         reply.map(2);
         reply.bulk(b"type");
         reply.bulk(kind.as_bytes());
         reply.bulk(b"spec");
-        reply.map(numbers.len());
+        reply.map(numbers.len() + usize::from(kind == "keyword"));
+        if kind == "keyword" {
+            reply.bulk(b"keyword");
+            reply.bulk(b"STREAMS");
+        }
         for (name, number) in numbers {
             reply.bulk(name.as_bytes());
             reply.integer((*number).into());
@@ -193,7 +222,10 @@ fn list(filter: &[&[u8]], reply: &mut Reply) {
 
 fn keys<'a>(args: &'a [&'a [u8]]) -> Result<Vec<&'a [u8]>, Error> {
     let error = |text| Error::constant(text);
-    let spec = find(args[0]).ok_or(error("ERR Invalid command specified"))?;
+    let spec = look_up(args)
+        .ok()
+        .or(find(args[0]))
+        .ok_or(error("ERR Invalid command specified"))?;
     if spec.keys.0 == 0 && !spec.counts_keys() {
         return Err(error("ERR The command has no key arguments"));
     }

@@ -18,8 +18,8 @@ const MAX_TEXT_BYTES: usize = 400;
 /// is rounded to zero.
 const MAX_EXPONENT: i64 = 1000;
 
-const INVALID: Error = Error::constant("ERR value is not a valid float");
-const TOO_LARGE: Error = Error::constant("ERR increment would produce NaN or Infinity");
+pub(super) const INVALID: Error = Error::constant("ERR value is not a valid float");
+pub(super) const TOO_LARGE: Error = Error::constant("ERR increment would produce NaN or Infinity");
 
 /// Adds two decimal numbers, which may have exponents. Rounds them and the sum to 64 significant bits, and then the sum
 /// to 17 decimals.

@@ -15,7 +15,7 @@ impl Error {
     pub const SYNTAX: Error = Error::constant("ERR syntax error");
     /// The error for an argument or a stored value that is not a signed 64-bit integer.
     pub const NOT_INTEGER: Error = Error::constant("ERR value is not an integer or out of range");
-    /// The error for a list where the command needs a string, or the other way round.
+    /// The error for a value of another type than the command needs.
     pub const WRONG_TYPE: Error =
         Error::constant("WRONGTYPE Operation against a key holding the wrong kind of value");
 
@@ -77,6 +77,34 @@ impl Error {
         Error::new(format!(
             "ERR wrong number of arguments for '{name}' command"
         ))
+    }
+
+    /// Like [`wrong_arity`](Self::wrong_arity), with the command's name from its request.
+    pub(super) fn wrong_arity_of(args: &[&[u8]]) -> Error {
+        Error::wrong_arity(&String::from_utf8_lossy(args[0]).to_lowercase())
+    }
+
+    /// Creates the error for wrong options of a subcommand.
+    pub fn wrong_subcommand(args: &[&[u8]]) -> Error {
+        Error::quoting(
+            "ERR unknown subcommand or wrong number of arguments for '%'. Try % HELP.",
+            &[args[1], &args[0].to_ascii_uppercase()],
+        )
+    }
+
+    /// Creates an error from a text in which each `%` stands for one of the words.
+    pub fn quoting(text: &str, words: &[&[u8]]) -> Error {
+        let words = words
+            .iter()
+            .map(|word| repeated(word, 8 * MAX_REPEATED_BYTES))
+            .chain([&b""[..]]);
+        Error::new(
+            text.split('%')
+                .zip(words)
+                .flat_map(|(part, word)| [part.as_bytes(), word])
+                .collect::<Vec<_>>()
+                .concat(),
+        )
     }
 
     /// Creates the error for an expiry time that is not positive or out of range. `name` is the name of the command.

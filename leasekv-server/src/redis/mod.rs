@@ -14,11 +14,14 @@
 //! | [`reply`], [`errors`] | the encoding of replies, and the errors |
 //! | [`mod@slot`] | the slots of Redis Cluster |
 //! | [`script`] | runs scripts |
+//! | `types` | lists, hashes, sets, sorted sets and streams |
+//! | [`channels`] | the subscribers of channels |
 //! | [`keyspace`] | the keyspace, and the commands that read and write it |
-//! | `number`, [`glob`] | parses integers and patterns |
+//! | `number`, [`glob`] | parses numbers and patterns |
 //! | `decimal` | adds decimal numbers |
 
 pub mod about;
+pub mod channels;
 pub mod database;
 mod decimal;
 pub mod errors;
@@ -34,6 +37,7 @@ pub mod slot;
 mod specs;
 pub mod table;
 pub mod transaction;
+pub(crate) mod types;
 
 pub use about::answer_command;
 pub use errors::Error;

@@ -1,4 +1,4 @@
-//! Decimal integers in requests and values.
+//! Decimal numbers in requests and values.
 
 /// Parses a signed decimal integer. Like Redis, it accepts no spaces, no plus sign and no leading zeros.
 pub(super) fn integer(text: &[u8]) -> Option<i64> {
@@ -22,6 +22,25 @@ pub(super) fn integer(text: &[u8]) -> Option<i64> {
     match is_negative {
         true => 0_i64.checked_sub_unsigned(value),
         false => i64::try_from(value).ok(),
+    }
+}
+
+/// Parses a score or a timeout. Like Redis, it accepts `inf`, but neither NaN nor digits that overflow or underflow.
+pub(super) fn float(text: &[u8]) -> Option<f64> {
+    let number: f64 = str::from_utf8(text).ok()?.parse().ok()?;
+    let mut mantissa = text
+        .iter()
+        .take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
+    let is_out_of_range =
+        (number.is_infinite() || number == 0.0) && mantissa.any(|byte| matches!(byte, b'1'..=b'9'));
+    (!number.is_nan() && !is_out_of_range).then_some(number)
+}
+
+/// Calls `write` with the text of a score, which has up to 17 significant digits.
+pub(super) fn with_float_text(number: f64, write: impl FnOnce(&[u8])) {
+    match number.fract() == 0.0 && number.abs() < 1e17 && number.to_bits() != (-0.0_f64).to_bits() {
+        true => write(itoa::Buffer::new().format(number as i64).as_bytes()),
+        false => write(&super::script::format::general(number, 17)),
     }
 }
 

@@ -17,13 +17,29 @@ pub enum Protocol {
 #[derive(Debug)]
 pub struct Reply<'a> {
     protocol: Protocol,
+    /// Whether the reply is [stored](Self::stored).
+    is_stored: bool,
     to: &'a mut Vec<u8>,
 }
 
 impl<'a> Reply<'a> {
     /// Creates an encoder that appends to `to`.
     pub fn new(protocol: Protocol, to: &'a mut Vec<u8>) -> Reply<'a> {
-        Reply { protocol, to }
+        Reply {
+            protocol,
+            is_stored: false,
+            to,
+        }
+    }
+
+    /// Creates an encoder for a reply that is written [again](Self::again) later, in either protocol version. It
+    /// writes RESP3, but marks the parts whose structure is different in RESP2 with letters.
+    pub(super) fn stored(to: &'a mut Vec<u8>) -> Reply<'a> {
+        Reply {
+            protocol: Protocol::Resp3,
+            is_stored: true,
+            to,
+        }
     }
 
     /// The protocol version of the replies.
@@ -113,6 +129,7 @@ impl<'a> Reply<'a> {
     /// Writes null in place of an array.
     pub fn null_array(&mut self) {
         let text: &[u8] = match self.protocol {
+            _ if self.is_stored => b"N\r\n",
             Protocol::Resp2 => b"*-1\r\n",
             Protocol::Resp3 => b"_\r\n",
         };
@@ -139,6 +156,54 @@ impl<'a> Reply<'a> {
             Protocol::Resp2 => self.header(b'*', pairs * 2),
             Protocol::Resp3 => self.header(b'%', pairs),
         }
+    }
+
+    /// Begins an array of `len` [pairs](Self::pair). In RESP2 it is flat.
+    pub(super) fn pairs(&mut self, len: usize) {
+        match self.protocol {
+            _ if self.is_stored => self.header(b'P', len),
+            Protocol::Resp2 => self.array(2 * len),
+            Protocol::Resp3 => self.array(len),
+        }
+    }
+
+    /// Begins a pair. The caller must write two replies next.
+    pub(super) fn pair(&mut self) {
+        match self.protocol {
+            _ if self.is_stored => self.line(b'p', b""),
+            Protocol::Resp2 => {}
+            Protocol::Resp3 => self.array(2),
+        }
+    }
+
+    /// Begins a map of `len` [named](Self::named) replies. In RESP2 it is an array of arrays.
+    pub(super) fn all_named(&mut self, len: usize) {
+        match self.protocol {
+            _ if self.is_stored => self.header(b'M', len),
+            Protocol::Resp2 => self.array(len),
+            Protocol::Resp3 => self.map(len),
+        }
+    }
+
+    /// Writes the name of the reply that the caller writes next.
+    pub(super) fn named(&mut self, name: &[u8]) {
+        self.begin_named();
+        self.bulk(name);
+    }
+
+    fn begin_named(&mut self) {
+        match self.protocol {
+            _ if self.is_stored => self.line(b'm', b""),
+            Protocol::Resp2 => self.array(2),
+            Protocol::Resp3 => {}
+        }
+    }
+
+    /// Inserts what `write` encodes at position `at` of the buffer.
+    pub(super) fn insert(&mut self, at: usize, write: impl FnOnce(&mut Self)) {
+        let end = self.end();
+        write(self);
+        self.to[at..].rotate_left(end - at);
     }
 
     /// Begins a set. The caller must write `len` replies next. In RESP2 it is an array.
@@ -178,11 +243,8 @@ impl<'a> Reply<'a> {
         self.to.truncate(end);
     }
 
-    /// Writes a reply that was encoded in RESP3 before.
+    /// Writes a reply that was encoded in RESP3 or [stored](Self::stored) before.
     pub(super) fn again(&mut self, mut reply: &[u8]) {
-        if self.protocol == Protocol::Resp3 {
-            return self.to.extend_from_slice(reply);
-        }
         while let Some(end) = memchr::memchr(b'\r', reply) {
             let (kind, line) = (reply[0], &reply[1..end]);
             reply = &reply[end + 2..];
@@ -190,14 +252,23 @@ impl<'a> Reply<'a> {
             match kind {
                 b'_' => self.null(),
                 b'#' => self.boolean(line == b"t"),
-                b',' | b'(' => self.bulk(line),
+                b',' => self.double(line),
+                b'(' => self.big_number(line),
+                b'N' => self.null_array(),
+                b'P' => self.pairs(count()),
+                b'p' => self.pair(),
+                b'M' => self.all_named(count()),
+                b'm' => self.begin_named(),
                 b'%' => self.map(count()),
                 b'~' => self.set(count()),
                 b'$' | b'=' => {
                     let text = &reply[..count()];
                     reply = &reply[count() + 2..];
                     // The format of a text has four bytes.
-                    self.bulk(if kind == b'=' { &text[4..] } else { text });
+                    match kind {
+                        b'=' => self.verbatim_as(&text[..3], &text[4..]),
+                        _ => self.bulk(text),
+                    }
                 }
                 _ => self.line(kind, line),
             }

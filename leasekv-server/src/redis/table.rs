@@ -1,43 +1,35 @@
 //! The description of a command. Finds commands by name, and checks the number of their arguments.
 
+use super::database::split;
 use super::errors::Error;
+use super::keyspace::clock::TYPES_VERSION;
+use super::keyspace::streams::reading::Reading;
+use super::keyspace::{Reader, Writer};
 use super::number::integer;
 use super::specs::{EXEC_WRITES, SPECS, WATCH_WRITE};
+use super::transaction::commands;
 
-/// A command or a subcommand.
+/// The commands and subcommands that code outside of their own function must recognize.
 #[allow(
     missing_docs,
     reason = "they are called as clients call them; their rows say what they do"
 )]
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Command {
+    /// Any other command.
+    Plain,
+    /// A command about keys that has subcommands.
+    Container,
     Append,
-    Decr,
-    Decrby,
     Get,
-    Getdel,
     Getex,
     Getrange,
-    Getset,
-    Incr,
-    Incrby,
-    Incrbyfloat,
     Mget,
-    Mset,
-    Msetnx,
-    Psetex,
-    Set,
-    Setex,
-    Setnx,
     Setrange,
-    Strlen,
     Substr,
-    Llen,
     Lrange,
     Rpush,
-    Del,
     Dbsize,
-    Exists,
     Expire,
     Expireat,
     Expiretime,
@@ -45,7 +37,6 @@ pub enum Command {
     Flushdb,
     Keys,
     Once,
-    Persist,
     Pexpire,
     Pexpireat,
     Pexpiretime,
@@ -54,10 +45,7 @@ pub enum Command {
     Rename,
     Renamenx,
     Scan,
-    Touch,
     Ttl,
-    Type,
-    Unlink,
     Asking,
     Auth,
     Client,
@@ -85,6 +73,7 @@ pub enum Command {
     Config,
     ConfigGet,
     ConfigResetstat,
+    ConfigSet,
     Discard,
     Echo,
     Eval,
@@ -92,11 +81,18 @@ pub enum Command {
     Evalsha,
     EvalshaRo,
     Exec,
+    Function,
+    FunctionFlush,
     Hello,
     Info,
     Multi,
     Ping,
     Psubscribe,
+    Publish,
+    Pubsub,
+    PubsubChannels,
+    PubsubNumpat,
+    PubsubNumsub,
     Punsubscribe,
     Quit,
     Readonly,
@@ -135,6 +131,15 @@ pub enum Kind {
     Connection,
 }
 
+/// The function that runs a command.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Run {
+    Read(Reader),
+    Write(Writer),
+    /// There is none, because the command needs more than the keys of one database.
+    Special,
+}
+
 /// The description of a command.
 #[derive(Debug)]
 pub struct Spec {
@@ -144,6 +149,9 @@ pub struct Spec {
     pub command: Command,
     /// The part of the server that handles the command.
     pub kind: Kind,
+    pub(super) run: Run,
+    /// The first version of the [log's contents](super::keyspace::clock) that has the command.
+    pub version: u32,
     /// The number of words in a request, including the command's name. A negative value is a minimum.
     pub arity: i8,
     /// Redis' flags, separated by spaces.
@@ -203,6 +211,11 @@ pub fn find(name: &[u8]) -> Option<&'static Spec> {
     }
 }
 
+/// All commands and subcommands.
+pub fn all() -> &'static [Spec] {
+    SPECS
+}
+
 /// Finds a write command by its name. In the log, `exec` is the command that runs a whole
 /// [transaction](super::transaction), and `watch` has a number after its keys.
 pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
@@ -216,15 +229,15 @@ pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
 }
 
 /// A hash table with the number of each command in `SPECS`. Empty places have a number that is too high for `SPECS`.
-static PLACES: [u8; 256] = {
-    let mut places = [u8::MAX; 256];
+static PLACES: [u16; 1024] = {
+    let mut places = [u16::MAX; 1024];
     let mut number = 0;
     while number < SPECS.len() {
         let mut place = place(SPECS[number].name.as_bytes());
-        while places[place] != u8::MAX {
+        while places[place] != u16::MAX {
             place = (place + 1) % places.len();
         }
-        places[place] = number as u8;
+        places[place] = number as u16;
         number += 1;
     }
     places
@@ -238,7 +251,7 @@ const fn place(name: &[u8]) -> usize {
         hash = hash.wrapping_mul(31).wrapping_add((name[at] | 0x20) as u32);
         at += 1;
     }
-    (hash ^ (hash >> 8)) as usize % 256
+    (hash ^ (hash >> 8)) as usize % 1024
 }
 
 impl Spec {
@@ -279,17 +292,39 @@ impl Spec {
             false => (last as usize + 1).min(args.len()),
         };
         let keys = match first {
-            0 if spec.counts_keys() => counted_keys(args),
             0 => None,
             _ => args.get(first as usize..end),
         };
         let keys = keys.unwrap_or_default().iter().copied();
         keys.step_by(step.max(1) as usize)
+            .chain(spec.movable_keys(args).unwrap_or_default().iter().copied())
     }
 
-    /// Whether a request has the number of its keys, as those of scripts do.
+    /// The keys whose positions depend on other arguments.
+    fn movable_keys<'a>(&self, args: &'a [&'a [u8]]) -> Option<&'a [&'a [u8]]> {
+        if !self.counts_keys() {
+            return None;
+        }
+        let Some(at) = self.count_at() else {
+            return Reading::read(args).ok().map(|reading| reading.keys);
+        };
+        let count = usize::try_from(integer(args.get(at)?)?).ok()?;
+        args[at + 1..].get(..count)
+    }
+
+    /// The position of the argument that has the number of keys, if there is one.
+    pub(super) fn count_at(&self) -> Option<usize> {
+        Some(1 + self.syntax.split(' ').position(|word| word == "numkeys")?)
+    }
+
+    /// Whether a request may wait for a change of its keys.
+    pub fn may_block(&self) -> bool {
+        self.categories.ends_with("blocking")
+    }
+
+    /// Whether a request has a varying number of keys among other arguments, as those of scripts have.
     pub fn counts_keys(&self) -> bool {
-        self.flags.contains("movablekeys")
+        self.flags.ends_with("movablekeys")
     }
 
     /// Whether the command may increase the memory that the keyspace takes. Redis refuses such commands when memory
@@ -301,21 +336,27 @@ impl Spec {
         }
     }
 
-    /// Whether version 1 of the [log's contents](super::keyspace::clock) lacks this write, because release 3f83848 does
-    /// not know it.
-    pub fn needs_later_log(&self) -> bool {
-        matches!(
-            self.command,
-            Command::Eval
-                | Command::Evalsha
-                | Command::Exec
-                | Command::Getex
-                | Command::Incrbyfloat
-                | Command::Rename
-                | Command::Renamenx
-                | Command::Setrange
-                | Command::Watch
-        )
+    /// The first version of the log's contents that has this request, including the commands of a transaction.
+    pub fn version_for(&self, args: &[&[u8]]) -> u32 {
+        match self.command {
+            Command::Exec => commands(split(args).1)
+                .map(|(spec, _)| spec.version)
+                .fold(self.version, u32::max),
+            _ => self.version,
+        }
+    }
+
+    /// The error for this command in a log whose version does not have it.
+    pub(super) fn too_new(&self) -> Error {
+        Error::new(format!(
+            "ERR '{}' needs an upgrade of all members, and none may run with --hold-version",
+            self.name
+        ))
+    }
+
+    /// Whether the command has come with hashes, sets, sorted sets and streams, or later.
+    pub fn is_typed(&self) -> bool {
+        self.version >= TYPES_VERSION
     }
 
     pub(super) fn subcommands(&self) -> impl Iterator<Item = &'static Spec> {
@@ -328,7 +369,8 @@ impl Spec {
     }
 
     fn has_subcommands(&self) -> bool {
-        self.kind == Kind::Connection && self.subcommands().next().is_some()
+        self.command == Command::Container
+            || self.kind == Kind::Connection && self.subcommands().next().is_some()
     }
 
     pub(super) fn is_subcommand(&self) -> bool {
@@ -346,12 +388,6 @@ fn may_need_memory(script: &[u8]) -> bool {
     words.any(|word| find(word).is_some_and(|spec| spec.flags.contains("denyoom")))
 }
 
-/// The keys of a script: `EVAL script numkeys key ...`.
-fn counted_keys<'a, 'b>(args: &'a [&'b [u8]]) -> Option<&'a [&'b [u8]]> {
-    let count = usize::try_from(integer(args.get(2)?)?).ok()?;
-    args[3..].get(..count)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -365,10 +401,10 @@ mod tests {
         for spec in SPECS {
             for name in [spec.name.to_owned(), spec.name.to_uppercase()] {
                 let found = find(name.as_bytes()).expect(spec.name);
-                assert_eq!(found.command, spec.command);
+                assert_eq!(found.name, spec.name);
             }
         }
-        for name in ["", "gets", "ge", "client|", "hgetall", &"x".repeat(1000)] {
+        for name in ["", "gets", "ge", "client|", "geoadd", &"x".repeat(1000)] {
             assert!(find(name.as_bytes()).is_none(), "{name}");
         }
     }

@@ -70,6 +70,8 @@ pub struct Asked {
     pub at: Time,
     /// Whether the request is a write.
     pub is_write: bool,
+    /// The length of the request if it may wait for a change of its keys; `None` for other requests.
+    pub blocking_bytes: Option<usize>,
     /// The estimated length of the reply.
     pub reply_bytes: usize,
 }
@@ -134,6 +136,11 @@ impl Client {
         self.asked.len()
     }
 
+    /// The length of the last request, if it may wait for a change of its keys and has no reply yet.
+    pub fn blocking_bytes(&self) -> Option<usize> {
+        self.asked.back()?.0.blocking_bytes
+    }
+
     /// The estimated total length of the replies that the member still has to give, in bytes.
     pub fn expected_bytes(&self) -> usize {
         self.expected_bytes
@@ -156,9 +163,13 @@ impl Client {
         queue + self.expected_bytes + self.later.len() - self.taken
     }
 
-    /// The bytes of memory that watched keys and the queued commands of a transaction take.
+    /// The bytes of memory that watched keys, the queued commands of a transaction, a blocking request and
+    /// subscriptions take.
     pub fn queued_bytes(&self) -> usize {
-        self.watches.len() + self.transaction.as_ref().map_or(0, |it| it.bytes())
+        self.blocking_bytes().unwrap_or(0)
+            + self.subscriptions.bytes
+            + self.watches.len()
+            + self.transaction.as_ref().map_or(0, |it| it.bytes())
     }
 
     /// Notes a request that was passed to the member, and its length.
@@ -240,6 +251,7 @@ mod tests {
         Asked {
             at: Time::ZERO,
             is_write,
+            blocking_bytes: None,
             reply_bytes: 0,
         }
     }

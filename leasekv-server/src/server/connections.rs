@@ -90,6 +90,11 @@ impl Connection {
         }
     }
 
+    /// Whether the client's last request may wait for a change of its keys, and has no reply yet.
+    pub fn is_blocking(&self) -> bool {
+        self.client().and_then(Client::blocking_bytes).is_some()
+    }
+
     /// Whether all requests have a reply and all replies are sent.
     pub fn is_done(&self) -> bool {
         self.output.is_empty() && self.client().is_none_or(Client::is_answered)

@@ -121,6 +121,13 @@ fn listen(mut listener: TcpListener, poll: &Poll, token: Token) -> io::Result<Tc
     Ok(listener)
 }
 
+/// Ends the wait of a client that has closed its connection, so that no element is popped for it.
+fn unblock_if_closed(connection: &Connection, node: &mut Node) {
+    if (connection.is_half_closed || connection.is_ending) && connection.is_blocking() {
+        node.member.unblock(member::Connection(connection.number));
+    }
+}
+
 impl Server {
     fn open(mut settings: Settings) -> Result<Server, String> {
         let system = |error: io::Error| error.to_string();
@@ -221,7 +228,10 @@ impl Server {
             if let Some(before) = before
                 && before != self.shared.node.leader()
             {
-                channels::announce(before, &mut self.shared, &mut self.dirty);
+                channels::announce(before, &self.shared);
+            }
+            for index in channels::deliver(&mut self.shared, &mut self.dirty) {
+                self.cut_off(index);
             }
             for index in std::mem::take(&mut self.dirty) {
                 self.send(index);
@@ -282,6 +292,7 @@ impl Server {
                     return;
                 };
                 connection.is_half_closed |= event.is_read_closed();
+                unblock_if_closed(connection, &mut self.shared.node);
                 if !connection.is_ready && !connection.is_stopped {
                     connection.is_ready = true;
                     self.ready.push(index);
@@ -389,6 +400,7 @@ impl Server {
         if let Err(reason) = self.read_from(&mut connection) {
             return self.close(&connection, &reason);
         }
+        unblock_if_closed(&connection, &mut self.shared.node);
         if connection.is_stopped {
             self.stopped.push(index);
         }
@@ -539,7 +551,9 @@ impl Server {
                 |reply: &[u8]| is_replaced && !client.is_readonly && reply.starts_with(b"-MOVED ");
             match answer {
                 member::Answer::Reply(bytes) if !closes_instead(bytes) => {
-                    if let Some(asked) = client.answer(bytes, &mut connection.output) {
+                    if let Some(asked) = client.answer(bytes, &mut connection.output)
+                        && asked.blocking_bytes.is_none()
+                    {
                         figures.note_answer(asked.is_write, now.since(asked.at));
                     }
                 }
@@ -609,6 +623,7 @@ impl Server {
             Remote::Client(client) => {
                 debug!("client {}: {reason}", connection.from);
                 connections.clients -= 1;
+                client.subscriptions.end(connection.number, &node.member);
                 node.member.gone(member::Connection(connection.number));
                 let now = node.now();
                 transactions::unwatch(&client.watches, &mut node.member, now);
@@ -715,7 +730,8 @@ impl Server {
             return false;
         };
         let mut connections = self.shared.connections.iter();
-        let is_done = node.member.has_resigned() && connections.all(Connection::is_done);
+        let is_done = node.member.has_resigned()
+            && connections.all(|it| it.is_done() || it.is_blocking() && it.output.is_empty());
         is_done || now >= ends_at
     }
 }

@@ -54,6 +54,9 @@ fn turn(
     if client.is_refused() {
         return Turn::Refuse;
     }
+    if client.blocking_bytes().is_some() {
+        return Turn::Wait;
+    }
     let room = shared.settings.max_buffer_bytes;
     if own_bytes + others_bytes >= room && own_bytes >= room / shared.connections.clients.max(1) {
         return match stuck_since {
@@ -296,10 +299,11 @@ fn ask(
     if let Some(error) = refusal(client, spec, args, shared, now) {
         return Err(error);
     }
-    let returns_value = matches!(
-        spec.inner(args).0.command,
-        Command::Getex | Command::Exec | Command::Eval
-    );
+    let returns_value = spec.inner(args).0.is_typed()
+        || matches!(
+            spec.inner(args).0.command,
+            Command::Getex | Command::Exec | Command::Eval
+        );
     let addressed;
     let args = match client.database {
         0 => args,
@@ -322,12 +326,13 @@ fn ask(
         true => keyspace.value_bytes(spec, args),
         false => 0,
     };
+    let request_bytes = args.iter().map(|arg| arg.len()).sum();
     let asked = Asked {
+        blocking_bytes: spec.may_block().then_some(request_bytes),
         at: now,
         is_write,
         reply_bytes,
     };
-    let request_bytes = args.iter().map(|arg| arg.len()).sum();
     client.ask(asked, value_bytes.max(request_bytes));
     let request = member::Request {
         connection: member::Connection(caller.number),

@@ -199,7 +199,7 @@ pub(crate) fn command(chance: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
     command
 }
 
-fn now_ms() -> u64 {
+pub(crate) fn now_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.expect("after 1970").as_millis() as u64
 }
@@ -259,7 +259,7 @@ impl Both {
     }
 }
 
-fn shown(commands: &[Vec<Vec<u8>>]) -> String {
+pub(crate) fn shown(commands: &[Vec<Vec<u8>>]) -> String {
     let mut text = String::new();
     for command in commands {
         for word in command {
@@ -418,7 +418,7 @@ fn parts(frames: Vec<OwnedFrame>) -> Vec<Vec<String>> {
     frames.into_iter().map(part).collect()
 }
 
-fn lines(lines: &[&str]) -> Vec<Vec<Vec<u8>>> {
+pub(crate) fn lines(lines: &[&str]) -> Vec<Vec<Vec<u8>>> {
     let words = |line: &&str| {
         line.split(' ')
             .map(|word| word.as_bytes().to_vec())

@@ -33,6 +33,7 @@ mod requests;
 mod scripts;
 mod server;
 mod streams;
+mod types;
 mod watches;
 
 use leasekv_server::redis::Protocol;
@@ -67,6 +68,13 @@ fn main() {
             "transactions_are_answered_alike",
             answers::compare_transactions,
         ),
+        against_redis("types_are_the_same_in_resp2", || {
+            types::compare(Protocol::Resp2)
+        }),
+        against_redis("types_are_the_same_in_resp3", || {
+            types::compare(Protocol::Resp3)
+        }),
+        against_redis("types_are_described_alike", types::compare_the_table),
         against_redis("watched_keys_are_compared_alike", watches::compare),
         against_redis("scripts_are_answered_alike_in_resp2", || {
             scripts::compare(Protocol::Resp2)

@@ -6,6 +6,8 @@
 pub const FIRST_VERSION: u32 = 1;
 /// The first version whose log has the cluster's configuration.
 pub const CONFIGURED_VERSION: u32 = 3;
+/// The first version with hashes, sets, sorted sets, streams and channels, and with lists of any length.
+pub const TYPES_VERSION: u32 = 3;
 /// The latest version of the log's contents.
 pub const LATEST_VERSION: u32 = 3;
 

@@ -138,7 +138,7 @@ pub(super) fn end_at(items: &mut Items, place: Place, end_ms: u64) {
     }
 }
 
-pub(super) fn persist(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn persist(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let place = items.place(args[1]);
     reply.count(end_never(items, &place).into());
     Ok(())

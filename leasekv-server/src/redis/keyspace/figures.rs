@@ -7,6 +7,7 @@ use crate::redis::database::split;
 use crate::redis::number::integer;
 use crate::redis::table::{Command, Kind, Spec};
 use crate::redis::transaction::commands;
+use crate::redis::types::Collection;
 
 /// Statistics of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,21 +45,30 @@ impl Keyspace {
         let (database, args) = split(args);
         let items = self.databases.get(database);
         let (spec, args) = spec.inner(args);
+        // The length of the keys' strings, and of a number of elements of their collections, or else of all.
+        let values = |elements: Option<usize>| {
+            let found = spec.keys(args).filter_map(|key| items.at(&items.kept(key)));
+            let bytes = found.map(|item| match item.collection().map(Collection::rows) {
+                Some(rows) => {
+                    MAX_VALUE_BYTES.min(item.bytes() / rows * rows.min(elements.unwrap_or(rows)))
+                }
+                None => item.bytes(),
+            });
+            bytes.sum()
+        };
         match spec.command {
             Command::Getrange | Command::Substr => {
                 strings::range(items, args).map_or(0, <[u8]>::len)
             }
             // Most scripts return no more than the values of their keys.
-            Command::Get
-            | Command::Getex
-            | Command::Mget
-            | Command::Lrange
-            | Command::Eval
-            | Command::EvalRo => spec
-                .keys(args)
-                .filter_map(|key| items.at(&items.kept(key)))
-                .map(|item| item.bytes())
-                .sum(),
+            Command::Get | Command::Getex | Command::Mget | Command::Eval | Command::EvalRo => {
+                values(Some(args.len()))
+            }
+            Command::Lrange => values(None),
+            // Commands that are marked as fast return about one element for each argument.
+            _ if spec.is_typed() && spec.key_flags.contains("access") => {
+                values((spec.categories.contains("fast") || spec.may_block()).then_some(args.len()))
+            }
             Command::Exec => self.transaction_reply_bytes(args),
             _ => 0,
         }
@@ -90,7 +100,9 @@ impl Keyspace {
         match spec.inner(args) {
             (spec, [_, key, ..]) if matches!(spec.command, Command::Rename | Command::Renamenx) => {
                 let items = self.databases.get(database);
-                items.get(key).map_or(0, |item| item.bytes())
+                items
+                    .get(key)
+                    .map_or(0, |item| item.bytes().min(MAX_VALUE_BYTES))
             }
             (spec, args @ [_, _, ..]) if spec.command == Command::Exec => {
                 let values = commands(args).map(|(spec, args)| self.value_bytes(spec, &args));

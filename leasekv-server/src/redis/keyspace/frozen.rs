@@ -8,12 +8,15 @@
 //! | `t` | the log's time and the seed of the hashes; from version 2 on, also the version and the leader's time of day |
 //! | `o` | a token of `ONCE`, and the reply to its command |
 //! | `s` | a key with a string: the expiry time by the log's clock, the key, the value |
-//! | `l` | a key with a list: the expiry time by the log's clock, the key, the elements |
+//! | `l`, `e`, `h`, `z`, `x` | a key with a collection: the expiry time by the log's clock, the key, and rows (`types/rows.rs`) |
 //! | `w` | a watched key that has not changed: its database, its hash, the number of the `WATCH` |
 //!
 //! A snapshot begins with its only `t` item. Then come the tokens, the oldest first, then the keys in the order of their
 //! hashes, and then the watched keys. Numbers have eight bytes, the lowest first. A missing expiry time is an empty word.
 //! The bytes are the same on all members.
+//!
+//! From version 3 on, a large collection has several items in a row, each with the same key and further rows. The number
+//! of an item then has two halves: the higher one counts keys and other items, and the lower one rows.
 //!
 //! Keys of databases other than 0 have the same [prefix](crate::redis::database) as requests, and come before the keys
 //! of database 0. This order matters when a backup is restored into a store that has only database 0: all keys are
@@ -22,19 +25,22 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::clock::{Clock, FIRST_VERSION, LATEST_VERSION, unknown_version};
+use super::clock::{Clock, FIRST_VERSION, LATEST_VERSION, TYPES_VERSION, unknown_version};
 use super::databases::Databases;
 use super::item::{Item, Value};
 use super::items::Items;
 use super::limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES};
-use super::list::List;
 use super::tokens::{Answered, Tokens};
 use crate::redis::database::{DATABASES, address, split};
 use crate::redis::packed::{pack, unpack};
+use crate::redis::types::Collection;
 use crate::trie::Trie;
 
 /// The number of leaves of the trie that are freed in one step.
 const DISMANTLED_AT_ONCE: usize = 128;
+
+/// The length of rows after which a collection continues in another item, in bytes.
+const ITEM_BYTES: usize = 64 << 10;
 
 /// An immutable copy of a keyspace. It shares memory with the original.
 #[derive(Debug)]
@@ -65,23 +71,35 @@ impl Frozen {
         }
     }
 
-    /// The number of items in the snapshot.
+    /// The number that follows that of the last item.
     pub fn items(&self) -> u64 {
         let keys = self.databases.iter().map(|(_, keys)| keys.len());
-        (1 + self.tokens.len() + keys.sum::<usize>() + self.watched.len()) as u64
+        ((1 + self.tokens.len() + keys.sum::<usize>() + self.watched.len()) as u64)
+            << self.row_bits()
+    }
+
+    /// The number of bits in an item's number that count rows.
+    fn row_bits(&self) -> u32 {
+        if self.clock.version() < TYPES_VERSION {
+            0
+        } else {
+            32
+        }
     }
 
     /// Returns the encoded items from number `start` on that fit into `max_bytes`, and the number of the next item.
     /// There is at least one item, so a part with a single large item may be longer.
     pub fn part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {
         let mut part = Vec::new();
-        let mut next = start;
-        let mut add = |args: &[&[u8]]| {
+        let (mut next, bits) = (start, self.row_bits());
+        let (start, mut row) = (start >> bits, (start % (1 << bits)) as usize);
+        // `rest` is the next row of the same key, if there is one.
+        let mut add = |args: &[&[u8]], rest: Option<usize>| {
             let bytes: usize = args.iter().map(|arg| arg.len() + 5).sum();
             let has_room = part.is_empty() || part.len() + bytes <= max_bytes;
             if has_room {
                 pack(args, &mut part);
-                next += 1;
+                next = (next >> bits << bits) + rest.map_or(1 << bits, |row| row as u64);
             }
             has_room
         };
@@ -91,29 +109,35 @@ impl Frozen {
             let numbers = [clock.ms, self.seed, clock.version().into(), clock.day_ms()];
             let [ms, seed, version, day_ms] = numbers.map(u64::to_le_bytes);
             match clock.version() {
-                FIRST_VERSION => add(&[b"t", &ms, &seed]),
-                _ => add(&[b"t", &ms, &seed, &version, &day_ms]),
+                FIRST_VERSION => add(&[b"t", &ms, &seed], None),
+                _ => add(&[b"t", &ms, &seed, &version, &day_ms], None),
             };
         }
         let first = start.saturating_sub(1) as usize;
         let has_room = (self.tokens.iter().skip(first))
-            .all(|answered| add(&[b"o", &answered.token, &answered.reply]));
+            .all(|answered| add(&[b"o", &answered.token, &answered.reply], None));
         if has_room {
             let mut skipped = (start as usize).saturating_sub(tokens);
-            let has_room = self.databases.iter().all(|(database, keys)| {
-                let first = skipped.min(keys.len());
-                skipped -= first;
-                let mut items = keys.from_number(first);
-                items.all(|(_, item)| match database {
-                    0 => packed(item, &mut add),
-                    _ => packed(item, &mut |args| add(&address(*database, args))),
-                })
-            });
+            let has_room =
+                self.databases.iter().all(|(database, keys)| {
+                    let first = skipped.min(keys.len());
+                    skipped -= first;
+                    let mut items = keys.from_number(first);
+                    let item_bytes = if bits > 0 { ITEM_BYTES } else { usize::MAX };
+                    items.all(|(_, item)| {
+                        packed(item, std::mem::take(&mut row), item_bytes, |args, rest| {
+                            match database {
+                                0 => add(args, rest),
+                                _ => add(&address(*database, args), rest),
+                            }
+                        })
+                    })
+                });
             let mut watched = self.watched.iter().skip(skipped);
             let _ = has_room
                 && watched.all(|numbers| {
                     let [database, hash, watch] = numbers.map(u64::to_le_bytes);
-                    add(&[b"w", &database, &hash, &watch])
+                    add(&[b"w", &database, &hash, &watch], None)
                 });
         }
         (part, next)
@@ -137,15 +161,36 @@ impl Frozen {
     }
 }
 
-fn packed(item: &Item, add: &mut impl FnMut(&[&[u8]]) -> bool) -> bool {
+/// Passes the items of a key to `add`, from a row on, as long as it returns `true`. Returns whether all were added.
+fn packed(
+    item: &Item,
+    mut row: usize,
+    item_bytes: usize,
+    mut add: impl FnMut(&[&[u8]], Option<usize>) -> bool,
+) -> bool {
     let end = item.end_ms().map(u64::to_le_bytes);
     let end = end.as_ref().map_or(&b""[..], |end| end);
-    match item.value() {
-        Value::String(value) => add(&[b"s", end, item.key(), value]),
-        Value::List(list) => {
-            let mut args = vec![&b"l"[..], end, item.key()];
-            args.extend(list.range(0..list.len()));
-            add(&args)
+    let collection = match item.value() {
+        Value::String(value) => return add(&[b"s", end, item.key(), value], None),
+        Value::Collection(collection) => collection,
+    };
+    let mut rest = collection.rows_from(row);
+    loop {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        // Each item repeats the key, so its rows are at least as long.
+        while bytes < item_bytes.max(item.key().len())
+            && let Some(next) = rest.next()
+        {
+            bytes += next.len() + 1;
+            rows.push(next);
+        }
+        row += rows.len();
+        let mut args = vec![collection.letter(), end, item.key()];
+        args.extend(rows.iter().map(|row| &**row));
+        let next = Some(row).filter(|row| *row < collection.rows());
+        let is_added = add(&args, next);
+        if !is_added || next.is_none() {
+            return is_added;
         }
     }
 }
@@ -188,14 +233,12 @@ pub(super) fn take_in(
                     Item::string(key, value, end_ms)
                 })?;
             }
-            [b"l", end, key, ref elements @ ..] if !elements.is_empty() => {
-                let items = databases.get_mut(database);
-                add_key(items, key, List::bytes_of(elements), end, |end_ms| {
-                    let mut list = List::default();
-                    elements.iter().for_each(|element| list.push(element));
-                    Item::list(key, list, end_ms)
-                })?;
-            }
+            [
+                letter @ (b"l" | b"e" | b"h" | b"z" | b"x"),
+                end,
+                key,
+                ref rows @ ..,
+            ] if !rows.is_empty() => add_rows(databases.get_mut(database), letter, end, key, rows)?,
             [b"w", database, hash, watch] => {
                 let database = number(database).filter(|it| *it < DATABASES as u64);
                 let database = database.ok_or("a watched key in no database")?;
@@ -227,6 +270,26 @@ fn set_version(clock: &mut Clock, words: &[&[u8]]) -> Result<(), String> {
     };
     clock.set_day(number(day_ms).ok_or("a time of day without eight bytes")?);
     Ok(())
+}
+
+/// Adds rows to the collection of a key, which is created for the first ones.
+fn add_rows(
+    items: &mut Items,
+    letter: &[u8],
+    end: &[u8],
+    key: &[u8],
+    rows: &[&[u8]],
+) -> Result<(), String> {
+    let invalid = || format!("invalid elements of key {}", shown(key));
+    if !items.kept(key).is_taken() || items.clock.version() < TYPES_VERSION {
+        let empty = Collection::of_letter(letter).ok_or_else(invalid)?;
+        add_key(items, key, 0, end, |end_ms| Item::of(key, empty, end_ms))?;
+    }
+    let added = items.change(&items.kept(key), |item| {
+        let collection = item.collection_mut().filter(|it| it.letter() == letter)?;
+        rows.iter().try_for_each(|row| collection.add_row(row))
+    });
+    added.ok_or_else(invalid)
 }
 
 fn add_key(

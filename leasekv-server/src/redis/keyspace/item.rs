@@ -1,12 +1,12 @@
 //! A key with its value and expiry time.
 //!
 //! A small string is stored in the same allocation as its key, because most values are small strings. Large strings
-//! and lists have their own allocation, in which they can grow. Frozen copies share all items, so a shared item is
+//! and collections have their own allocation, in which they can grow. Frozen copies share all items, so a shared item is
 //! copied before it is changed.
 
 use std::sync::Arc;
 
-use super::list::List;
+use crate::redis::types::Collection;
 use crate::trie;
 
 /// The maximum total length of a key and its string, in bytes, for which both are stored in one allocation.
@@ -14,6 +14,8 @@ const MAX_PACKED_BYTES: usize = 4096;
 /// The approximate memory for an item in addition to its key and value, in bytes: reference counts, lengths, the
 /// allocator's overhead and the item's slot in the trie.
 const OVERHEAD_BYTES: usize = 60;
+/// The further memory for a large item. The cost of scripts depends on it, so it must be the same in all builds.
+const LARGE_BYTES: usize = 80;
 
 #[derive(Clone, Debug)]
 pub(super) enum Item {
@@ -40,14 +42,14 @@ pub(super) struct Large {
 #[derive(Clone, Debug)]
 enum Growing {
     String(Vec<u8>),
-    List(List),
+    Collection(Collection),
 }
 
 /// The value of a key.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug)]
 pub(super) enum Value<'a> {
     String(&'a [u8]),
-    List(&'a List),
+    Collection(&'a Collection),
 }
 
 impl Value<'_> {
@@ -55,7 +57,7 @@ impl Value<'_> {
     pub(super) fn type_name(&self) -> &'static str {
         match self {
             Value::String(_) => "string",
-            Value::List(_) => "list",
+            Value::Collection(collection) => collection.type_name(),
         }
     }
 }
@@ -77,8 +79,8 @@ impl Item {
         Item::Packed(bytes.into())
     }
 
-    pub(super) fn list(key: &[u8], list: List, end_ms: Option<u64>) -> Item {
-        Item::large(key, Growing::List(list), end_ms)
+    pub(super) fn of(key: &[u8], collection: Collection, end_ms: Option<u64>) -> Item {
+        Item::large(key, Growing::Collection(collection), end_ms)
     }
 
     fn large(key: &[u8], value: Growing, end_ms: Option<u64>) -> Item {
@@ -123,7 +125,7 @@ impl Item {
             Item::Packed(bytes) => Value::String(Item::unpacked(bytes).2),
             Item::Large(large) => match &large.value {
                 Growing::String(bytes) => Value::String(bytes),
-                Growing::List(list) => Value::List(list),
+                Growing::Collection(collection) => Value::Collection(collection),
             },
         }
     }
@@ -136,9 +138,9 @@ impl Item {
                 Item::Large(large) => {
                     let value = match &large.value {
                         Growing::String(bytes) => bytes.len(),
-                        Growing::List(list) => list.bytes(),
+                        Growing::Collection(collection) => collection.memory(),
                     };
-                    size_of::<Large>() + large.key.len() + value
+                    LARGE_BYTES + large.key.len() + value
                 }
             }
     }
@@ -154,7 +156,7 @@ impl Item {
     }
 
     /// Writes bytes into a string from `offset` on, and returns the string's new length. A gap between the string and
-    /// the offset is filled with zeros. The value must not be a list.
+    /// the offset is filled with zeros. The value must be a string.
     pub(super) fn overwrite(&mut self, offset: usize, new: &[u8]) -> usize {
         let write = |value: &mut Vec<u8>| {
             let end = offset + new.len();
@@ -172,7 +174,7 @@ impl Item {
             }
             Item::Large(large) => match &mut Arc::make_mut(large).value {
                 Growing::String(value) => write(value),
-                Growing::List(_) => unreachable!("a list has no bytes to overwrite"),
+                Growing::Collection(_) => unreachable!("a collection has no bytes to overwrite"),
             },
         }
     }
@@ -196,14 +198,25 @@ impl Item {
         }
     }
 
-    /// Returns mutable access to the list; `None` if the value is a string.
-    pub(super) fn list_mut(&mut self) -> Option<&mut List> {
+    /// The collection; `None` if the value is a string.
+    pub(super) fn collection(&self) -> Option<&Collection> {
+        match self {
+            Item::Packed(_) => None,
+            Item::Large(large) => match &large.value {
+                Growing::Collection(collection) => Some(collection),
+                Growing::String(_) => None,
+            },
+        }
+    }
+
+    /// Returns mutable access to the collection; `None` if the value is a string.
+    pub(super) fn collection_mut(&mut self) -> Option<&mut Collection> {
         match self {
             Item::Packed(_) => None,
             Item::Large(large) => match large.value {
                 Growing::String(_) => None,
-                Growing::List(_) => match &mut Arc::make_mut(large).value {
-                    Growing::List(list) => Some(list),
+                Growing::Collection(_) => match &mut Arc::make_mut(large).value {
+                    Growing::Collection(collection) => Some(collection),
                     Growing::String(_) => None,
                 },
             },
@@ -238,11 +251,11 @@ mod tests {
                 assert_eq!(item.overwrite(bytes, b"w"), bytes + 1);
                 item.set_end_ms(Some(9));
                 assert_eq!((item.key(), item.end_ms()), (&b"key"[..], Some(9)));
-                assert_eq!(item.value(), Value::String(&[&value[..], b"w"].concat()));
-                assert_eq!(
-                    (frozen.end_ms(), frozen.value()),
-                    (end_ms, Value::String(&value))
+                assert!(
+                    matches!(item.value(), Value::String(new) if new == [&value[..], b"w"].concat())
                 );
+                assert!(matches!(frozen.value(), Value::String(old) if old == value));
+                assert_eq!(frozen.end_ms(), end_ms);
             }
         }
     }

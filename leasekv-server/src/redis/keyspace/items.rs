@@ -1,13 +1,18 @@
 //! The keys of one database, with their values and expiry times.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::mem::take;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use siphasher::sip::SipHasher13;
 
 use super::clock::Clock;
 use super::item::Item;
 use super::watched::Watched;
+use crate::redis::errors::Error;
+use crate::redis::script::budget::BYTES_PER_STEP;
+use crate::redis::types::Type;
 use crate::trie::{Place, Trie};
 
 /// The length of a key's hash in bits. SCAN uses hashes as cursors, and some clients read cursors as floating-point
@@ -23,7 +28,7 @@ const ENDS_FORGOTTEN_AT_ONCE: usize = 256;
 const AVERAGED: usize = 50_000;
 
 #[derive(Debug)]
-pub(super) struct Items {
+pub(crate) struct Items {
     /// The seed of the hashes. It prevents clients from choosing many keys with the same hash.
     seed: u64,
     /// The log's clock after the last write. A key that has expired by this time is treated as missing, even if it is
@@ -40,6 +45,12 @@ pub(super) struct Items {
     pub(super) watched: Watched,
     /// Items and expiry times that were cleared and are not freed yet.
     cleared: Vec<(Trie<Item>, Ends)>,
+    /// The hashes of the collections that have changed since the clock was set. `None` stands for all keys.
+    pub(super) changed: Vec<Option<u64>>,
+    /// The counter from which random numbers are derived. Each write sets it, so that all members draw the same ones.
+    pub(super) draws: AtomicU64,
+    /// The steps that commands have taken to visit elements. Scripts pay for them.
+    pub(super) visits: AtomicUsize,
 }
 
 type Ends = BTreeSet<(u64, u64)>;
@@ -54,6 +65,9 @@ impl Items {
             ends: BTreeSet::new(),
             watched: Watched::default(),
             cleared: Vec::new(),
+            changed: Vec::new(),
+            draws: AtomicU64::new(0),
+            visits: AtomicUsize::new(0),
         }
     }
 
@@ -94,7 +108,7 @@ impl Items {
         u64::try_from(sum / u128::max(count, 1)).unwrap_or(u64::MAX)
     }
 
-    fn hash(&self, key: &[u8]) -> u64 {
+    pub(super) fn hash(&self, key: &[u8]) -> u64 {
         let unused = u64::BITS - HASH_BITS;
         SipHasher13::new_with_keys(self.seed, 0).hash(key) >> unused << unused
     }
@@ -158,6 +172,7 @@ impl Items {
             return self.change(place, |old| *old = item);
         }
         self.watched.note_change(place.hash());
+        self.note_collection(item.collection().is_some(), place);
         self.bytes += item.bytes();
         if let Some(end_ms) = item.end_ms() {
             self.ends.insert((end_ms, place.hash()));
@@ -168,11 +183,18 @@ impl Items {
     /// Changes the item at a position, and updates the data that depends on its size and expiry time.
     pub(super) fn change<R>(&mut self, place: &Place, change: impl FnOnce(&mut Item) -> R) -> R {
         self.watched.note_change(place.hash());
+        self.change_unwatched(place, change)
+    }
+
+    fn change_unwatched<R>(&mut self, place: &Place, change: impl FnOnce(&mut Item) -> R) -> R {
         let item = self.trie.get_mut(place);
+        let was_collection = item.collection().is_some();
         let (bytes, old_end_ms) = (item.bytes(), item.end_ms());
         let result = change(item);
         self.bytes = self.bytes - bytes + item.bytes();
         let end_ms = item.end_ms();
+        let is_collection = item.collection().is_some();
+        self.note_collection(was_collection || is_collection, place);
         if end_ms != old_end_ms {
             self.forget_end(old_end_ms, place.hash());
             self.ends
@@ -187,6 +209,7 @@ impl Items {
             self.watched.note_change(place.hash());
             let item = self.trie.remove(&place);
             self.bytes -= item.bytes();
+            self.note_collection(item.collection().is_some(), &place);
             self.forget_end(item.end_ms(), place.hash());
             item
         })
@@ -235,7 +258,96 @@ impl Items {
         self.cleared
             .push((take(&mut self.trie), take(&mut self.ends)));
         self.bytes = 0;
+        self.changed.push(None);
     }
+
+    fn note_collection(&mut self, is_collection: bool, place: &Place) {
+        if is_collection && self.changed.last() != Some(&Some(place.hash())) {
+            self.changed.push(Some(place.hash()));
+        }
+    }
+}
+
+/// Access to collections. Each function returns Redis' error if the key has a value of another type.
+impl Items {
+    pub(super) fn find<T: Type>(&self, key: &[u8]) -> Result<Option<&T>, Error> {
+        self.get(key).map(typed).transpose()
+    }
+
+    /// The collection of a key, or an empty one if the key is missing.
+    pub(super) fn view<T: Type>(&self, key: &[u8]) -> Result<Cow<'_, T>, Error> {
+        Ok(self.find(key)?.map(Cow::Borrowed).unwrap_or_default())
+    }
+
+    /// The first of these keys that exists.
+    pub(super) fn first<'k, T: Type>(&self, keys: &[&'k [u8]]) -> Result<Option<&'k [u8]>, Error> {
+        keys.iter()
+            .find_map(|key| Some(typed::<T>(self.get(key)?).map(|_| *key)))
+            .transpose()
+    }
+
+    /// Changes the collection of a key, which is empty if the key is missing. `change` returns the number of its
+    /// changes. If there are none, no key is created, and watches of the key remain. An emptied key is deleted.
+    pub(super) fn edit<T: Type>(
+        &mut self,
+        key: &[u8],
+        change: impl FnOnce(&mut T) -> Result<usize, Error>,
+    ) -> Result<usize, Error> {
+        let place = self.place(key);
+        if !place.is_taken() {
+            let mut new = T::default();
+            let changes = change(&mut new)?;
+            if changes > 0 {
+                self.store(key, new);
+            }
+            return Ok(changes);
+        }
+        let (changes, rows) = self.change_unwatched(&place, |item| {
+            let collection = item.collection_mut().ok_or(Error::WRONG_TYPE)?;
+            Ok((
+                change(T::of_mut(collection).ok_or(Error::WRONG_TYPE)?)?,
+                collection.rows(),
+            ))
+        })?;
+        if rows == 0 {
+            self.remove(place);
+        } else if changes > 0 {
+            self.watched.note_change(place.hash());
+        }
+        Ok(changes)
+    }
+
+    /// Replaces a key of any type by a collection, or deletes it if that is empty. Returns the number of elements.
+    pub(super) fn store(&mut self, key: &[u8], collection: impl Type) -> usize {
+        let (place, collection) = (self.place(key), collection.wrapped());
+        let rows = collection.rows();
+        match rows {
+            0 => drop(self.remove(place)),
+            _ => self.put(&place, Item::of(key, collection, None)),
+        }
+        rows
+    }
+
+    /// A random number below `end`, which must not be 0.
+    pub(super) fn random(&self, end: usize) -> usize {
+        let draw = self.draws.fetch_add(1, Relaxed);
+        (SipHasher13::new_with_keys(self.clock.ms, draw).hash(&(end as u64).to_le_bytes())
+            % end as u64) as usize
+    }
+
+    /// Notes that a command has visited an element that need not be in its request or its reply.
+    pub(super) fn note_visit(&self, element: &[u8]) {
+        self.visits.store(
+            self.visits
+                .load(Relaxed)
+                .wrapping_add(1 + element.len() / BYTES_PER_STEP),
+            Relaxed,
+        );
+    }
+}
+
+fn typed<T: Type>(item: &Item) -> Result<&T, Error> {
+    item.collection().and_then(T::of).ok_or(Error::WRONG_TYPE)
 }
 
 #[cfg(test)]

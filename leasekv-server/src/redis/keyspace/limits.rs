@@ -3,8 +3,7 @@
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 
-/// The maximum size of a key, a string or a list, in bytes. Each element of a list counts four bytes more than its
-/// length.
+/// The maximum size of a key, a string, an element or the entry of a stream, in bytes.
 pub const MAX_VALUE_BYTES: usize = 16 * 1024 * 1024;
 /// The maximum length of a token, in bytes. The command `ONCE` runs only one write with each token.
 pub const MAX_TOKEN_BYTES: usize = 128;
@@ -27,4 +26,17 @@ pub(super) fn check_reply(start: usize, reply: &Reply) -> Outcome {
         ))),
         false => Ok(()),
     }
+}
+
+/// Writes a part of a reply for each value. Returns an error as soon as these parts are too long.
+pub(super) fn each<T>(
+    all: impl IntoIterator<Item = T>,
+    reply: &mut Reply,
+    mut write: impl FnMut(T, &mut Reply),
+) -> Outcome {
+    let start = reply.end();
+    all.into_iter().try_for_each(|value| {
+        write(value, reply);
+        check_reply(start, reply)
+    })
 }

@@ -1,68 +1,288 @@
-//! The commands for lists.
+//! The commands for lists. Blocking ones reply with null here if there is no element: see `waiting.rs`.
 
-use super::item::{Item, Value};
+use super::arguments::{
+    Pops, at_least, count, integer, is, is_second, or_all, outermost, positions, require, timeout,
+    value,
+};
+use super::clock::TYPES_VERSION;
 use super::items::Items;
-use super::limits::{MAX_VALUE_BYTES, Outcome};
-use super::list::List;
+use super::limits::{MAX_VALUE_BYTES, Outcome, each};
 use crate::redis::errors::Error;
-use crate::redis::number::integer;
 use crate::redis::reply::Reply;
+use crate::redis::types::{List, Text};
 
-fn list(item: Option<&Item>) -> Result<Option<&List>, Error> {
-    match item.map(Item::value) {
-        None => Ok(None),
-        Some(Value::List(list)) => Ok(Some(list)),
-        Some(Value::String(_)) => Err(Error::WRONG_TYPE),
-    }
+const ENDS: [&str; 2] = ["left", "right"];
+
+/// Whether a command such as RPUSH or BRPOP works on the end of a list, rather than its start.
+fn is_right(name: &[u8]) -> bool {
+    is(&name[..1], "r") || is(&name[..2], "br")
 }
 
-pub(super) fn rpush(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let (key, elements) = (args[1], &args[2..]);
-    let place = items.place(key);
-    let old = list(items.at(&place))?;
-    let bytes = old.map_or(0, List::bytes) + List::bytes_of(elements);
-    if bytes > MAX_VALUE_BYTES {
-        return Err(Error::new(format!(
-            "ERR a list cannot have more than {MAX_VALUE_BYTES} bytes"
-        )));
-    }
-    let push = |list: &mut List| {
-        elements.iter().for_each(|element| list.push(element));
-        list.len()
-    };
-    let len = match old {
-        Some(_) => items.change(&place, |item| push(item.list_mut().expect("it is one"))),
-        None => {
-            let mut list = List::default();
-            let len = push(&mut list);
-            items.put(&place, Item::list(key, list, None));
-            len
+/// The size of a list as earlier versions of the log's contents count it, in bytes.
+pub(super) fn early_bytes(list: &List) -> usize {
+    list.bytes() + 4 * list.len()
+}
+
+fn add(list: &mut List, is_right: bool, element: Text) {
+    list.insert(if is_right { list.len() } else { 0 }, element);
+}
+
+/// LPUSH and RPUSH.
+pub(crate) fn push(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let (elements, is_limited) = (&args[2..], items.clock.version() < TYPES_VERSION);
+    items.edit(args[1], |list: &mut List| {
+        if is_limited
+            && early_bytes(list) + elements.iter().map(|it| it.len() + 4).sum::<usize>()
+                > MAX_VALUE_BYTES
+        {
+            return Err(Error::new(format!(
+                "ERR a list cannot have more than {MAX_VALUE_BYTES} bytes"
+            )));
         }
-    };
-    reply.count(len);
+        elements
+            .iter()
+            .for_each(|element| add(list, is_right(args[0]), Text::new(element)));
+        reply.count(list.len());
+        Ok(elements.len())
+    })?;
     Ok(())
 }
 
-pub(super) fn llen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(list(items.get(args[1]))?.map_or(0, List::len));
+/// LPUSHX and RPUSHX.
+pub(crate) fn pushx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    match items.find::<List>(args[1])? {
+        Some(_) => push(items, args, reply),
+        None => llen(items, args, reply),
+    }
+}
+
+/// Removes elements at one end of a list, and replies with them. With a `count`, they are in an array.
+fn take(
+    items: &mut Items,
+    key: &[u8],
+    is_right: bool,
+    count: Option<usize>,
+    reply: &mut Reply,
+) -> Outcome {
+    items.edit(key, |list: &mut List| {
+        let taken = outermost(0..list.len(), count.unwrap_or(1), is_right);
+        if count.is_some() {
+            reply.array(taken.len());
+        }
+        each(
+            list.range(taken.clone()).directed(is_right),
+            reply,
+            |it, reply| reply.bulk(it),
+        )?;
+        list.remove_range(taken.clone());
+        Ok(taken.len())
+    })?;
     Ok(())
 }
 
-/// Runs LRANGE. The reply includes the elements at both given positions. Negative positions count from the end of the
-/// list.
-pub(super) fn lrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let bound = |arg| integer(arg).ok_or(Error::NOT_INTEGER);
-    let (start, stop) = (bound(args[2])?, bound(args[3])?);
-    let Some(list) = list(items.get(args[1]))? else {
-        reply.array(0);
+/// LPOP and RPOP.
+pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    if args.len() > 3 {
+        return Err(Error::wrong_arity_of(args));
+    }
+    let count = args.get(2).copied().map(count).transpose()?;
+    match (items.find::<List>(args[1])?, count) {
+        (Some(_), _) => take(items, args[1], is_right(args[0]), count, reply)?,
+        (None, Some(_)) => reply.null_array(),
+        (None, None) => reply.null(),
+    }
+    Ok(())
+}
+
+fn take_from_first(
+    items: &mut Items,
+    keys: &[&[u8]],
+    is_right: bool,
+    count: Option<usize>,
+    reply: &mut Reply,
+) -> Outcome {
+    let Some(key) = items.first::<List>(keys)? else {
+        reply.null_array();
         return Ok(());
     };
-    let len = list.len() as i64;
-    let from_start = |bound: i64| if bound < 0 { bound + len } else { bound };
-    let start = from_start(start).clamp(0, len) as usize;
-    let end = from_start(stop).saturating_add(1).clamp(start as i64, len) as usize;
-    reply.array(end - start);
-    list.range(start..end)
-        .for_each(|element| reply.bulk(element));
+    reply.array(2);
+    reply.bulk(key);
+    take(items, key, is_right, count, reply)
+}
+
+/// BLPOP and BRPOP.
+pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    timeout(args[args.len() - 1])?;
+    take_from_first(
+        items,
+        &args[1..args.len() - 1],
+        is_right(args[0]),
+        None,
+        reply,
+    )
+}
+
+/// LMPOP and BLMPOP.
+pub(crate) fn mpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let pops = Pops::read(args, ENDS)?;
+    take_from_first(items, pops.keys, pops.is_at_end, Some(pops.count), reply)
+}
+
+/// LMOVE, BLMOVE, RPOPLPUSH and BRPOPLPUSH.
+pub(crate) fn lmove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let (from_right, to_right, rest) = match &args[3..] {
+        [from, to, rest @ ..] => (is_second(from, ENDS)?, is_second(to, ENDS)?, rest),
+        rest => (true, false, rest),
+    };
+    rest.first().copied().map(timeout).transpose()?;
+    let source = items.find::<List>(args[1])?;
+    let Some(element) = source
+        .and_then(|list| list.iter().directed(from_right).next())
+        .cloned()
+    else {
+        reply.null();
+        return Ok(());
+    };
+    // The element is added first, so that a list which is rotated never becomes empty and keeps its expiry time.
+    items.edit(args[2], |list: &mut List| {
+        add(list, to_right, element);
+        Ok(1)
+    })?;
+    take(items, args[1], from_right, None, reply)
+}
+
+pub(crate) fn llen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(items.view::<List>(args[1])?.len());
     Ok(())
+}
+
+pub(crate) fn lrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let (start, stop) = (integer(args[2])?, integer(args[3])?);
+    let list = items.view::<List>(args[1])?;
+    let elements = list.range(positions(start, stop, list.len()));
+    reply.array(elements.len());
+    each(elements, reply, |it, reply| reply.bulk(it))
+}
+
+fn position(list: &List, arg: &[u8]) -> Result<Option<usize>, Error> {
+    let index = integer(arg)?;
+    Ok(positions(index, index, list.len()).next())
+}
+
+pub(crate) fn lindex(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    match items.find::<List>(args[1])? {
+        Some(list) => reply.bulk_or_null(
+            position(list, args[2])?
+                .and_then(|at| list.get(at))
+                .map(|it| &**it),
+        ),
+        None => reply.null(),
+    }
+    Ok(())
+}
+
+pub(crate) fn lset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    items.edit(args[1], |list: &mut List| {
+        require(!list.is_empty(), "ERR no such key")?;
+        let at = position(list, args[2])?.ok_or(Error::constant("ERR index out of range"))?;
+        list.set(at, Text::new(args[3]));
+        Ok(1)
+    })?;
+    reply.ok();
+    Ok(())
+}
+
+pub(crate) fn ltrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let (start, stop) = (integer(args[2])?, integer(args[3])?);
+    items.edit(args[1], |list: &mut List| {
+        let kept = positions(start, stop, list.len());
+        list.remove_range(kept.end..usize::MAX);
+        list.remove_range(0..kept.start);
+        Ok(1)
+    })?;
+    reply.ok();
+    Ok(())
+}
+
+/// The positions of the elements that equal `wanted`, among the first or last `most` elements.
+fn matches(
+    items: &Items,
+    list: &List,
+    wanted: &[u8],
+    from_right: bool,
+    most: usize,
+) -> impl Iterator<Item = usize> {
+    let seen = list
+        .iter()
+        .directed(from_right)
+        .take(most)
+        .inspect(|it| items.note_visit(it));
+    let found = seen.enumerate().filter(move |(_, it)| ***it == *wanted);
+    found.map(move |(at, _)| if from_right { list.len() - 1 - at } else { at })
+}
+
+pub(crate) fn linsert(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let is_after = is_second(args[2], ["before", "after"])?;
+    let Some(list) = items.find::<List>(args[1])? else {
+        reply.count(0);
+        return Ok(());
+    };
+    let Some(at) = matches(items, list, args[3], false, usize::MAX).next() else {
+        reply.integer(-1);
+        return Ok(());
+    };
+    items.edit(args[1], |list: &mut List| {
+        list.insert(at + usize::from(is_after), Text::new(args[4]));
+        Ok(1)
+    })?;
+    llen(items, args, reply)
+}
+
+pub(crate) fn lrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let count = integer(args[2])?;
+    let most = or_all(count.unsigned_abs() as usize);
+    let mut found: Vec<usize> = matches(
+        items,
+        &*items.view(args[1])?,
+        args[3],
+        count < 0,
+        usize::MAX,
+    )
+    .take(most)
+    .collect();
+    found.sort_unstable();
+    reply.count(items.edit(args[1], |list: &mut List| {
+        for run in found.chunk_by(|a, b| a + 1 == *b).rev() {
+            list.remove_range(run[0]..run[0] + run.len());
+        }
+        Ok(found.len())
+    })?);
+    Ok(())
+}
+
+pub(crate) fn lpos(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let (mut rank, mut count, mut most, mut rest) = (1, None, 0, &args[3..]);
+    while let Some(option) = rest.split_off_first() {
+        let value = value(&mut rest)?;
+        match &*option.to_ascii_lowercase() {
+            b"rank" => rank = integer(value)?,
+            b"count" => count = Some(at_least(0, value, "ERR COUNT can't be negative")?),
+            b"maxlen" => most = at_least(0, value, "ERR MAXLEN can't be negative")?,
+            _ => return Err(Error::SYNTAX),
+        }
+        require(
+            rank != 0,
+            "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
+        )?;
+    }
+    let list = items.view(args[1])?;
+    let found = matches(items, &list, args[2], rank < 0, or_all(most))
+        .skip(rank.unsigned_abs() as usize - 1);
+    let found: Vec<usize> = found.take(count.map_or(1, or_all)).collect();
+    match count {
+        Some(_) => reply.array(found.len()),
+        None if found.is_empty() => reply.null(),
+        None => {}
+    }
+    each(found, reply, |at, reply| reply.count(at))
 }

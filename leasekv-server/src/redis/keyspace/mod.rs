@@ -7,8 +7,11 @@
 //! | --- | --- |
 //! | `databases` | the contents of each database |
 //! | `items` | the keys of one database |
-//! | `item`, `list` | a key with its value, in little memory |
-//! | `strings`, `lists`, `ends`, `names`, `scans` | the commands |
+//! | `item` | a key with its value, in little memory |
+//! | `ends`, `names`, `scans` | the commands for keys of any type |
+//! | `strings`, `lists`, `hashes`, `sets`, `sorted_sets`, `ranges`, `streams` | the commands for one type |
+//! | `tables`, `combining`, `arguments` | commands and arguments that several types share |
+//! | [`waiting`] | what a blocking request waits for |
 //! | `figures` | estimates of the length of values and replies, and statistics |
 //! | `transactions`, `scripts` | runs the commands of a transaction or a script |
 //! | `watched` | the keys that clients watch |
@@ -17,24 +20,32 @@
 //! | [`limits`] | the limits for keys, values and replies |
 //! | [`frozen`] | immutable copies for snapshots, and their encoding |
 
+mod arguments;
 pub mod clock;
+pub(super) mod combining;
 mod databases;
-mod ends;
+pub(super) mod ends;
 mod figures;
 pub mod frozen;
+pub(super) mod hashes;
 mod item;
 mod items;
 pub mod limits;
-mod list;
-mod lists;
-mod names;
-mod scans;
+pub(super) mod lists;
+pub(super) mod names;
+pub(super) mod ranges;
+pub(super) mod scans;
 mod scripts;
-mod strings;
+pub(super) mod sets;
+pub(super) mod sorted_sets;
+pub(super) mod streams;
+pub(super) mod strings;
+pub(super) mod tables;
 #[cfg(test)]
 mod tests;
 mod tokens;
 mod transactions;
+pub mod waiting;
 mod watched;
 
 pub use clock::Clock;
@@ -47,24 +58,30 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use siphasher::sip::SipHasher13;
 
-use clock::FIRST_VERSION;
 use databases::Databases;
 use items::Items;
 use limits::{Outcome, TOO_LONG};
 use scripts::NO_SCRIPT;
 use tokens::Tokens;
 
+use super::channels::Channels;
 use super::database::split;
 use super::errors::Error;
 use super::reply::{Protocol, Reply};
 use super::script::texts::Texts;
-use super::table::{Command, Kind, Spec, look_up};
+use super::table::{Command, Kind, Run, Spec, look_up};
 
 /// The maximum number of expired keys that are removed from each database when the log's time advances.
 const REMOVED_WITH_TIME: usize = 1000;
 /// The maximum number of expired keys that each write removes. Together with [`REMOVED_WITH_TIME`], this keeps expired
 /// keys from accumulating.
 const REMOVED_WITH_WRITE: usize = 2;
+
+/// The function of a command that reads keys. It gets the selected database and the request, whose number of words is
+/// checked.
+pub(super) type Reader = fn(&Items, &[&[u8]], &mut Reply) -> Outcome;
+/// The function of a command that changes keys. Its result must depend on nothing but its arguments.
+pub(super) type Writer = fn(&mut Items, &[&[u8]], &mut Reply) -> Outcome;
 
 /// The keys of all databases, with their values.
 ///
@@ -81,6 +98,8 @@ pub struct Keyspace {
     writes: u64,
     /// The texts of scripts. They are no part of the state that members share.
     texts: Mutex<Texts>,
+    /// The subscribers at this member. They are not shared either.
+    channels: Mutex<Channels>,
 }
 
 impl Keyspace {
@@ -94,6 +113,7 @@ impl Keyspace {
             random_keys: AtomicU64::new(0),
             writes: 0,
             texts: Mutex::default(),
+            channels: Mutex::default(),
         }
     }
 
@@ -118,6 +138,7 @@ impl Keyspace {
         self.writes = 0;
         for items in self.databases.all_mut() {
             items.clock = clock;
+            items.changed.clear();
             items.tidy(REMOVED_WITH_TIME);
         }
     }
@@ -135,11 +156,17 @@ impl Keyspace {
     /// error.
     pub fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         match spec.kind {
+            // A script may name a command that members of an older release do not know.
+            _ if spec.is_typed() && spec.version > self.clock().version() => {
+                reply.error(&spec.too_new())
+            }
             Kind::Write => {
                 self.writes += 1;
                 *self.random_keys.get_mut() = self.writes << 32;
                 let (database, args) = split(args);
-                self.databases.get_mut(database).tidy(REMOVED_WITH_WRITE);
+                let items = self.databases.get_mut(database);
+                *items.draws.get_mut() = self.writes << 32;
+                items.tidy(REMOVED_WITH_WRITE);
                 let outcome = |reply: &mut Reply| match spec.command {
                     Command::Once => self.once(database, args, reply),
                     _ => self.change(database, spec, args, reply),
@@ -163,37 +190,21 @@ impl Keyspace {
             return Err(TOO_LONG);
         }
         let items = self.databases.get_mut(database);
+        if let Run::Write(run) = spec.run {
+            return run(items, args, reply);
+        }
         match spec.command {
-            Command::Set => strings::set(items, args, reply),
-            Command::Append => strings::append(items, args, reply),
-            Command::Decr | Command::Decrby => strings::decrement(items, args, reply),
-            Command::Incr | Command::Incrby => strings::increment(items, args, reply),
-            Command::Getdel => strings::getdel(items, args, reply),
-            Command::Getex => strings::getex(items, args, reply),
-            Command::Getset => strings::getset(items, args, reply),
-            Command::Incrbyfloat => strings::incrbyfloat(items, args, reply),
-            Command::Mset => strings::mset(items, args, reply),
-            Command::Msetnx => strings::msetnx(items, args, reply),
-            Command::Psetex | Command::Setex => strings::setex(items, spec, args, reply),
-            Command::Setnx => strings::setnx(items, args, reply),
-            Command::Setrange => strings::setrange(items, args, reply),
-            Command::Rpush => lists::rpush(items, args, reply),
-            Command::Del | Command::Unlink => {
-                let places = args[1..].iter().map(|key| {
-                    let place = items.place(key);
-                    usize::from(items.remove(place).is_some())
-                });
-                reply.count(places.sum());
+            Command::Container => self.change(database, look_up(args)?, args, reply),
+            Command::Publish => {
+                reply.count(self.channels().publish(args[1], args[2]));
                 Ok(())
             }
-            Command::Flushdb => scans::flush(items, args, reply),
             Command::Flushall => {
                 scans::flush(items, args, reply)?;
                 let others = self.databases.all_mut().filter(|items| items.len() > 0);
                 others.for_each(Items::clear);
                 Ok(())
             }
-            Command::Rename | Command::Renamenx => names::rename(items, spec, args, reply),
             Command::Watch => watched::watch(items, args, reply),
             Command::Exec => {
                 match watched::end(&mut self.databases, args) {
@@ -206,7 +217,6 @@ impl Keyspace {
             }
             Command::Eval => self.eval(database, args, reply),
             Command::Evalsha => Err(NO_SCRIPT),
-            Command::Persist => ends::persist(items, args, reply),
             Command::Expire | Command::Expireat | Command::Pexpire | Command::Pexpireat => {
                 ends::expire(items, spec, args, reply)
             }
@@ -229,13 +239,10 @@ impl Keyspace {
             )));
         }
         let spec = look_up(args)?;
-        // Members that run release 3f83848 do not know this command and reply with an error. This member must do the
-        // same, so that all members have the same data.
-        if spec.needs_later_log() && self.clock().version() == FIRST_VERSION {
-            return Err(Error::new(format!(
-                "ERR '{}' needs an upgrade of all members, and none may run with --hold-version",
-                spec.name
-            )));
+        // Members of an older release do not know this command and reply with an error. This member must do the same,
+        // so that all members have the same data.
+        if spec.version > self.clock().version() {
+            return Err(spec.too_new());
         }
         if spec.kind != Kind::Write || spec.command == Command::Once {
             return Err(Error::new(format!(
@@ -253,10 +260,24 @@ impl Keyspace {
         }
         let mut bytes = Vec::new();
         let run = |reply: &mut Reply| self.change(database, spec, args, reply);
-        answer(run, &mut Reply::new(Protocol::Resp3, &mut bytes));
+        let mut first = match spec.is_typed() {
+            true => Reply::stored(&mut bytes),
+            false => Reply::new(Protocol::Resp3, &mut bytes),
+        };
+        answer(run, &mut first);
+        self.hide_receivers(spec, 0, &mut first);
         self.tokens.add(token, &bytes);
         reply.again(&bytes);
         Ok(())
+    }
+
+    /// Replaces a reply to PUBLISH, which begins at `start`, by 0. The number of subscribers differs between members, so
+    /// it must not reach a script or be stored with a token.
+    fn hide_receivers(&self, spec: &Spec, start: usize, reply: &mut Reply) {
+        if spec.command == Command::Publish && spec.version <= self.clock().version() {
+            reply.take_back(start);
+            reply.count(0);
+        }
     }
 
     /// Loads the data for these keys of a database into the processor's cache, without any other effect. If there are
@@ -270,32 +291,18 @@ impl Keyspace {
         let (database, args) = split(args);
         let items = self.databases.get(database);
         let outcome = |reply: &mut Reply| {
-            if spec.command == Command::Get && args.len() == 2 {
-                return strings::get(items, args, reply);
-            }
             spec.check_arity(args)?;
+            let spec = if spec.command == Command::Container {
+                look_up(args)?
+            } else {
+                spec
+            };
+            if let Run::Read(run) = spec.run {
+                return run(items, args, reply);
+            }
             match spec.command {
-                Command::Mget => strings::mget(items, args, reply),
-                Command::Getrange | Command::Substr => strings::getrange(items, args, reply),
-                Command::Strlen => strings::strlen(items, args, reply),
-                Command::Llen => lists::llen(items, args, reply),
-                Command::Lrange => lists::lrange(items, args, reply),
-                Command::Exists | Command::Touch => {
-                    let there = args[1..].iter().filter(|key| items.get(key).is_some());
-                    reply.count(there.count());
-                    Ok(())
-                }
-                Command::Type => {
-                    let item = items.get(args[1]);
-                    reply.simple(item.map_or("none", |item| item.value().type_name()));
-                    Ok(())
-                }
                 Command::Ttl | Command::Pttl | Command::Expiretime | Command::Pexpiretime => {
                     ends::ttl(items, spec, args, now_ms, reply)
-                }
-                Command::Dbsize => {
-                    reply.count(items.len());
-                    Ok(())
                 }
                 Command::Randomkey => {
                     let number = self.random_keys.fetch_add(1, Ordering::Relaxed);
@@ -303,7 +310,6 @@ impl Keyspace {
                     let random = SipHasher13::new().hash(numbers.as_flattened());
                     scans::random_key(items, random, reply)
                 }
-                Command::Keys => scans::keys(items, args, reply),
                 Command::Exec => {
                     transactions::run(args, reply, |spec, args, reply| {
                         self.read(spec, args, now_ms, reply);
@@ -312,7 +318,6 @@ impl Keyspace {
                 }
                 Command::EvalRo => self.eval_ro(database, args, now_ms, reply),
                 Command::EvalshaRo => Err(NO_SCRIPT),
-                Command::Scan => scans::scan(items, args, reply),
                 _ => Err(not_here(spec)),
             }
         };
@@ -321,10 +326,13 @@ impl Keyspace {
 
     /// Whether a key that this request reads has expired at `now_ms`, but not yet by the last log entry. The request
     /// then waits for an entry with a later time, because a read must not show expired keys. A request without named
-    /// keys reads all of them.
+    /// keys reads all of them. Requests for the idle times of consumers wait for such an entry, too.
     pub fn is_due(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
         let (database, args) = split(args);
         let items = self.databases.get(database);
+        if matches!(spec.name, "xpending" | "xinfo|consumers") && now_ms > self.time_ms() {
+            return true;
+        }
         let is_any = items.next_end_ms().is_some_and(|end_ms| end_ms <= now_ms);
         let reads_all = spec.keys.0 == 0;
         is_any
@@ -368,8 +376,14 @@ impl Keyspace {
         self.texts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the texts of scripts from the keyspace that this one replaces.
-    pub fn take_texts(&mut self, before: &mut Keyspace) {
+    /// The subscribers of channels at this member.
+    pub fn channels(&self) -> MutexGuard<'_, Channels> {
+        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the texts of scripts and the subscribers from the keyspace that this one replaces.
+    pub fn take_unshared(&mut self, before: &mut Keyspace) {
+        std::mem::swap(&mut self.channels, &mut before.channels);
         std::mem::swap(&mut self.texts, &mut before.texts);
     }
 
@@ -385,6 +399,9 @@ impl Keyspace {
     /// # Errors
     /// A description of the problem if the items are invalid. The keyspace is then incomplete and must not be used.
     pub fn take_in(&mut self, items: &[u8]) -> Result<(), String> {
+        self.databases
+            .all_mut()
+            .for_each(|items| items.changed.clear());
         frozen::take_in(items, &mut self.databases, &mut self.tokens)
     }
 }

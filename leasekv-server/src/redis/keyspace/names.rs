@@ -1,28 +1,53 @@
-//! The commands that change the name of a key.
+//! The commands that find, delete and rename keys of any type.
 
+use super::arguments::is;
 use super::items::Items;
 use super::limits::Outcome;
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
-use crate::redis::table::{Command, Spec};
 
 /// Runs RENAME or RENAMENX. The key keeps its expiry time. If there is a key with the new name, RENAME replaces it, and
 /// RENAMENX changes nothing.
-pub(super) fn rename(items: &mut Items, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn rename(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (old, new) = (args[1], args[2]);
     let place = items.place(old);
     if !place.is_taken() {
         return Err(Error::constant("ERR no such key"));
     }
     let is_free = items.get(new).is_none();
-    if old != new && (is_free || spec.command == Command::Rename) {
+    if old != new && (is_free || is(args[0], "rename")) {
         let item = items.remove(place).expect("the key exists");
         let place = items.place(new);
         items.put(&place, item.renamed(new));
     }
-    match spec.command {
-        Command::Rename => reply.ok(),
-        _ => reply.count(is_free.into()),
+    match is(args[0], "rename") {
+        true => reply.ok(),
+        false => reply.count(is_free.into()),
     }
+    Ok(())
+}
+
+/// DEL and UNLINK.
+pub(crate) fn del(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let removed = args[1..].iter().filter_map(|key| {
+        let place = items.place(key);
+        items.remove(place)
+    });
+    reply.count(removed.count());
+    Ok(())
+}
+
+/// EXISTS and TOUCH.
+pub(crate) fn exists(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(args[1..].iter().filter_map(|key| items.get(key)).count());
+    Ok(())
+}
+
+pub(crate) fn type_of(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.simple(
+        items
+            .get(args[1])
+            .map_or("none", |item| item.value().type_name()),
+    );
     Ok(())
 }

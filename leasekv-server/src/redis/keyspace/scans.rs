@@ -2,7 +2,7 @@
 
 use super::item::Item;
 use super::items::Items;
-use super::limits::{Outcome, check_reply};
+use super::limits::{Outcome, each};
 use crate::redis::errors::Error;
 use crate::redis::glob::matches;
 use crate::redis::number::integer;
@@ -14,7 +14,7 @@ const MAX_KEYS: usize = 100_000;
 const MAX_SCANNED: i64 = 10_000;
 const DEFAULT_SCANNED: i64 = 10;
 
-pub(super) fn keys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn keys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     if items.len() > MAX_KEYS {
         return Err(Error::new(format!(
             "ERR KEYS looks at all keys at once, and there are more than {MAX_KEYS}: use SCAN"
@@ -28,44 +28,21 @@ pub(super) fn keys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
 }
 
 fn answer(keys: Vec<&[u8]>, reply: &mut Reply) -> Outcome {
-    let start = reply.end();
     reply.array(keys.len());
-    for key in keys {
-        reply.bulk(key);
-        check_reply(start, reply)?;
-    }
-    Ok(())
+    each(keys, reply, |key, reply| reply.bulk(key))
 }
 
 /// Runs SCAN. A cursor is the hash of the next key. A key's hash never changes and is the same on all members. So a
 /// scan returns each key that exists the whole time. Other keys may be added or removed in the meantime, and different
 /// members may answer its requests.
-pub(super) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let cursor = std::str::from_utf8(args[1])
-        .ok()
-        .and_then(|cursor| cursor.parse().ok());
-    let cursor: u64 = cursor.ok_or(Error::constant("ERR invalid cursor"))?;
-    let (options, rest) = args[2..].as_chunks::<2>();
-    let (mut count, mut pattern, mut kind) = (DEFAULT_SCANNED, None, None);
-    for &[name, value] in options {
-        match name.to_ascii_lowercase().as_slice() {
-            b"count" => count = integer(value).ok_or(Error::NOT_INTEGER)?,
-            b"match" => pattern = Some(value),
-            b"type" => kind = Some(value),
-            _ => return Err(Error::SYNTAX),
-        }
-        if count < 1 {
-            return Err(Error::SYNTAX);
-        }
-    }
-    if !rest.is_empty() {
-        return Err(Error::SYNTAX);
-    }
-    let (found, next) = found(items, cursor, count.min(MAX_SCANNED) as usize);
+pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let cursor = read_cursor(args[1])?;
+    let scan = Scan::read(&args[2..], true)?;
+    let (found, next) = scan.step(items.at_cursor(cursor));
     let wanted = found.into_iter().filter(|item| {
         items.is_alive(item)
-            && pattern.is_none_or(|pattern| matches(pattern, item.key()))
-            && kind.is_none_or(|kind| {
+            && scan.matches(item.key())
+            && scan.kind.is_none_or(|kind| {
                 item.value()
                     .type_name()
                     .as_bytes()
@@ -78,23 +55,70 @@ pub(super) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
     answer(keys, reply)
 }
 
-/// Returns about `count` items from a cursor on, and the cursor of the next item, or 0 at the end. Items with equal
-/// cursors are never separated, so there may be more than `count`.
-fn found(items: &Items, cursor: u64, count: usize) -> (Vec<&Item>, u64) {
-    let mut found = Vec::new();
-    let mut last = None;
-    for (cursor, item) in items.at_cursor(cursor) {
-        if found.len() >= count && last != Some(cursor) {
-            return (found, cursor);
+pub(super) fn read_cursor(arg: &[u8]) -> Result<u64, Error> {
+    str::from_utf8(arg)
+        .ok()
+        .and_then(|cursor| cursor.parse().ok())
+        .ok_or(Error::constant("ERR invalid cursor"))
+}
+
+/// The options of SCAN and its relatives.
+pub(super) struct Scan<'a> {
+    count: i64,
+    pattern: Option<&'a [u8]>,
+    kind: Option<&'a [u8]>,
+}
+
+impl<'a> Scan<'a> {
+    pub(super) fn read(options: &[&'a [u8]], has_types: bool) -> Result<Scan<'a>, Error> {
+        let mut scan = Scan {
+            count: DEFAULT_SCANNED,
+            pattern: None,
+            kind: None,
+        };
+        for option in options.chunks(2) {
+            let &[name, value] = option else {
+                return Err(Error::SYNTAX);
+            };
+            match name.to_ascii_lowercase().as_slice() {
+                b"count" => scan.count = integer(value).ok_or(Error::NOT_INTEGER)?,
+                b"match" => scan.pattern = Some(value),
+                b"type" if has_types => scan.kind = Some(value),
+                _ => return Err(Error::SYNTAX),
+            }
+            if scan.count < 1 {
+                return Err(Error::SYNTAX);
+            }
         }
-        found.push(item);
-        last = Some(cursor);
+        Ok(scan)
     }
-    (found, 0)
+
+    pub(super) fn matches(&self, name: &[u8]) -> bool {
+        self.pattern.is_none_or(|pattern| matches(pattern, name))
+    }
+
+    /// Takes about `count` values, each of which comes with its cursor. Also returns the cursor of the next value, or 0
+    /// at the end. Values with equal cursors are never separated, so there may be more than `count`.
+    pub(super) fn step<T>(&self, rest: impl Iterator<Item = (u64, T)>) -> (Vec<T>, u64) {
+        let (mut found, mut last) = (Vec::new(), None);
+        for (cursor, value) in rest {
+            if found.len() as i64 >= self.count.min(MAX_SCANNED) && last != Some(cursor) {
+                return (found, cursor);
+            }
+            found.push(value);
+            last = Some(cursor);
+        }
+        (found, 0)
+    }
+}
+
+pub(crate) fn dbsize(items: &Items, _: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(items.len());
+    Ok(())
 }
 
 /// Runs RANDOMKEY. `random` selects the key.
-pub(super) fn random_key(items: &Items, random: u64, reply: &mut Reply) -> Outcome {
+pub(crate) fn random_key(items: &Items, random: u64, reply: &mut Reply) -> Outcome {
     let start = random % u64::max(items.len() as u64, 1);
     let mut all = items.at_number(start as usize).chain(items.at_number(0));
     let found = all.find(|item| items.is_alive(item));
@@ -103,7 +127,7 @@ pub(super) fn random_key(items: &Items, random: u64, reply: &mut Reply) -> Outco
 }
 
 /// Deletes all keys of one database. This is all that FLUSHDB does, and the first step of FLUSHALL.
-pub(super) fn flush(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn flush(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let is_right = match &args[1..] {
         [] => true,
         [how] => how.eq_ignore_ascii_case(b"async") || how.eq_ignore_ascii_case(b"sync"),

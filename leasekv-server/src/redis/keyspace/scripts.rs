@@ -1,13 +1,18 @@
 //! Runs scripts in a keyspace.
 
+use std::sync::atomic::Ordering;
+
 use super::Keyspace;
+use super::clock::TYPES_VERSION;
 use super::limits::Outcome;
+use super::lists::early_bytes;
 use crate::redis::database::address;
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::script;
 use crate::redis::script::budget::BYTES_PER_STEP;
 use crate::redis::table::{Command, Spec};
+use crate::redis::types::Collection;
 
 /// The reply to a SHA-1 that the server does not know. Clients then send the text of the script.
 pub(super) const NO_SCRIPT: Error =
@@ -20,8 +25,10 @@ impl Keyspace {
         let day_ms = self.clock().day_ms();
         let mut run = |spec: &Spec, args: &[&[u8]], reply: &mut Reply| {
             let steps = self.steps(database, spec, args);
+            let (start, visits) = (reply.end(), self.visits(database));
             self.write(spec, &address(database, args), reply);
-            steps
+            self.hide_receivers(spec, start, reply);
+            steps + self.visits(database).wrapping_sub(visits)
         };
         script::eval(args, false, day_ms, &mut run, reply)
     }
@@ -37,10 +44,15 @@ impl Keyspace {
         self.texts().add(args[1]);
         let day_ms = self.clock().since_1970(now_ms);
         let mut run = |spec: &Spec, args: &[&[u8]], reply: &mut Reply| {
+            let visits = self.visits(database);
             self.read(spec, &address(database, args), now_ms, reply);
-            self.steps(database, spec, args)
+            self.steps(database, spec, args) + self.visits(database).wrapping_sub(visits)
         };
         script::eval(args, true, day_ms, &mut run, reply)
+    }
+
+    fn visits(&self, database: usize) -> usize {
+        self.databases.get(database).visits.load(Ordering::Relaxed)
     }
 
     /// Returns the steps that a command costs a script in addition to those for its arguments and its reply. Some
@@ -51,7 +63,18 @@ impl Keyspace {
             Command::Keys | Command::Scan | Command::Flushdb | Command::Flushall => self.len(),
             Command::Append | Command::Setrange | Command::Rpush | Command::Rename => {
                 let values = spec.keys(args).filter_map(|key| items.get(key));
-                let bytes: usize = values.map(|item| item.bytes()).sum();
+                let bytes: usize = values
+                    .map(|item| match item.collection() {
+                        None => item.bytes(),
+                        // Earlier versions of the log's contents have counted a list like a string.
+                        Some(all @ Collection::List(list))
+                            if self.clock().version() < TYPES_VERSION =>
+                        {
+                            item.bytes() - all.memory() + early_bytes(list)
+                        }
+                        Some(_) => 0,
+                    })
+                    .sum();
                 bytes / BYTES_PER_STEP
             }
             _ => 0,

@@ -1,5 +1,6 @@
 //! The commands for strings, including the ones that treat strings as numbers.
 
+use super::arguments::is;
 use super::ends::{End, Unit, end_at, end_never};
 use super::item::{Item, Value};
 use super::items::Items;
@@ -8,37 +9,36 @@ use crate::redis::decimal;
 use crate::redis::errors::Error;
 use crate::redis::number::integer;
 use crate::redis::reply::Reply;
-use crate::redis::table::{Command, Spec};
 use crate::trie::Place;
 
-/// The string of an item; `None` if there is no item. Returns an error for a list.
+/// The string of an item; `None` if there is no item. Returns an error for another type.
 fn string(item: Option<&Item>) -> Result<Option<&[u8]>, Error> {
     match item.map(Item::value) {
         None => Ok(None),
         Some(Value::String(value)) => Ok(Some(value)),
-        Some(Value::List(_)) => Err(Error::WRONG_TYPE),
+        Some(Value::Collection(_)) => Err(Error::WRONG_TYPE),
     }
 }
 
-pub(super) fn get(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn get(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.bulk_or_null(string(items.get(args[1]))?);
     Ok(())
 }
 
-pub(super) fn strlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn strlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.count(string(items.get(args[1]))?.map_or(0, <[u8]>::len));
     Ok(())
 }
 
 /// Runs GETRANGE or SUBSTR.
-pub(super) fn getrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn getrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.bulk(range(items, args)?);
     Ok(())
 }
 
 /// Returns the part of a string that GETRANGE requests. It includes the bytes at both given positions. Negative
 /// positions count from the end of the string.
-pub(super) fn range<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a [u8], Error> {
+pub(crate) fn range<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a [u8], Error> {
     let bound = |arg| integer(arg).ok_or(Error::NOT_INTEGER);
     let (start, end) = (bound(args[2])?, bound(args[3])?);
     let value = string(items.get(args[1]))?.unwrap_or_default();
@@ -54,7 +54,7 @@ pub(super) fn range<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a [u8], Er
 }
 
 /// Runs MGET. A key with a list is answered like a missing key.
-pub(super) fn mget(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn mget(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let start = reply.end();
     reply.array(args.len() - 1);
     for key in &args[1..] {
@@ -131,7 +131,7 @@ fn options<'a>(words: &[&'a [u8]]) -> Result<Options<'a>, Error> {
     Ok(options)
 }
 
-pub(super) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (key, value) = (args[1], args[2]);
     if args.len() == 3 {
         let place = items.place(key);
@@ -168,23 +168,23 @@ pub(super) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
 }
 
 /// Runs SETEX or PSETEX.
-pub(super) fn setex(items: &mut Items, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let unit = match spec.command {
-        Command::Setex => Unit::Seconds,
-        _ => Unit::Ms,
+pub(crate) fn setex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let (name, unit) = match is(args[0], "setex") {
+        true => ("setex", Unit::Seconds),
+        false => ("psetex", Unit::Ms),
     };
     let end = End {
         unit,
         number: args[2],
     };
-    let end_ms = end.in_future(items.clock, spec.name)?;
+    let end_ms = end.in_future(items.clock, name)?;
     let place = items.place(args[1]);
     items.put(&place, Item::string(args[1], args[3], Some(end_ms)));
     reply.ok();
     Ok(())
 }
 
-pub(super) fn setnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn setnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let place = items.place(args[1]);
     let is_new = items.at(&place).is_none();
     if is_new {
@@ -194,14 +194,14 @@ pub(super) fn setnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     Ok(())
 }
 
-pub(super) fn getset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn getset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let place = items.place(args[1]);
     reply.bulk_or_null(string(items.at(&place))?);
     items.put(&place, Item::string(args[1], args[2], None));
     Ok(())
 }
 
-pub(super) fn getdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn getdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let place = items.place(args[1]);
     reply.bulk_or_null(string(items.at(&place))?);
     items.remove(place);
@@ -237,7 +237,7 @@ fn new_end<'a>(words: &[&'a [u8]]) -> Result<NewEnd<'a>, Error> {
     Ok(new)
 }
 
-pub(super) fn getex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn getex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let new = new_end(&args[2..])?;
     let place = items.place(args[1]);
     let value = string(items.at(&place))?;
@@ -275,13 +275,13 @@ fn put_all<'a>(items: &mut Items, pairs: impl Iterator<Item = (&'a [u8], &'a [u8
     }
 }
 
-pub(super) fn mset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn mset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     put_all(items, pairs(args, "mset")?);
     reply.ok();
     Ok(())
 }
 
-pub(super) fn msetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn msetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let pairs = pairs(args, "msetnx")?;
     let are_new = pairs.clone().all(|(key, _)| items.get(key).is_none());
     if are_new {
@@ -291,13 +291,13 @@ pub(super) fn msetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
     Ok(())
 }
 
-pub(super) fn append(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn append(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let place = items.place(args[1]);
     let len = string(items.at(&place))?.map_or(0, <[u8]>::len);
     overwrite(items, args[1], &place, len, args[2], reply)
 }
 
-pub(super) fn setrange(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn setrange(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let offset = integer(args[2]).ok_or(Error::NOT_INTEGER)?;
     let offset = usize::try_from(offset);
     let offset = offset.map_err(|_| Error::constant("ERR offset is out of range"))?;
@@ -339,13 +339,13 @@ fn overwrite(
 }
 
 /// Runs INCR or INCRBY.
-pub(super) fn increment(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn increment(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let by = amount(args)?;
     add(items, args[1], by, reply)
 }
 
 /// Runs DECR or DECRBY.
-pub(super) fn decrement(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn decrement(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let by = amount(args)?.checked_neg();
     let by = by.ok_or(Error::constant("ERR decrement would overflow"))?;
     add(items, args[1], by, reply)
@@ -374,7 +374,7 @@ fn add(items: &mut Items, key: &[u8], by: i64, reply: &mut Reply) -> Outcome {
     Ok(())
 }
 
-pub(super) fn incrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn incrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let place = items.place(args[1]);
     let old = items.at(&place);
     let sum = decimal::sum(string(old)?.unwrap_or(b"0"), args[2])?;

@@ -625,6 +625,6 @@ fn a_script_runs_in_transactions_and_once_for_a_token() {
 #[test]
 fn scripts_wait_for_the_second_version_of_the_log() {
     for name in ["eval", "evalsha"] {
-        assert!(find(name.as_bytes()).expect("a command").needs_later_log());
+        assert!(find(name.as_bytes()).expect("a command").version > clock::FIRST_VERSION);
     }
 }

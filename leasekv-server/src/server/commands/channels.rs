@@ -1,38 +1,68 @@
 //! `SUBSCRIBE` and similar commands, and the messages to subscribed clients.
 //!
-//! The server itself sends the only messages, when another member becomes the leader. They are the same as those of a
+//! The server itself also sends messages, when another member becomes the leader. They are the same as those of a
 //! Redis Sentinel. Clients for Sentinel then connect to the new leader, even if the old one has not closed their
 //! connections, because it is frozen or cut off.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use log::warn;
 
 use super::{Caller, sentinel};
+use crate::member::Member;
+use crate::redis::channels::Subscribers;
 use crate::redis::glob::matches;
-use crate::redis::{Command, Error, Protocol, Spec};
+use crate::redis::{Command, Error, Protocol, Reply, Spec};
 use crate::server::Shared;
 use crate::server::client::Client;
-use crate::server::connections::{Remote, mark_dirty};
+use crate::server::connections::{Connections, Remote, mark_dirty};
 use leasekv::id::Id;
 
 /// The maximum number of channels and patterns to which a client can subscribe.
-const MAX_NAMES: usize = 100;
-/// The maximum length of the name of a channel or a pattern, in bytes. The names of all clients take little memory, so
-/// `--max-buffers` does not count them.
-const MAX_NAME_BYTES: usize = 100;
+const MAX_NAMES: usize = 100_000;
+/// The maximum length of the name of a channel or a pattern, in bytes.
+const MAX_NAME_BYTES: usize = 4_096;
+/// The approximate memory for a subscription in addition to its name, in bytes.
+const OVERHEAD_BYTES: usize = 200;
+/// The length of unread messages above which a subscriber is disconnected. Redis has the same limit.
+const MAX_UNREAD_BYTES: usize = 32 << 20;
 
 /// The channels and patterns to which a client has subscribed.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
     /// The names of channels.
-    pub channels: BTreeSet<Vec<u8>>,
+    pub channels: BTreeSet<Arc<[u8]>>,
     /// The patterns for names of channels.
-    pub patterns: BTreeSet<Vec<u8>>,
+    pub patterns: BTreeSet<Arc<[u8]>>,
+    /// The approximate memory for both, in bytes.
+    pub bytes: usize,
 }
 
 impl Subscriptions {
     /// The number of channels and patterns.
     pub fn count(&self) -> usize {
         self.channels.len() + self.patterns.len()
+    }
+
+    /// Removes the connection with this number from the member's subscribers.
+    pub fn end(&self, number: u64, member: &Member) {
+        let mut all = member.keyspace().channels();
+        self.channels
+            .iter()
+            .for_each(|name| leave(&mut all.named, name, number));
+        self.patterns
+            .iter()
+            .for_each(|name| leave(&mut all.patterns, name, number));
+    }
+}
+
+fn leave(subscribers: &mut Subscribers, name: &[u8], number: u64) {
+    if let Some(numbers) = subscribers.get_mut(name)
+        && numbers.remove(&number)
+        && numbers.is_empty()
+    {
+        subscribers.remove(name);
     }
 }
 
@@ -62,11 +92,21 @@ pub fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
 }
 
 /// Runs `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE` or `PUNSUBSCRIBE`. There is one reply for each name.
-pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]]) -> Result<(), Error> {
-    let Subscriptions { channels, patterns } = &mut caller.client.subscriptions;
-    let (changed, other) = match spec.command {
-        Command::Subscribe | Command::Unsubscribe => (channels, patterns),
-        _ => (patterns, channels),
+pub(super) fn run(
+    caller: &mut Caller<'_>,
+    spec: &Spec,
+    names: &[&[u8]],
+    shared: &Shared,
+) -> Result<(), Error> {
+    let Subscriptions {
+        channels,
+        patterns,
+        bytes,
+    } = &mut caller.client.subscriptions;
+    let mut all = shared.node.member.keyspace().channels();
+    let (changed, other, subscribers) = match spec.command {
+        Command::Subscribe | Command::Unsubscribe => (channels, patterns, &mut all.named),
+        _ => (patterns, channels, &mut all.patterns),
     };
     let mut replies = Vec::new();
     if matches!(spec.command, Command::Subscribe | Command::Psubscribe) {
@@ -79,16 +119,26 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]]) -> Resu
             )));
         }
         for name in names {
-            changed.insert(name.to_vec());
-            replies.push((Some(name.to_vec()), changed.len() + other.len()));
+            let name = Arc::<[u8]>::from(*name);
+            if changed.insert(name.clone()) {
+                *bytes += name.len() + OVERHEAD_BYTES;
+                subscribers
+                    .entry(name.clone())
+                    .or_default()
+                    .insert(caller.number);
+            }
+            replies.push((Some(name), changed.len() + other.len()));
         }
     } else {
-        let removed: Vec<Vec<u8>> = match names {
+        let removed: Vec<Arc<[u8]>> = match names {
             [] => changed.iter().cloned().collect(),
-            _ => names.iter().map(|name| name.to_vec()).collect(),
+            _ => names.iter().map(|name| Arc::from(*name)).collect(),
         };
         for name in removed {
-            changed.remove(&name);
+            if changed.remove(&name) {
+                *bytes -= name.len() + OVERHEAD_BYTES;
+                leave(subscribers, &name, caller.number);
+            }
             replies.push((Some(name), changed.len() + other.len()));
         }
         if replies.is_empty() {
@@ -106,39 +156,82 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]]) -> Resu
     Ok(())
 }
 
-/// Informs the subscribed clients that another member leads in place of `before`. The indices of their connections are
-/// added to `dirty`.
-pub fn announce(before: Id, shared: &mut Shared, dirty: &mut Vec<usize>) {
-    let messages = sentinel::messages(before, shared);
-    for connection in shared.connections.iter_mut() {
-        let Remote::Client(client) = &mut connection.remote else {
-            continue;
-        };
-        if client.subscriptions.count() == 0 {
-            continue;
+/// Runs the subcommands of `PUBSUB`.
+pub(super) fn describe(spec: &Spec, args: &[&[u8]], shared: &Shared, reply: &mut Reply<'_>) {
+    let all = shared.node.member.keyspace().channels();
+    match (spec.command, &args[2..]) {
+        (Command::PubsubNumpat, _) => reply.count(all.patterns.len()),
+        (Command::PubsubNumsub, names) => {
+            reply.array(2 * names.len());
+            for name in names {
+                reply.bulk(name);
+                reply.count(all.named.get(*name).map_or(0, BTreeSet::len));
+            }
         }
-        for (channel, text) in &messages {
-            let channel = channel.as_bytes();
-            let Subscriptions { channels, patterns } = &client.subscriptions;
-            let patterns = patterns.iter().filter(|pattern| matches(pattern, channel));
-            let patterns: Vec<Vec<u8>> = patterns.cloned().collect();
-            let is_named = channels.contains(channel);
-            client.reply(&mut connection.output, |reply| {
-                if is_named {
-                    reply.push(3);
-                    reply.bulk(b"message");
-                    reply.bulk(channel);
-                    reply.bulk(text.as_bytes());
-                }
-                for pattern in patterns {
-                    reply.push(4);
-                    reply.bulk(b"pmessage");
-                    reply.bulk(&pattern);
-                    reply.bulk(channel);
-                    reply.bulk(text.as_bytes());
-                }
-            });
+        (_, [_, _, ..]) => reply.error(&Error::wrong_subcommand(args)),
+        (_, pattern) => {
+            let names = all
+                .named
+                .keys()
+                .filter(|name| pattern.iter().all(|it| matches(it, name)));
+            reply.array(names.clone().count());
+            names.for_each(|name| reply.bulk(name));
         }
-        mark_dirty(connection, dirty);
     }
+}
+
+/// Informs the subscribed clients that another member leads in place of `before`.
+pub fn announce(before: Id, shared: &Shared) {
+    for (channel, text) in sentinel::messages(before, shared) {
+        shared
+            .node
+            .member
+            .keyspace()
+            .channels()
+            .publish(channel.as_bytes(), text.as_bytes());
+    }
+}
+
+/// Writes the messages of this step to their subscribers, and adds the indices of these connections to `dirty`. Returns
+/// those of the subscribers that must be disconnected, because their unread messages would take too much memory.
+pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
+    let (mut all, connections) = (
+        shared.node.member.keyspace().channels(),
+        &mut shared.connections,
+    );
+    let (room, mut used) = (shared.settings.max_buffer_bytes, connections.held.replies);
+    let share = room / connections.clients.max(1);
+    let mut slow = BTreeSet::new();
+    for (channel, text) in std::mem::take(&mut all.messages) {
+        for (number, pattern) in all.receivers(&channel) {
+            let Some(connection) = connections.numbered(number) else {
+                continue;
+            };
+            let Remote::Client(client) = &mut connection.remote else {
+                continue;
+            };
+            let bytes = channel.len() + text.len();
+            let unread = connection.output.len() + client.held_bytes() + bytes;
+            if unread > MAX_UNREAD_BYTES || used > room && unread > share {
+                if slow.insert(Connections::index_of(number)) {
+                    warn!(
+                        "closing {}: it has {unread} bytes of unread messages",
+                        connection.from
+                    );
+                }
+                continue;
+            }
+            used += bytes;
+            client.reply(&mut connection.output, |reply| {
+                reply.push(3 + usize::from(pattern.is_some()));
+                reply.bulk(pattern.map_or(b"message", |_| b"pmessage"));
+                pattern
+                    .into_iter()
+                    .chain([&*channel, &*text])
+                    .for_each(|word| reply.bulk(word));
+            });
+            mark_dirty(connection, dirty);
+        }
+    }
+    slow
 }

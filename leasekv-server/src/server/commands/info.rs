@@ -62,13 +62,14 @@ fn sections(shared: &Shared) -> [(&'static str, Lines); 8] {
     let clients = vec![
         ("connected_clients", connections.clients.to_string()),
         ("maxclients", settings.max_clients.to_string()),
-        ("blocked_clients", "0".to_owned()),
+        ("blocked_clients", numbers.blocked.to_string()),
         ("requests_waiting", numbers.waiting.to_string()),
         ("requests_held", numbers.held.to_string()),
     ];
     let keyspace = member.keyspace();
     let memory = vec![
         ("used_memory", keyspace.bytes().to_string()),
+        ("maxmemory_policy", text("noeviction")),
         ("maxmemory", settings.max_memory.unwrap_or(0).to_string()),
     ];
     let persistence = vec![

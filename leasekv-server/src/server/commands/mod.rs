@@ -104,9 +104,12 @@ fn answer(
             own::tell(caller, spec.command, now);
             return Ok(());
         }
-        Command::Reset => own::reset(caller.client, shared),
+        Command::Reset => {
+            caller.client.subscriptions.end(caller.number, &shared.node.member);
+            own::reset(caller.client, shared);
+        }
         Command::Subscribe | Command::Unsubscribe | Command::Psubscribe | Command::Punsubscribe => {
-            return channels::run(caller, spec, &args[1..]);
+            return channels::run(caller, spec, &args[1..], shared);
         }
         Command::Multi => transactions::begin(caller.client)?,
         Command::Discard => transactions::discard(caller.client)?,
@@ -115,6 +118,7 @@ fn answer(
         Command::ScriptExists | Command::ScriptFlush | Command::ScriptKill | Command::ScriptLoad => {
             return scripts::answer(caller, spec, args, shared);
         }
+        Command::ConfigSet => config::check_set(&args[2..], shared)?,
         Command::Shutdown => check_shutdown(&args[1..], shared)?,
         Command::SentinelMaster | Command::SentinelReplicas | Command::SentinelSlaves
         | Command::SentinelSentinels => sentinel::check_name(args[2])?,
@@ -136,7 +140,8 @@ fn answer(
         Command::Time => tell_time(reply),
         Command::Reset => reply.simple("RESET"),
         Command::Readonly | Command::Readwrite | Command::Asking | Command::Quit | Command::Multi | Command::Discard
-        | Command::Unwatch | Command::ClientNoevict | Command::ClientNotouch | Command::ConfigResetstat => reply.ok(),
+        | Command::Unwatch | Command::ClientNoevict | Command::ClientNotouch | Command::ConfigResetstat
+        | Command::ConfigSet | Command::FunctionFlush => reply.ok(),
         // As in Redis, the connection is closed without a reply.
         Command::Shutdown => {}
         Command::Info => reply.verbatim(&info::text(args, shared)),
@@ -147,6 +152,7 @@ fn answer(
         Command::ClusterInfo => reply.verbatim(&cluster::info(shared, now)),
         Command::ClusterMyid => reply.bulk(cluster::own_id(shared).as_bytes()),
         Command::ClusterKeyslot => reply.integer(redis::slot(args[2]).into()),
+        Command::PubsubChannels | Command::PubsubNumpat | Command::PubsubNumsub => channels::describe(spec, args, shared, reply),
         Command::Role => sentinel::role(shared, reply),
         Command::SentinelGetmasteraddrbyname => sentinel::address(args[2], shared, reply),
         Command::SentinelMaster => sentinel::master(shared, reply),

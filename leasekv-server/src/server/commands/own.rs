@@ -251,6 +251,7 @@ fn line(
         &client.subscriptions.patterns,
     );
     let flags = match client.subscriptions.count() {
+        0 if client.blocking_bytes().is_some() => "b",
         0 if client.is_readonly => "r",
         0 => "N",
         _ => "P",

@@ -4,11 +4,12 @@ use std::io::{self, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::redis::database::split;
+use crate::redis::types::rows::{Words, restoring, restoring_stream};
 use crate::redis::{Frozen, Keyspace, unpack};
 
 /// The approximate size of the part of the keyspace that is converted in one step, in bytes.
 const PART_BYTES: usize = 1 << 18;
-/// The usual maximum length of a request that restores a key, in bytes. A longer string or list is split among several
+/// The usual maximum length of a request that restores a key, in bytes. A longer string or collection is split among several
 /// requests, because a long request would delay the other clients of the server that restores the keys. For long keys
 /// the limit is higher: see [`MAX_BYTES_PER_KEY_BYTE`].
 const MAX_BYTES: usize = 1 << 20;
@@ -42,8 +43,8 @@ impl Export {
         is_allowed.then_some(export)
     }
 
-    /// Writes the keys. A long string is written as `SET` and several `APPEND`, and a long list as several `RPUSH`. So
-    /// no request is longer than the limit, unless a single key or list element is too long.
+    /// Writes the keys. A long string is written as `SET` and several `APPEND`, and a collection in several requests. So
+    /// no request is longer than the limit, unless a single key or element is too long.
     ///
     /// # Errors
     ///
@@ -61,6 +62,8 @@ impl Drop for Export {
 
 fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::Result<()> {
     let (mut next, mut selected) = (0, 0);
+    // The last key and its expiry time. A collection may continue in the next item.
+    let mut open: Option<(Vec<u8>, Option<u64>)> = None;
     while next < frozen.items() {
         let (part, behind) = frozen.part(next, PART_BYTES);
         next = behind;
@@ -69,41 +72,81 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
             let (item, behind) = unpack(rest).map_err(io::Error::other)?;
             rest = behind;
             let (database, item) = split(&item);
-            if database != selected {
-                select(database, to)?;
-                selected = database;
+            // The clock, the tokens of `ONCE`, and watched keys are left out.
+            let &[letter, end, key, ref rows @ ..] = item else {
+                continue;
+            };
+            if matches!(letter, b"t" | b"o" | b"w") {
+                continue;
             }
-            let max_bytes = |key: &[u8]| {
-                let bytes = key.len() * MAX_BYTES_PER_KEY_BYTE;
-                max_request_bytes.min(bytes.max(MAX_BYTES))
-            };
-            let (end, key) = match *item {
-                [b"s", end, key, value] => {
-                    write_string(key, value, max_bytes(key), to)?;
-                    (end, key)
+            let is_first =
+                database != selected || open.as_ref().is_none_or(|(last, _)| last != key);
+            if is_first {
+                let end_ms = end
+                    .try_into()
+                    .ok()
+                    .map(|end| frozen.since_1970_ms(u64::from_le_bytes(end)));
+                write_end(open.replace((key.to_vec(), end_ms)), to)?;
+                if database != selected {
+                    select(database, to)?;
+                    selected = database;
                 }
-                [b"l", end, key, ref elements @ ..] => {
-                    write_list(key, elements, max_bytes(key), to)?;
-                    (end, key)
+                if letter != b"s" {
+                    request(&[b"DEL", key], to)?;
                 }
-                // The other items are no keys with values: the clock, the tokens of `ONCE`, and watched keys.
-                _ => continue,
-            };
-            // The expiry time comes after the value. If it has already passed when the keys are restored, `PEXPIREAT`
-            // deletes the whole key. If it came first, a later `APPEND` or `RPUSH` would create the key again, without
-            // an expiry time.
-            if let Ok(end) = end.try_into() {
-                let end_ms = frozen.since_1970_ms(u64::from_le_bytes(end));
-                // Redis accepts only signed 64-bit integers.
-                let end_ms = end_ms.min(i64::MAX as u64).to_string();
-                request(&[b"PEXPIREAT", key, end_ms.as_bytes()], to)?;
+            }
+            let max_bytes =
+                max_request_bytes.min(MAX_BYTES.max(key.len() * MAX_BYTES_PER_KEY_BYTE));
+            match letter {
+                b"s" => write_string(key, rows[0], max_bytes, to)?,
+                b"x" => write_stream(key, rows, is_first, frozen, to)?,
+                _ => {
+                    let (command, elements) = restoring(letter, rows).map_err(io::Error::other)?;
+                    write_elements(command, key, &elements, max_bytes, to)?;
+                }
             }
         }
     }
+    write_end(open, to)?;
     match selected {
         0 => Ok(()),
         _ => select(0, to),
     }
+}
+
+/// Writes the expiry time of a key, if it has one. It comes after the value: if it has already passed when the keys are
+/// restored, `PEXPIREAT` deletes the whole key, and a later request would create it again without an expiry time.
+fn write_end(last: Option<(Vec<u8>, Option<u64>)>, to: &mut impl Write) -> io::Result<()> {
+    let Some((key, Some(end_ms))) = last else {
+        return Ok(());
+    };
+    // Redis accepts only signed 64-bit integers.
+    request(
+        &[
+            b"PEXPIREAT",
+            &key,
+            end_ms.min(i64::MAX as u64).to_string().as_bytes(),
+        ],
+        to,
+    )
+}
+
+fn write_stream(
+    key: &[u8],
+    rows: &[&[u8]],
+    mut is_first: bool,
+    frozen: &Frozen,
+    to: &mut impl Write,
+) -> io::Result<()> {
+    for row in rows {
+        let requests = restoring_stream(key, row, std::mem::take(&mut is_first), |ms| {
+            frozen.since_1970_ms(ms)
+        });
+        for words in requests.map_err(io::Error::other)? {
+            request(&words.iter().map(Vec::as_slice).collect::<Vec<_>>(), to)?;
+        }
+    }
+    Ok(())
 }
 
 fn select(database: usize, to: &mut impl Write) -> io::Result<()> {
@@ -123,22 +166,27 @@ fn write_string(key: &[u8], value: &[u8], max_bytes: usize, to: &mut impl Write)
     Ok(())
 }
 
-fn write_list(
+fn write_elements(
+    command: &[u8],
     key: &[u8],
-    mut elements: &[&[u8]],
+    mut elements: &[Words],
     max_bytes: usize,
     to: &mut impl Write,
 ) -> io::Result<()> {
-    request(&[b"DEL", key], to)?;
     while !elements.is_empty() {
         let mut bytes = key.len() + 3 * OVERHEAD_BYTES;
         let fitting = elements.iter().take_while(|element| {
-            bytes += element.len() + OVERHEAD_BYTES;
+            bytes += element
+                .iter()
+                .map(|word| word.len() + OVERHEAD_BYTES)
+                .sum::<usize>();
             bytes <= max_bytes
         });
         let (some, behind) = elements.split_at(fitting.count().max(1));
         elements = behind;
-        request(&[&[b"RPUSH", key], some].concat(), to)?;
+        let mut words = vec![command, key];
+        words.extend(some.iter().flatten().map(Vec::as_slice));
+        request(&words, to)?;
     }
     Ok(())
 }

@@ -1,0 +1,52 @@
+//! The subscribers of channels at one member, and the messages for them.
+//!
+//! PUBLISH is a write in the log, so each member delivers the same messages in the same order. The subscribers are no
+//! part of the state that members share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::glob::matches;
+
+/// For each name or pattern, the numbers of the connections that have subscribed to it.
+pub type Subscribers = BTreeMap<Arc<[u8]>, BTreeSet<u64>>;
+
+/// The subscribers of channels, and the messages for them.
+#[derive(Debug, Default)]
+pub struct Channels {
+    /// The subscribers of single channels.
+    pub named: Subscribers,
+    /// The subscribers of all channels that match a pattern.
+    pub patterns: Subscribers,
+    /// The messages of this step that have subscribers: the channel and the text of each.
+    pub messages: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Channels {
+    /// The subscribers of a channel, each with its pattern if it has subscribed by one.
+    pub fn receivers(&self, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
+        let named = self
+            .named
+            .get(channel)
+            .into_iter()
+            .flatten()
+            .map(|number| (*number, None));
+        let matching = self
+            .patterns
+            .iter()
+            .filter(|(pattern, _)| matches(pattern, channel));
+        named.chain(
+            matching
+                .flat_map(|(pattern, all)| all.iter().map(|number| (*number, Some(&**pattern)))),
+        )
+    }
+
+    /// Keeps a message for delivery, and returns the number of its receivers.
+    pub fn publish(&mut self, channel: &[u8], text: &[u8]) -> usize {
+        let count = self.receivers(channel).count();
+        if count > 0 {
+            self.messages.push((channel.to_vec(), text.to_vec()));
+        }
+        count
+    }
+}

@@ -1,0 +1,136 @@
+//! Reads the arguments that the commands of several types share, with Redis' errors.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::redis::errors::Error;
+use crate::redis::number::{self, float};
+
+/// Whether an argument is this keyword, in upper or lower case.
+pub(super) fn is(arg: &[u8], word: &str) -> bool {
+    arg.eq_ignore_ascii_case(word.as_bytes())
+}
+
+/// Returns an error with this text unless the condition holds.
+pub(super) fn require(holds: bool, text: &'static str) -> Result<(), Error> {
+    holds.then_some(()).ok_or(Error::constant(text))
+}
+
+pub(super) fn integer(arg: &[u8]) -> Result<i64, Error> {
+    number::integer(arg).ok_or(Error::NOT_INTEGER)
+}
+
+/// An integer, or else an error with this text.
+pub(super) fn integer_or(arg: &[u8], text: &'static str) -> Result<i64, Error> {
+    number::integer(arg).ok_or(Error::constant(text))
+}
+
+/// An integer of at least `least`, or else an error with this text.
+pub(super) fn at_least(least: usize, arg: &[u8], text: &'static str) -> Result<usize, Error> {
+    usize::try_from(integer_or(arg, text)?)
+        .ok()
+        .filter(|it| *it >= least)
+        .ok_or(Error::constant(text))
+}
+
+/// A limit for which 0 means that there is none.
+pub(super) fn or_all(limit: usize) -> usize {
+    if limit == 0 { usize::MAX } else { limit }
+}
+
+/// The number of elements to pop.
+pub(super) fn count(arg: &[u8]) -> Result<usize, Error> {
+    at_least(0, arg, "ERR value is out of range, must be positive")
+}
+
+/// An integer whose sign selects a variant of the command.
+pub(super) fn signed(arg: &[u8]) -> Result<i64, Error> {
+    let number = integer(arg)?;
+    require(
+        number != i64::MIN,
+        "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+    )?;
+    Ok(number)
+}
+
+/// Whether an argument is the second of two keywords rather than the first.
+pub(super) fn is_second(arg: &[u8], words: [&str; 2]) -> Result<bool, Error> {
+    words
+        .iter()
+        .position(|word| is(arg, word))
+        .map(|at| at == 1)
+        .ok_or(Error::SYNTAX)
+}
+
+/// Takes the value that must follow an option.
+pub(super) fn value<'a>(rest: &mut &[&'a [u8]]) -> Result<&'a [u8], Error> {
+    rest.split_off_first().copied().ok_or(Error::SYNTAX)
+}
+
+/// The positions from `start` to `stop`, both included, among `len` elements. Negative ones count from the end.
+pub(super) fn positions(start: i64, stop: i64, len: usize) -> Range<usize> {
+    let len = len as i64;
+    let from_start = |bound: i64| if bound < 0 { bound + len } else { bound };
+    let start = from_start(start).clamp(0, len);
+    start as usize..from_start(stop).saturating_add(1).clamp(start, len) as usize
+}
+
+/// Up to `count` positions at the start of a range, or at its end.
+pub(super) fn outermost(all: Range<usize>, count: usize, is_at_end: bool) -> Range<usize> {
+    let count = count.min(all.len());
+    match is_at_end {
+        true => all.end - count..all.end,
+        false => all.start..all.start + count,
+    }
+}
+
+/// The timeout of a blocking command, which is given in seconds. Zero means that there is none.
+pub(super) fn timeout(arg: &[u8]) -> Result<Duration, Error> {
+    let seconds = float(arg).ok_or(Error::constant(
+        "ERR timeout is not a float or out of range",
+    ))?;
+    let ms = (seconds * 1000.0).ceil();
+    require(
+        (0.0..i64::MAX as f64).contains(&ms),
+        "ERR timeout is negative",
+    )?;
+    Ok(Duration::from_millis(ms as u64))
+}
+
+/// The arguments of LMPOP, ZMPOP and their blocking variants.
+pub(super) struct Pops<'a> {
+    pub keys: &'a [&'a [u8]],
+    pub is_at_end: bool,
+    pub count: usize,
+}
+
+impl<'a> Pops<'a> {
+    /// `ends` are the keywords for the start and the end of the collection.
+    pub(super) fn read(args: &'a [&'a [u8]], ends: [&str; 2]) -> Result<Pops<'a>, Error> {
+        let blocks = is(&args[0][..1], "b");
+        let rest = &args[1 + usize::from(blocks)..];
+        let keys = at_least(1, rest[0], "ERR numkeys should be greater than 0")?;
+        let (keys, mut rest) = rest[1..].split_at_checked(keys).ok_or(Error::SYNTAX)?;
+        let is_at_end = is_second(value(&mut rest)?, ends)?;
+        let mut count = 1;
+        if let [word, number, behind @ ..] = rest
+            && is(word, "count")
+        {
+            (count, rest) = (
+                at_least(1, number, "ERR count should be greater than 0")?,
+                behind,
+            );
+        }
+        if !rest.is_empty() {
+            return Err(Error::SYNTAX);
+        }
+        if blocks {
+            timeout(args[1])?;
+        }
+        Ok(Pops {
+            keys,
+            is_at_end,
+            count,
+        })
+    }
+}

@@ -1,0 +1,260 @@
+//! Unions, intersections and differences of sets and sorted sets.
+
+use super::arguments::{at_least, integer, is, or_all, value};
+use super::items::Items;
+use super::limits::Outcome;
+use super::ranges::Selection;
+use super::sets;
+use crate::redis::errors::Error;
+use crate::redis::number::float;
+use crate::redis::reply::Reply;
+use crate::redis::types::{Set, SortedSet, Text};
+
+/// One operand. It is a set, whose members have the score 1, or a sorted set, or neither if its key is missing.
+struct Source<'a> {
+    set: Option<&'a Set>,
+    sorted: Option<&'a SortedSet>,
+    weight: f64,
+}
+
+impl<'a> Source<'a> {
+    fn len(&self) -> usize {
+        self.set.map_or(0, Set::len) + self.sorted.map_or(0, SortedSet::len)
+    }
+
+    /// The members with their weighted scores.
+    fn members(&self) -> impl Iterator<Item = (&'a Text, f64)> {
+        let plain = self
+            .set
+            .into_iter()
+            .flat_map(|set| set.slots().iter())
+            .map(|it| (&it.name, 1.0));
+        let sorted = self
+            .sorted
+            .into_iter()
+            .flat_map(|set| set.scores().slots().iter())
+            .map(|it| (&it.name, it.value));
+        plain
+            .chain(sorted)
+            .map(|(name, score)| (name, or_zero(score * self.weight)))
+    }
+
+    /// The weighted score of a member, which may be NaN.
+    fn score(&self, name: &[u8]) -> Option<f64> {
+        let plain = self.set.and_then(|set| set.get(name)).map(|()| 1.0);
+        Some(plain.or_else(|| self.sorted?.score(name))? * self.weight)
+    }
+}
+
+fn or_zero(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Operation {
+    Union,
+    Intersection,
+    Difference,
+}
+
+/// A request with its operands.
+struct Combination<'a> {
+    items: &'a Items,
+    operation: Operation,
+    sources: Vec<Source<'a>>,
+    /// The function that combines two scores of a member.
+    aggregate: fn(f64, f64) -> f64,
+    with_scores: bool,
+    /// The number of members after which counting stops.
+    limit: usize,
+}
+
+impl<'a> Combination<'a> {
+    /// `command` is a name such as SINTERCARD or ZUNION.
+    fn of(items: &'a Items, command: &[u8], keys: &[&[u8]]) -> Result<Self, Error> {
+        let source = |key: &&[u8]| {
+            let sorted = items
+                .find(key)
+                .unwrap_or(None)
+                .filter(|_| is(&command[..1], "z"));
+            let set = if sorted.is_some() {
+                None
+            } else {
+                items.find(key)?
+            };
+            Ok(Source {
+                set,
+                sorted,
+                weight: 1.0,
+            })
+        };
+        let operation = match command[1].to_ascii_lowercase() {
+            b'u' => Operation::Union,
+            b'i' => Operation::Intersection,
+            _ => Operation::Difference,
+        };
+        let sources = keys.iter().map(source).collect::<Result<_, Error>>()?;
+        Ok(Combination {
+            items,
+            operation,
+            sources,
+            aggregate: |a, b| or_zero(a + b),
+            with_scores: false,
+            limit: usize::MAX,
+        })
+    }
+
+    /// Reads the arguments `numkeys key ... [option ...]` of a command for sorted sets.
+    fn read(items: &'a Items, command: &[u8], args: &[&[u8]]) -> Result<Self, Error> {
+        let name = String::from_utf8_lossy(command).to_lowercase();
+        let Ok(count @ 1..) = usize::try_from(integer(args[0])?) else {
+            return Err(Error::new(format!(
+                "ERR at least 1 input key is needed for '{name}' command"
+            )));
+        };
+        let (keys, mut rest) = args[1..].split_at_checked(count).ok_or(Error::SYNTAX)?;
+        let mut all = Combination::of(items, command, keys)?;
+        let counts = name.ends_with("card");
+        let aggregates = !counts && all.operation != Operation::Difference;
+        while let Some(option) = rest.split_off_first() {
+            match &*option.to_ascii_lowercase() {
+                b"weights" if aggregates && rest.len() >= count => {
+                    for source in &mut all.sources {
+                        source.weight = float(value(&mut rest)?)
+                            .ok_or(Error::constant("ERR weight value is not a float"))?;
+                    }
+                }
+                b"aggregate" if aggregates => {
+                    all.aggregate = match &*value(&mut rest)?.to_ascii_lowercase() {
+                        b"sum" => |a, b| or_zero(a + b),
+                        b"min" => f64::min,
+                        b"max" => f64::max,
+                        _ => return Err(Error::SYNTAX),
+                    }
+                }
+                b"withscores" if !counts && !name.ends_with("store") => all.with_scores = true,
+                b"limit" if counts => all.limit = limit(value(&mut rest)?)?,
+                _ => return Err(Error::SYNTAX),
+            }
+        }
+        Ok(all)
+    }
+
+    /// Calls `take` for each member of the result. In a union, it is called once for each operand that has the member.
+    fn visit(mut self, mut take: impl FnMut(&Text, f64)) {
+        if self.operation != Operation::Difference {
+            self.sources.sort_by_key(Source::len);
+        }
+        let visited = if self.operation == Operation::Union {
+            self.sources.len()
+        } else {
+            1
+        };
+        let (visited, others) = self.sources.split_at(visited);
+        let members = visited
+            .iter()
+            .flat_map(Source::members)
+            .filter_map(|(name, score)| {
+                self.items.note_visit(name);
+                let mut scores = others
+                    .iter()
+                    .inspect(|_| self.items.note_visit(name))
+                    .map(|it| it.score(name));
+                match self.operation {
+                    Operation::Difference => scores.all(|it| it.is_none()).then_some((name, score)),
+                    _ => Some((
+                        name,
+                        scores.try_fold(score, |all, next| Some((self.aggregate)(all, next?)))?,
+                    )),
+                }
+            });
+        members
+            .take(self.limit)
+            .for_each(|(name, score)| take(name, score));
+    }
+
+    fn count(self) -> usize {
+        let mut count = 0;
+        self.visit(|_, _| count += 1);
+        count
+    }
+
+    fn set(self) -> Set {
+        let mut result = Set::default();
+        self.visit(|name, _| {
+            result.add(name.clone());
+        });
+        result
+    }
+
+    fn sorted_set(self) -> SortedSet {
+        let (mut result, aggregate) = (SortedSet::default(), self.aggregate);
+        self.visit(|name, score| {
+            result.update(name.clone(), |old| {
+                Some(old.map_or(score, |old| aggregate(old, score)))
+            });
+        });
+        result
+    }
+}
+
+fn limit(arg: &[u8]) -> Result<usize, Error> {
+    at_least(0, arg, "ERR LIMIT can't be negative").map(or_all)
+}
+
+/// SUNION, SINTER and SDIFF.
+pub(crate) fn sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    sets::write(&Combination::of(items, args[0], &args[1..])?.set(), reply)
+}
+
+/// SUNIONSTORE, SINTERSTORE and SDIFFSTORE.
+pub(crate) fn store_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let result = Combination::of(items, args[0], &args[2..])?.set();
+    reply.count(items.store(args[1], result));
+    Ok(())
+}
+
+pub(crate) fn sintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let count = at_least(1, args[1], "ERR numkeys should be greater than 0")?;
+    let (keys, options) = args[2..].split_at_checked(count).ok_or(Error::constant(
+        "ERR Number of keys can't be greater than number of args",
+    ))?;
+    let limit = options
+        .chunks(2)
+        .try_fold(usize::MAX, |_, option| match option {
+            [word, number] if is(word, "limit") => limit(number),
+            _ => Err(Error::SYNTAX),
+        })?;
+    reply.count(
+        Combination {
+            limit,
+            ..Combination::of(items, args[0], keys)?
+        }
+        .count(),
+    );
+    Ok(())
+}
+
+/// ZUNION, ZINTER and ZDIFF.
+pub(crate) fn sorted_sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let all = Combination::read(items, args[0], &args[1..])?;
+    let (with_scores, result) = (all.with_scores, all.sorted_set());
+    Selection {
+        ranks: 0..result.len(),
+        is_reversed: false,
+        with_scores,
+    }
+    .write(&result, reply)
+}
+
+/// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.
+pub(crate) fn store_sorted_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let result = Combination::read(items, args[0], &args[2..])?.sorted_set();
+    reply.count(items.store(args[1], result));
+    Ok(())
+}
+
+pub(crate) fn zintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(Combination::read(items, args[0], &args[1..])?.count());
+    Ok(())
+}

@@ -1,0 +1,221 @@
+//! The commands for ranges of a sorted set's members: by rank, by score or by name.
+
+use super::items::Items;
+use crate::redis::errors::Error;
+use crate::redis::reply::Reply;
+use std::ops::Range;
+
+use super::arguments::{integer, is, outermost, positions, require, value};
+use super::limits::{Outcome, each};
+use super::sorted_sets;
+use crate::redis::number::float;
+use crate::redis::types::{Scored, SortedSet};
+
+/// The meaning of a range's bounds.
+#[derive(Clone, Copy, PartialEq)]
+enum By {
+    Rank,
+    Score,
+    Name,
+}
+
+impl By {
+    /// The meaning that follows from a command's name.
+    fn of(command: &[u8]) -> By {
+        match &*command.to_ascii_lowercase() {
+            name if name == b"zcount" || name.ends_with(b"byscore") => By::Score,
+            name if name == b"zlexcount" || name.ends_with(b"bylex") => By::Name,
+            _ => By::Rank,
+        }
+    }
+}
+
+/// A boundary between members. The flag tells whether members with exactly this score or name are below it.
+#[derive(Clone, Copy)]
+enum Cut<'a> {
+    Score(f64, bool),
+    Name(&'a [u8], bool),
+    BelowAll,
+    AboveAll,
+}
+
+impl<'a> Cut<'a> {
+    fn read(by: By, arg: &'a [u8], is_max: bool) -> Result<Cut<'a>, Error> {
+        // Redis reads an empty bound as 0.
+        let score = |text: &[u8]| {
+            float(if text.is_empty() {
+                b"0"
+            } else {
+                text.trim_ascii_start()
+            })
+            .ok_or(Error::constant("ERR min or max is not a float"))
+        };
+        Ok(match (by, arg) {
+            (By::Score, [b'(', rest @ ..]) => Cut::Score(score(rest)?, !is_max),
+            (By::Score, _) => Cut::Score(score(arg)?, is_max),
+            (_, [b'(', name @ ..]) => Cut::Name(name, !is_max),
+            (_, [b'[', name @ ..]) => Cut::Name(name, is_max),
+            (_, b"-") => Cut::BelowAll,
+            (_, b"+") => Cut::AboveAll,
+            _ => {
+                return Err(Error::constant(
+                    "ERR min or max not valid string range item",
+                ));
+            }
+        })
+    }
+
+    /// The number of members below the boundary.
+    fn rank(self, set: &SortedSet) -> usize {
+        match self {
+            Cut::Score(score, with_equal) => set
+                .ranked()
+                .partition_point(|it| it.score < score || with_equal && it.score == score),
+            Cut::Name(name, with_equal) => {
+                // The names are only sorted if all scores are equal. A search by positions has the same result on all
+                // members of a cluster in any case, whereas a search in the rope would depend on its shape.
+                let is_below = |it: &Scored| *it.name < *name || with_equal && *it.name == *name;
+                let mut rest = 0..set.len();
+                while !rest.is_empty() {
+                    let middle = rest.start.midpoint(rest.end);
+                    match set.ranked().get(middle).is_some_and(is_below) {
+                        true => rest.start = middle + 1,
+                        false => rest.end = middle,
+                    }
+                }
+                rest.start
+            }
+            Cut::BelowAll => 0,
+            Cut::AboveAll => set.len(),
+        }
+    }
+}
+
+/// The ranks that the arguments `key min max` select.
+fn ranks(items: &Items, by: By, [key, min, max]: [&[u8]; 3]) -> Result<Range<usize>, Error> {
+    if by == By::Rank {
+        return Ok(positions(
+            integer(min)?,
+            integer(max)?,
+            items.view::<SortedSet>(key)?.len(),
+        ));
+    }
+    let (min, max) = (Cut::read(by, min, false)?, Cut::read(by, max, true)?);
+    let set = items.view(key)?;
+    let start = min.rank(&set);
+    Ok(start..max.rank(&set).max(start))
+}
+
+/// ZCOUNT and ZLEXCOUNT.
+pub(crate) fn count(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(ranks(items, By::of(args[0]), [args[1], args[2], args[3]])?.len());
+    Ok(())
+}
+
+/// ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
+pub(crate) fn remove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let ranks = ranks(items, By::of(args[0]), [args[1], args[2], args[3]])?;
+    reply.count(items.edit(args[1], |set: &mut SortedSet| {
+        set.remove_ranks(ranks.clone());
+        Ok(ranks.len())
+    })?);
+    Ok(())
+}
+
+/// Some members of a sorted set, and the form of the reply.
+pub(super) struct Selection {
+    pub ranks: Range<usize>,
+    pub is_reversed: bool,
+    pub with_scores: bool,
+}
+
+impl Selection {
+    /// Reads the arguments `key min max [option ...]` of a command.
+    fn read(items: &Items, command: &[u8], args: &[&[u8]]) -> Result<Selection, Error> {
+        let stores = is(command, "zrangestore");
+        let is_general = stores || is(command, "zrange");
+        let (mut by, mut is_reversed, mut with_scores) =
+            (By::of(command), is(&command[..4], "zrev"), false);
+        let (mut offset, mut limit, mut rest) = (0, -1, &args[3..]);
+        while let Some(option) = rest.split_off_first() {
+            match &*option.to_ascii_lowercase() {
+                b"withscores" if !stores => with_scores = true,
+                b"limit" if rest.len() >= 2 => {
+                    (offset, limit) = (integer(value(&mut rest)?)?, integer(value(&mut rest)?)?)
+                }
+                b"rev" if is_general && !is_reversed => is_reversed = true,
+                b"byscore" if is_general && by == By::Rank => by = By::Score,
+                b"bylex" if is_general && by == By::Rank => by = By::Name,
+                _ => return Err(Error::SYNTAX),
+            }
+        }
+        require(
+            limit == -1 || by != By::Rank,
+            "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
+        )?;
+        require(
+            !with_scores || by != By::Name,
+            "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
+        )?;
+        let (key, first, second) = (args[0], args[1], args[2]);
+        let all = ranks(
+            items,
+            by,
+            if is_reversed && by != By::Rank {
+                [key, second, first]
+            } else {
+                [key, first, second]
+            },
+        )?;
+        let ranks = match by {
+            By::Rank if is_reversed => {
+                let len = items.view::<SortedSet>(key)?.len();
+                len - all.end..len - all.start
+            }
+            By::Rank => all,
+            By::Score | By::Name => {
+                let [offset, limit] =
+                    [offset, limit].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
+                let left = all.len().saturating_sub(offset);
+                outermost(outermost(all, left, !is_reversed), limit, is_reversed)
+            }
+        };
+        Ok(Selection {
+            ranks,
+            is_reversed,
+            with_scores,
+        })
+    }
+
+    pub(super) fn write(self, set: &SortedSet, reply: &mut Reply) -> Outcome {
+        let members = set
+            .ranked()
+            .range(self.ranks.clone())
+            .directed(self.is_reversed);
+        if !self.with_scores {
+            reply.array(self.ranks.len());
+            return each(members, reply, |member, reply| reply.bulk(&member.name));
+        }
+        reply.pairs(self.ranks.len());
+        each(members, reply, |member, reply| {
+            reply.pair();
+            sorted_sets::write(member, reply);
+        })
+    }
+}
+
+/// ZRANGE, ZREVRANGE, and their variants BYSCORE and BYLEX.
+pub(crate) fn zrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    Selection::read(items, args[0], &args[1..])?.write(&*items.view(args[1])?, reply)
+}
+
+pub(crate) fn zrangestore(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let ranks = Selection::read(items, args[0], &args[2..])?.ranks;
+    let mut result = SortedSet::default();
+    for member in items.view::<SortedSet>(args[2])?.ranked().range(ranks) {
+        items.note_visit(&member.name);
+        result.update(member.name.clone(), |_| Some(member.score));
+    }
+    reply.count(items.store(args[1], result));
+    Ok(())
+}

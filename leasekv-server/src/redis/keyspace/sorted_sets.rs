@@ -1,0 +1,209 @@
+//! The commands that add, find and remove single members of sorted sets. The others are in `ranges.rs`, `tables.rs`
+//! and `combining.rs`.
+
+use super::items::Items;
+use crate::redis::errors::Error;
+use crate::redis::reply::Reply;
+use std::cmp::Ordering;
+
+use super::arguments::{Pops, count, is, outermost, require, timeout};
+use super::limits::{Outcome, each};
+use super::tables::Tabled;
+use crate::redis::decimal;
+use crate::redis::number::{float, with_float_text};
+use crate::redis::types::{Scored, Slot, SortedSet, Table, Text};
+
+impl Tabled for SortedSet {
+    type Value = f64;
+
+    const WITH_VALUES: Option<&str> = Some("withscores");
+
+    fn table(&self) -> &Table<f64> {
+        self.scores()
+    }
+
+    fn sort(members: &mut [&Slot<f64>]) {
+        members.sort_by(|a, b| {
+            (a.value, &*a.name)
+                .partial_cmp(&(b.value, &*b.name))
+                .unwrap_or(Ordering::Equal)
+        });
+    }
+
+    fn write(score: &f64, as_text: bool, reply: &mut Reply) {
+        with_float_text(*score, |text| match as_text {
+            true => reply.bulk(text),
+            false => reply.double(text),
+        });
+    }
+}
+
+/// Writes a member's name and its score.
+pub(super) fn write(member: &Scored, reply: &mut Reply) {
+    reply.bulk(&member.name);
+    SortedSet::write(&member.score, false, reply);
+}
+
+/// ZADD and ZINCRBY.
+pub(crate) fn zadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    const OPTIONS: [&str; 6] = ["nx", "xx", "gt", "lt", "ch", "incr"];
+    let count = args[2..]
+        .iter()
+        .take_while(|arg| OPTIONS.iter().any(|it| is(arg, it)))
+        .count();
+    let (options, rest) = args[2..].split_at(count);
+    let [nx, xx, gt, lt, ch, incr] = OPTIONS.map(|word| options.iter().any(|it| is(it, word)));
+    let incr = incr || is(args[0], "zincrby");
+    let (pairs @ [_, ..], []) = rest.as_chunks() else {
+        return Err(Error::SYNTAX);
+    };
+    require(
+        !(nx && xx),
+        "ERR XX and NX options at the same time are not compatible",
+    )?;
+    require(
+        u8::from(nx) + u8::from(gt) + u8::from(lt) <= 1,
+        "ERR GT, LT, and/or NX options at the same time are not compatible",
+    )?;
+    require(
+        !incr || pairs.len() == 1,
+        "ERR INCR option supports a single increment-element pair",
+    )?;
+    let scores: Option<Vec<f64>> = pairs.iter().map(|[score, _]| float(score)).collect();
+    let scores = scores.ok_or(decimal::INVALID)?;
+    let allowed = |score: f64, old: Option<f64>| {
+        let Some(old) = old else {
+            return (!xx).then_some(score);
+        };
+        let new = if incr { old + score } else { score };
+        (!(nx || gt && new <= old || lt && new >= old)).then_some(new)
+    };
+    let (mut added, mut last) = (0, None);
+    let changed = items.edit(args[1], |set: &mut SortedSet| {
+        let mut changed = 0;
+        for (score, [_, name]) in scores.into_iter().zip(pairs) {
+            added += usize::from(set.update(Text::new(name), |old| {
+                last = allowed(score, old);
+                last.filter(|new| !new.is_nan() && last != old)
+                    .inspect(|_| changed += 1)
+            }));
+        }
+        Ok(changed)
+    })?;
+    require(
+        !last.is_some_and(f64::is_nan),
+        "ERR resulting score is not a number (NaN)",
+    )?;
+    match (incr, last) {
+        (true, Some(score)) => SortedSet::write(&score, false, reply),
+        (true, None) => reply.null(),
+        (false, _) => reply.count(if ch { changed } else { added }),
+    }
+    Ok(())
+}
+
+pub(crate) fn zrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(items.edit(args[1], |set: &mut SortedSet| {
+        Ok(args[2..].iter().filter(|name| set.remove(name)).count())
+    })?);
+    Ok(())
+}
+
+/// ZRANK and ZREVRANK.
+pub(crate) fn zrank(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let set = items.view::<SortedSet>(args[1])?;
+    match set.rank(args[2]) {
+        Some(rank) if is(args[0], "zrank") => reply.count(rank),
+        Some(rank) => reply.count(set.len() - 1 - rank),
+        None => reply.null(),
+    }
+    Ok(())
+}
+
+/// Removes the lowest or highest members, and replies with them. `begin` is called first, with their number, and
+/// `before` before each of them.
+fn take(
+    items: &mut Items,
+    key: &[u8],
+    (count, is_max): (usize, bool),
+    reply: &mut Reply,
+    begin: impl Fn(&mut Reply, usize),
+    before: fn(&mut Reply),
+) -> Outcome {
+    items.edit(key, |set: &mut SortedSet| {
+        let ranks = outermost(0..set.len(), count, is_max);
+        begin(reply, ranks.len());
+        each(
+            set.ranked().range(ranks.clone()).directed(is_max),
+            reply,
+            |member, reply| {
+                before(reply);
+                write(member, reply);
+            },
+        )?;
+        set.remove_ranks(ranks.clone());
+        Ok(ranks.len())
+    })?;
+    Ok(())
+}
+
+/// ZPOPMIN and ZPOPMAX.
+pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let is_max = is(args[0], "zpopmax");
+    match *args {
+        [_, key] => take(
+            items,
+            key,
+            (1, is_max),
+            reply,
+            |reply, len| reply.array(2 * len),
+            |_| {},
+        ),
+        [_, key, most] => take(
+            items,
+            key,
+            (count(most)?, is_max),
+            reply,
+            |reply, len| reply.pairs(len),
+            |reply| reply.pair(),
+        ),
+        _ => Err(Error::SYNTAX),
+    }
+}
+
+/// BZPOPMIN and BZPOPMAX.
+pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    timeout(args[args.len() - 1])?;
+    let Some(key) = items.first::<SortedSet>(&args[1..args.len() - 1])? else {
+        reply.null_array();
+        return Ok(());
+    };
+    reply.array(3);
+    take(
+        items,
+        key,
+        (1, is(args[0], "bzpopmax")),
+        reply,
+        |reply, _| reply.bulk(key),
+        |_| {},
+    )
+}
+
+/// ZMPOP and BZMPOP.
+pub(crate) fn mpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let pops = Pops::read(args, ["min", "max"])?;
+    let Some(key) = items.first::<SortedSet>(pops.keys)? else {
+        reply.null_array();
+        return Ok(());
+    };
+    reply.array(2);
+    reply.bulk(key);
+    take(
+        items,
+        key,
+        (pops.count, pops.is_at_end),
+        reply,
+        |reply, len| reply.array(len),
+        |reply| reply.array(2),
+    )
+}

@@ -1,0 +1,247 @@
+//! The commands that add, list and remove the entries of a stream.
+
+use super::{NO_KEY, bound, id, id_part, ids, write_all, write_entry, write_id};
+use crate::redis::errors::Error;
+use crate::redis::keyspace::arguments::{integer, is, or_all, require, value};
+use crate::redis::keyspace::items::Items;
+use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome};
+use crate::redis::packed::pack;
+use crate::redis::reply::Reply;
+use crate::redis::types::stream::{Entry, EntryId};
+use crate::redis::types::{Stream, Text};
+
+/// Trimming with `~` removes entries in blocks of this size, which is that of a full node in Redis.
+const BLOCK: usize = 100;
+
+/// The entries that trimming keeps.
+#[derive(Clone, Copy)]
+enum Keep {
+    Last(usize),
+    From(EntryId),
+}
+
+/// The options of XADD and XTRIM.
+#[derive(Default)]
+struct Options {
+    keep: Option<Keep>,
+    is_approximate: bool,
+    limit: Option<usize>,
+    needs_stream: bool,
+}
+
+impl Options {
+    /// Takes the options from the start of `rest`.
+    fn read(rest: &mut &[&[u8]], is_xadd: bool) -> Result<Options, Error> {
+        let unsigned =
+            |arg, text| usize::try_from(integer(arg)?).map_err(|_| Error::constant(text));
+        let mut options = Options::default();
+        loop {
+            match *rest {
+                [word, first, ..] if is(word, "maxlen") || is(word, "minid") => {
+                    require(
+                        options.keep.is_none(),
+                        "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
+                    )?;
+                    let has_sign = rest.len() > 2 && matches!(*first, b"~" | b"=");
+                    options.is_approximate = has_sign && *first == b"~";
+                    *rest = &rest[1 + usize::from(has_sign)..];
+                    options.keep = Some(match is(word, "maxlen") {
+                        true => Keep::Last(unsigned(
+                            value(rest)?,
+                            "ERR The MAXLEN argument must be >= 0.",
+                        )?),
+                        false => Keep::From(id(value(rest)?)?),
+                    });
+                }
+                [word, limit, behind @ ..] if is(word, "limit") => {
+                    options.limit = Some(unsigned(limit, "ERR The LIMIT argument must be >= 0.")?);
+                    *rest = behind;
+                }
+                [word, behind @ ..] if is_xadd && is(word, "nomkstream") => {
+                    (options.needs_stream, *rest) = (true, behind)
+                }
+                _ => return Ok(options),
+            }
+        }
+    }
+
+    fn check(&self, is_xadd: bool) -> Outcome {
+        require(
+            self.limit.unwrap_or(0) == 0 || self.keep.is_some(),
+            "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
+        )?;
+        require(
+            is_xadd || self.keep.is_some(),
+            "ERR syntax error, XTRIM must be called with a trimming strategy",
+        )?;
+        require(
+            self.limit.is_none() || self.is_approximate,
+            "ERR syntax error, LIMIT cannot be used without the special ~ option",
+        )
+    }
+
+    /// Removes the oldest entries, and returns their number.
+    fn trim(&self, stream: &mut Stream) -> usize {
+        let len = stream.entries.len();
+        let mut count = match self.keep {
+            None => 0,
+            Some(Keep::Last(kept)) => len.saturating_sub(kept),
+            Some(Keep::From(id)) => stream.places(id..=id).start,
+        };
+        if self.is_approximate {
+            count = count.min(self.limit.map_or(100 * BLOCK, or_all));
+            count -= if count < len { count % BLOCK } else { 0 };
+        }
+        stream.entries.remove_range(0..count);
+        count
+    }
+}
+
+pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let mut rest = &args[2..];
+    let options = Options::read(&mut rest, true)?;
+    let (ms, sequence) = match rest.split_off_first().copied() {
+        None | Some(b"*") => (None, None),
+        Some([ms @ .., b'-', b'*']) => (Some(id_part(ms)?), None),
+        Some(arg) => id(arg).map(|id| (Some(id.0), Some(id.1)))?,
+    };
+    options.check(true)?;
+    if rest.is_empty() || rest.len() % 2 == 1 {
+        return Err(Error::wrong_arity("xadd"));
+    }
+    require(
+        (ms, sequence) != (Some(0), Some(0)),
+        "ERR The ID specified in XADD must be greater than 0-0",
+    )?;
+    if options.needs_stream && items.find::<Stream>(args[1])?.is_none() {
+        reply.null();
+        return Ok(());
+    }
+    let (day_ms, mut packed) = (items.clock.day_ms(), Vec::new());
+    pack(rest, &mut packed);
+    require(
+        packed.len() <= MAX_VALUE_BYTES,
+        "ERR Elements are too large to be stored",
+    )?;
+    items.edit(args[1], |stream: &mut Stream| {
+        let lowest = stream.past.last_id.plus(1).ok_or(Error::constant(
+            "ERR The stream has exhausted the last possible ID, unable to add more items",
+        ))?;
+        let id = match ms {
+            None => lowest.max(EntryId(day_ms, 0)),
+            Some(ms) => EntryId(
+                ms,
+                sequence.unwrap_or(if ms == lowest.0 { lowest.1 } else { 0 }),
+            ),
+        };
+        require(
+            id >= lowest,
+            "ERR The ID specified in XADD is equal or smaller than the target stream top item",
+        )?;
+        stream.add(Entry {
+            id,
+            packed: Text::new(&packed),
+        });
+        write_id(id, reply);
+        Ok(1 + options.trim(stream))
+    })?;
+    Ok(())
+}
+
+pub(crate) fn xtrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let mut rest = &args[2..];
+    let options = Options::read(&mut rest, false)?;
+    if !rest.is_empty() {
+        return Err(Error::SYNTAX);
+    }
+    options.check(false)?;
+    reply.count(items.edit(args[1], |stream| Ok(options.trim(stream)))?);
+    Ok(())
+}
+
+pub(crate) fn xdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let ids = items
+        .find::<Stream>(args[1])?
+        .map_or(Ok(Vec::new()), |_| ids(&args[2..]))?;
+    reply.count(items.edit(args[1], |stream: &mut Stream| {
+        let before = stream.entries.len();
+        for id in ids {
+            if let Some(at) = stream.places(id..=id).next() {
+                stream.entries.remove(at);
+                stream.past.max_deleted = stream.past.max_deleted.max(id);
+            }
+        }
+        Ok(before - stream.entries.len())
+    })?);
+    Ok(())
+}
+
+pub(crate) fn xlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(items.view::<Stream>(args[1])?.entries.len());
+    Ok(())
+}
+
+/// XRANGE and XREVRANGE.
+pub(crate) fn xrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let is_reversed = is(args[0], "xrevrange");
+    let (start, end) = if is_reversed {
+        (args[3], args[2])
+    } else {
+        (args[2], args[3])
+    };
+    let ids = bound(start, false)?..=bound(end, true)?;
+    let count = args[4..]
+        .chunks(2)
+        .try_fold(usize::MAX, |_, option| match option {
+            [word, count] if is(word, "count") => Ok(integer(count)?.max(0) as usize),
+            _ => Err(Error::SYNTAX),
+        })?;
+    match items
+        .find::<Stream>(args[1])?
+        .map(|stream| stream.entries.range(stream.places(ids)))
+    {
+        None => reply.array(0),
+        Some(_) if count == 0 => reply.null_array(),
+        Some(entries) if is_reversed => write_all(entries.rev().take(count), reply, write_entry)?,
+        Some(entries) => write_all(entries.take(count), reply, write_entry)?,
+    }
+    Ok(())
+}
+
+pub(crate) fn xsetid(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let (last_id, mut added, mut max_deleted) = (id(args[2])?, None, EntryId::MIN);
+    for option in args[3..].chunks(2) {
+        match option {
+            [word, number] if is(word, "entriesadded") => added = Some(integer(number)?),
+            [word, deleted] if is(word, "maxdeletedid") => max_deleted = id(deleted)?,
+            _ => return Err(Error::SYNTAX),
+        }
+        require(
+            added.unwrap_or(0) >= 0,
+            "ERR entries_added must be positive",
+        )?;
+        require(
+            last_id >= max_deleted,
+            "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
+        )?;
+    }
+    items.find::<Stream>(args[1])?.ok_or(NO_KEY)?;
+    items.edit(args[1], |stream: &mut Stream| {
+        require(
+            stream.after(last_id).len() == 0,
+            "ERR The ID specified in XSETID is smaller than the target stream top item",
+        )?;
+        let added = added.unwrap_or(stream.past.added);
+        require(
+            added >= stream.entries.len() as i64,
+            "ERR The entries_added specified in XSETID is smaller than the target stream length",
+        )?;
+        (stream.past.last_id, stream.past.added) = (last_id, added);
+        if max_deleted > EntryId::MIN {
+            stream.past.max_deleted = max_deleted;
+        }
+        Ok(1)
+    })?;
+    reply.ok();
+    Ok(())
+}

@@ -1,0 +1,124 @@
+//! The commands for streams.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | this one | IDs and entries in requests and replies |
+//! | `entries` | adds, lists and removes entries |
+//! | `reading` | XREAD and XREADGROUP |
+//! | `groups` | changes consumer groups and their pending entries |
+//! | `info` | XINFO and XPENDING |
+
+use super::limits::{Outcome, each};
+use crate::redis::errors::Error;
+use crate::redis::keyspace::items::Items;
+use crate::redis::reply::Reply;
+use crate::redis::types::Stream;
+use crate::redis::types::stream::{Entry, EntryId, Group};
+
+pub(crate) mod entries;
+pub(crate) mod groups;
+pub(crate) mod info;
+pub(crate) mod reading;
+
+const INVALID_ID: Error =
+    Error::constant("ERR Invalid stream ID specified as stream command argument");
+const NO_KEY: Error = Error::constant("ERR no such key");
+
+fn id_part(text: &[u8]) -> Result<u64, Error> {
+    str::from_utf8(text)
+        .ok()
+        .and_then(|it| it.trim_ascii_start().parse().ok())
+        .ok_or(INVALID_ID)
+}
+
+/// Reads `ms-sequence` or `ms`. In the second form, the sequence number is `missing`.
+fn id_or(arg: &[u8], missing: u64) -> Result<EntryId, Error> {
+    match memchr::memchr(b'-', arg) {
+        Some(at) => Ok(EntryId(id_part(&arg[..at])?, id_part(&arg[at + 1..])?)),
+        None => Ok(EntryId(id_part(arg)?, missing)),
+    }
+}
+
+fn id(arg: &[u8]) -> Result<EntryId, Error> {
+    id_or(arg, 0)
+}
+
+fn ids(args: &[&[u8]]) -> Result<Vec<EntryId>, Error> {
+    args.iter().copied().map(id).collect()
+}
+
+/// Reads the first or the last ID of a range: an ID, `-`, `+`, or `(` and an ID that is excluded.
+fn bound(arg: &[u8], is_end: bool) -> Result<EntryId, Error> {
+    match (arg, is_end) {
+        (b"-", _) => Ok(EntryId::MIN),
+        (b"+", _) => Ok(EntryId::MAX),
+        ([b'(', rest @ ..], false) => id(rest)?
+            .plus(1)
+            .ok_or(Error::constant("ERR invalid start ID for the interval")),
+        ([b'(', rest @ ..], true) => id_or(rest, u64::MAX)?
+            .plus(-1)
+            .ok_or(Error::constant("ERR invalid end ID for the interval")),
+        (_, false) => id(arg),
+        (_, true) => id_or(arg, u64::MAX),
+    }
+}
+
+/// Finds a stream and one of its groups. `context` is the end of the error's text.
+fn find_group<'a>(
+    items: &'a Items,
+    key: &[u8],
+    name: &[u8],
+    context: &str,
+) -> Result<(&'a Stream, &'a Group), Error> {
+    let found = items
+        .find::<Stream>(key)?
+        .and_then(|stream| Some((stream, stream.group(name)?)));
+    found.ok_or_else(|| {
+        Error::quoting(
+            &format!("NOGROUP No such key '%' or consumer group '%'{context}"),
+            &[key, name],
+        )
+    })
+}
+
+/// The group in the arguments `command subcommand key group`.
+fn named_group<'a>(stream: &'a Stream, args: &[&[u8]]) -> Result<&'a Group, Error> {
+    stream.group(args[3]).ok_or_else(|| {
+        Error::quoting(
+            "NOGROUP No such consumer group '%' for key name '%'",
+            &[args[3], args[2]],
+        )
+    })
+}
+
+/// Changes the groups of an existing stream. As in Redis, that is no change of the key for WATCH.
+fn edit_groups(
+    items: &mut Items,
+    key: &[u8],
+    change: impl FnOnce(&mut Stream) -> Outcome,
+) -> Outcome {
+    items.edit(key, |stream| change(stream).map(|()| 0))?;
+    Ok(())
+}
+
+fn write_id(id: EntryId, reply: &mut Reply) {
+    reply.bulk(id.to_string().as_bytes());
+}
+
+fn write_entry(entry: &Entry, reply: &mut Reply) {
+    let words = entry.words();
+    reply.array(2);
+    write_id(entry.id, reply);
+    reply.array(words.len());
+    words.iter().for_each(|word| reply.bulk(word));
+}
+
+/// Writes an array with one reply for each value.
+fn write_all<T>(
+    all: impl ExactSizeIterator<Item = T>,
+    reply: &mut Reply,
+    write: impl FnMut(T, &mut Reply),
+) -> Outcome {
+    reply.array(all.len());
+    each(all, reply, write)
+}

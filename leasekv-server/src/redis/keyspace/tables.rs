@@ -1,0 +1,165 @@
+//! What the commands for hashes, sets and sorted sets share: the order of members, scans, and random members.
+
+use super::items::Items;
+use crate::redis::errors::Error;
+use crate::redis::reply::Reply;
+use std::collections::BTreeMap;
+
+use super::arguments::{is, require, signed};
+use super::limits::{Outcome, each};
+use super::scans::{Scan, read_cursor};
+use crate::redis::types::{Slot, Table, Type};
+use crate::rope::Element;
+
+/// The maximum number of members of a *small* collection. Redis keeps these in a predictable order, and scans them in
+/// one step. Programs rely on both.
+const MAX_SMALL: usize = 512;
+/// The maximum number of random members in a reply that may repeat members.
+const MAX_REPEATED: u64 = 1 << 20;
+
+/// A type whose members are in a [`Table`].
+pub(crate) trait Tabled: Type {
+    type Value: Element;
+
+    /// The option that adds the values to random members; `None` if members have no values.
+    const WITH_VALUES: Option<&str>;
+
+    fn table(&self) -> &Table<Self::Value>;
+
+    /// Brings the members of a small collection into Redis' order.
+    fn sort(members: &mut [&Slot<Self::Value>]);
+
+    /// Writes a value. With `as_text` it is a bulk string also in RESP3.
+    fn write(value: &Self::Value, as_text: bool, reply: &mut Reply);
+
+    /// All members, in the order for replies.
+    fn members(&self) -> Vec<&Slot<Self::Value>> {
+        let mut members: Vec<_> = self.table().slots().iter().collect();
+        if members.len() <= MAX_SMALL {
+            Self::sort(&mut members);
+        }
+        members
+    }
+}
+
+/// HLEN, SCARD and ZCARD.
+pub(crate) fn len<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(items.view::<T>(args[1])?.table().len());
+    Ok(())
+}
+
+/// HEXISTS and SISMEMBER.
+pub(crate) fn has<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let all = items.view::<T>(args[1])?;
+    each(&args[2..], reply, |name, reply| {
+        reply.count(all.table().get(name).is_some().into())
+    })
+}
+
+/// HGET and ZSCORE.
+pub(crate) fn get<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let all = items.view::<T>(args[1])?;
+    each(&args[2..], reply, |name, reply| {
+        match all.table().get(name) {
+            Some(value) => T::write(value, false, reply),
+            None => reply.null(),
+        }
+    })
+}
+
+/// HMGET and ZMSCORE.
+pub(crate) fn get_many<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.array(args.len() - 2);
+    get::<T>(items, args, reply)
+}
+
+/// HSCAN, SSCAN and ZSCAN.
+pub(crate) fn scan<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let cursor = read_cursor(args[2])?;
+    let all = items.view::<T>(args[1])?;
+    let slots = all.table().slots();
+    let scan = Scan::read(if slots.is_empty() { &[] } else { &args[3..] }, false)?;
+    let (mut found, next) = match slots.len() <= MAX_SMALL {
+        true => (all.members(), 0),
+        false => {
+            let rest = slots.range(slots.partition_point(|slot| slot.cursor < cursor)..usize::MAX);
+            scan.step(rest.map(|slot| (slot.cursor, slot)))
+        }
+    };
+    found.iter().for_each(|slot| items.note_visit(&slot.name));
+    found.retain(|slot| scan.matches(&slot.name));
+    reply.array(2);
+    reply.bulk(itoa::Buffer::new().format(next).as_bytes());
+    reply.array(found.len() * (1 + usize::from(T::WITH_VALUES.is_some())));
+    each(found, reply, |slot, reply| {
+        reply.bulk(&slot.name);
+        T::write(&slot.value, true, reply);
+    })
+}
+
+/// Up to `count` different random members.
+pub(super) fn sample<'a, T: Tabled>(
+    items: &Items,
+    all: &'a T,
+    count: usize,
+) -> Vec<&'a Slot<T::Value>> {
+    let slots = all.table().slots();
+    if count >= slots.len() {
+        return all.members();
+    }
+    // The first steps of a shuffle. Only the positions that it has changed are stored.
+    let mut moved = BTreeMap::new();
+    let places = (0..count).map(|first| {
+        let drawn = first + items.random(slots.len() - first);
+        moved
+            .insert(drawn, *moved.get(&first).unwrap_or(&first))
+            .unwrap_or(drawn)
+    });
+    places.filter_map(|at| slots.get(at)).collect()
+}
+
+/// HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
+pub(crate) fn random<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    if T::WITH_VALUES.is_none() && args.len() > 3 {
+        return Err(Error::SYNTAX);
+    }
+    let Some(count) = args.get(2).copied().map(signed).transpose()? else {
+        let all = items.view::<T>(args[1])?;
+        reply.bulk_or_null(sample(items, &*all, 1).first().map(|slot| &*slot.name));
+        return Ok(());
+    };
+    let with_values = match (&args[3..], T::WITH_VALUES) {
+        ([], _) => false,
+        ([option], Some(word)) if is(option, word) => true,
+        _ => return Err(Error::SYNTAX),
+    };
+    require(
+        !with_values || count.abs() <= i64::MAX / 2,
+        "ERR value is out of range",
+    )?;
+    let all = items.view::<T>(args[1])?;
+    let slots = all.table().slots();
+    let found = match count >= 0 || slots.is_empty() {
+        true => sample(items, &*all, count.unsigned_abs() as usize),
+        false if count.unsigned_abs() > MAX_REPEATED => {
+            return Err(Error::new(format!(
+                "ERR value is out of range, a negative count can be down to -{MAX_REPEATED}"
+            )));
+        }
+        false => (count..0)
+            .filter_map(|_| slots.get(items.random(slots.len())))
+            .collect(),
+    };
+    match with_values {
+        true => reply.pairs(found.len()),
+        false => reply.array(found.len()),
+    }
+    each(found, reply, |slot, reply| match with_values {
+        true => {
+            reply.pair();
+            reply.bulk(&slot.name);
+            T::write(&slot.value, false, reply);
+        }
+        false => reply.bulk(&slot.name),
+    })
+}

@@ -1,0 +1,93 @@
+//! What a blocking request waits for.
+//!
+//! The keyspace never waits: a blocking command that finds nothing replies with null, as it does in a transaction. The
+//! caller may keep the request instead of passing this reply on, and run it again when one of its keys has changed.
+
+use std::time::Duration;
+
+use super::Keyspace;
+use super::arguments::timeout;
+use super::streams::reading::Reading;
+use crate::redis::database::split;
+use crate::redis::packed::pack;
+use crate::redis::table::{Kind, Spec};
+use crate::redis::types::{List, SortedSet};
+
+/// A key, as the number of its database and its hash.
+pub type KeyMark = (usize, u64);
+
+/// A blocking request that has found nothing.
+#[derive(Debug)]
+pub struct Wait {
+    /// The longest wait; zero if there is no limit.
+    pub timeout: Duration,
+    /// The keys whose changes may end the wait.
+    pub keys: Vec<KeyMark>,
+    /// The packed request that is to be run again.
+    pub request: Vec<u8>,
+}
+
+/// The keys from which a command for lists or sorted sets pops.
+fn sources<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
+    let has_destination = spec.keys == (1, 2, 1);
+    spec.keys(args)
+        .take(if has_destination { 1 } else { usize::MAX })
+}
+
+impl Keyspace {
+    /// What a request for a blocking command waits for, after it has replied with null. `None` if it does not wait.
+    pub fn wait(&self, spec: &Spec, addressed: &[&[u8]]) -> Option<Wait> {
+        let (database, args) = split(addressed);
+        let items = self.databases.get(database);
+        let mut ids = Vec::new();
+        let timeout = match spec.group {
+            "stream" => {
+                let reading = Reading::read(args).ok()?;
+                // `$` stands for the last ID at this moment, not for that at the next attempt.
+                if spec.kind == Kind::Read {
+                    ids.extend(reading.starts(items).ok()?.iter().map(ToString::to_string));
+                }
+                reading.timeout?
+            }
+            _ if spec.counts_keys() => timeout(args[1]).ok()?,
+            _ => timeout(args.last()?).ok()?,
+        };
+        let mut words = addressed[..addressed.len() - ids.len()].to_vec();
+        words.extend(ids.iter().map(String::as_bytes));
+        let mut request = Vec::new();
+        pack(&words, &mut request);
+        let keys = sources(spec, args)
+            .map(|key| (database, items.hash(key)))
+            .collect();
+        Some(Wait {
+            timeout,
+            keys,
+            request,
+        })
+    }
+
+    /// The highest number of requests like this waiting one that would now find something.
+    pub fn supply(&self, spec: &Spec, args: &[&[u8]]) -> usize {
+        let (database, args) = split(args);
+        let items = self.databases.get(database);
+        match spec.group {
+            "stream" => Reading::read(args).map_or(0, |reading| reading.supply(items)),
+            "list" => sources(spec, args)
+                .map(|key| items.view::<List>(key).map_or(0, |it| it.len()))
+                .sum(),
+            _ => sources(spec, args)
+                .map(|key| items.view::<SortedSet>(key).map_or(0, |it| it.len()))
+                .sum(),
+        }
+    }
+
+    /// The collections that have changed since the log's clock was last set. `None` stands for all keys.
+    pub fn changed(&self) -> impl Iterator<Item = Option<KeyMark>> {
+        self.databases.all().flat_map(|(database, items)| {
+            items
+                .changed
+                .iter()
+                .map(move |hash| Some((database, (*hash)?)))
+        })
+    }
+}

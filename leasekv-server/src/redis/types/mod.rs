@@ -1,0 +1,105 @@
+//! The values that have elements: lists, hashes, sets, sorted sets and streams. All consist of [ropes](crate::rope), so
+//! snapshots share them, and they are freed in parts.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | this one | a [`Collection`] of any type |
+//! | `text` | the bytes of an element |
+//! | `table` | values by their names, and the sets, hashes and sorted sets that are built on it |
+//! | `stream` | a stream with its consumer groups |
+//! | `rows` | the encoding of collections in snapshots and backups |
+
+pub(crate) mod rows;
+pub(super) mod stream;
+mod table;
+mod text;
+
+use crate::rope::Rope;
+pub(super) use stream::Stream;
+pub(super) use table::{Field, Hash, Scored, Set, Slot, SortedSet, Table};
+pub(super) use text::Text;
+
+pub(super) type List = Rope<Text>;
+
+/// A value that has elements.
+#[derive(Clone, Debug)]
+pub(crate) enum Collection {
+    List(Box<List>),
+    Hash(Box<Hash>),
+    Set(Box<Set>),
+    SortedSet(Box<SortedSet>),
+    Stream(Box<Stream>),
+}
+
+/// One of the types in a [`Collection`].
+pub(crate) trait Type: Clone + Default {
+    fn of(collection: &Collection) -> Option<&Self>;
+    fn of_mut(collection: &mut Collection) -> Option<&mut Self>;
+    fn wrapped(self) -> Collection;
+}
+
+macro_rules! types {
+    ($($name:ident),*) => {$(
+        impl Type for $name {
+            fn of(collection: &Collection) -> Option<&Self> {
+                match collection {
+                    Collection::$name(it) => Some(it),
+                    _ => None,
+                }
+            }
+
+            fn of_mut(collection: &mut Collection) -> Option<&mut Self> {
+                match collection {
+                    Collection::$name(it) => Some(it),
+                    _ => None,
+                }
+            }
+
+            fn wrapped(self) -> Collection {
+                Collection::$name(Box::new(self))
+            }
+        }
+    )*};
+}
+
+types!(List, Hash, Set, SortedSet, Stream);
+
+impl Collection {
+    /// The name of the type in replies to TYPE.
+    pub(super) fn type_name(&self) -> &'static str {
+        match self {
+            Collection::List(_) => "list",
+            Collection::Hash(_) => "hash",
+            Collection::Set(_) => "set",
+            Collection::SortedSet(_) => "zset",
+            Collection::Stream(_) => "stream",
+        }
+    }
+
+    /// The number of [rows], which is that of the elements for all types but streams. A key without rows is deleted.
+    pub(super) fn rows(&self) -> usize {
+        match self {
+            Collection::List(list) => list.len(),
+            Collection::Hash(hash) => hash.fields.len(),
+            Collection::Set(set) => set.len(),
+            Collection::SortedSet(set) => set.len(),
+            Collection::Stream(stream) => stream.rows(),
+        }
+    }
+
+    /// The approximate memory that the collection takes, in bytes.
+    pub(super) fn memory(&self) -> usize {
+        /// The memory for the roots of the ropes.
+        const ROOT_BYTES: usize = 160;
+        ROOT_BYTES
+            + match self {
+                Collection::List(list) => list.memory(),
+                Collection::Hash(hash) => hash.fields.slots().memory(),
+                Collection::Set(set) => set.slots().memory(),
+                Collection::SortedSet(set) => {
+                    set.scores().slots().memory() + set.len() * size_of::<Scored>()
+                }
+                Collection::Stream(stream) => stream.memory(),
+            }
+    }
+}

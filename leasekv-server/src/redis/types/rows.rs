@@ -1,0 +1,190 @@
+//! The encoding of collections in snapshots. A collection is a sequence of *rows*, so that a large one can be split.
+//!
+//! | letter | type | a row |
+//! | --- | --- | --- |
+//! | `l` | list | an element |
+//! | `e` | set | a member |
+//! | `h` | hash | in postcard: a field, its value, its number, and the number of the hash's next new field |
+//! | `z` | sorted set | in postcard: a score and its member |
+//! | `x` | stream | in postcard: a [`Row`] |
+
+use std::borrow::Cow;
+
+use serde::Serialize;
+
+use super::stream::{EntryId, Row};
+use super::{Collection, Text};
+
+type HashRow<'a> = (&'a [u8], &'a [u8], u64, u64);
+
+fn encoded<'a>(row: impl Serialize) -> Cow<'a, [u8]> {
+    postcard::to_stdvec(&row)
+        .expect("memory takes anything")
+        .into()
+}
+
+impl Collection {
+    pub(crate) fn letter(&self) -> &'static [u8] {
+        match self {
+            Collection::List(_) => b"l",
+            Collection::Set(_) => b"e",
+            Collection::Hash(_) => b"h",
+            Collection::SortedSet(_) => b"z",
+            Collection::Stream(_) => b"x",
+        }
+    }
+
+    /// An empty collection of the type with this letter, if there is such a type.
+    pub(crate) fn of_letter(letter: &[u8]) -> Option<Collection> {
+        Some(match letter {
+            b"l" => Collection::List(Box::default()),
+            b"e" => Collection::Set(Box::default()),
+            b"h" => Collection::Hash(Box::default()),
+            b"z" => Collection::SortedSet(Box::default()),
+            b"x" => Collection::Stream(Box::default()),
+            _ => return None,
+        })
+    }
+
+    /// The rows from number `start` on.
+    pub(crate) fn rows_from(&self, start: usize) -> Box<dyn Iterator<Item = Cow<'_, [u8]>> + '_> {
+        let rest = start..usize::MAX;
+        match self {
+            Collection::List(list) => Box::new(list.range(rest).map(|it| Cow::from(&**it))),
+            Collection::Set(set) => {
+                Box::new(set.slots().range(rest).map(|it| Cow::from(&*it.name)))
+            }
+            Collection::Hash(hash) => {
+                Box::new(hash.fields.slots().range(rest).map(|it| {
+                    encoded((&it.name, &it.value.text, it.value.number, hash.next_number))
+                }))
+            }
+            Collection::SortedSet(set) => Box::new(
+                set.ranked()
+                    .range(rest)
+                    .map(|it| encoded((it.score, &it.name))),
+            ),
+            Collection::Stream(stream) => Box::new(stream.rows_from(start).map(encoded)),
+        }
+    }
+
+    /// Adds the next row; `None` if it is invalid.
+    pub(crate) fn add_row(&mut self, row: &[u8]) -> Option<()> {
+        match self {
+            Collection::List(list) => list.push(Text::new(row)),
+            Collection::Set(set) => set.add(Text::new(row)).then_some(())?,
+            Collection::Hash(hash) => {
+                let (name, value, number, next_number): HashRow = postcard::from_bytes(row).ok()?;
+                hash.next_number = number;
+                hash.set(name, value).then_some(())?;
+                hash.next_number = next_number;
+            }
+            Collection::SortedSet(set) => {
+                let (score, name): (f64, Text) = postcard::from_bytes(row).ok()?;
+                set.update(name, |_| (!score.is_nan()).then_some(score))
+                    .then_some(())?;
+            }
+            Collection::Stream(stream) => stream.add_row(postcard::from_bytes(row).ok()?)?,
+        }
+        Some(())
+    }
+}
+
+/// The words of a request.
+pub(crate) type Words = Vec<Vec<u8>>;
+
+/// For all types but streams: the command that restores these rows, and its arguments for each of them.
+pub(crate) fn restoring(
+    letter: &[u8],
+    rows: &[&[u8]],
+) -> postcard::Result<(&'static [u8], Vec<Words>)> {
+    Ok(match letter {
+        b"h" => {
+            let mut fields: Vec<HashRow> = rows
+                .iter()
+                .map(|row| postcard::from_bytes(row))
+                .collect::<Result<_, _>>()?;
+            fields.sort_by_key(|(_, _, number, _)| *number);
+            (
+                b"HSET",
+                fields
+                    .iter()
+                    .map(|(name, value, ..)| vec![name.to_vec(), value.to_vec()])
+                    .collect(),
+            )
+        }
+        b"z" => {
+            let words =
+                |(score, name): (f64, &[u8])| vec![format!("{score:?}").into(), name.to_vec()];
+            (
+                b"ZADD",
+                rows.iter()
+                    .map(|row| postcard::from_bytes(row).map(words))
+                    .collect::<Result<_, _>>()?,
+            )
+        }
+        _ => (
+            if letter == b"l" { b"RPUSH" } else { b"SADD" },
+            rows.iter().map(|row| vec![row.to_vec()]).collect(),
+        ),
+    })
+}
+
+/// The requests that restore a row of the stream `key`. `is_first` tells whether it is the stream's first row.
+/// `since_1970` converts the log's time.
+pub(crate) fn restoring_stream(
+    key: &[u8],
+    row: &[u8],
+    is_first: bool,
+    since_1970: impl Fn(u64) -> u64,
+) -> postcard::Result<Vec<Words>> {
+    // A request consists of the command, the key, names with any bytes, and further words.
+    let request = |command: &str, names: &[&[u8]], rest: &str| {
+        let (command, rest) = (
+            command.split(' ').map(str::as_bytes),
+            rest.split_whitespace().map(str::as_bytes),
+        );
+        command
+            .chain([key])
+            .chain(names.iter().copied())
+            .chain(rest)
+            .map(<[u8]>::to_vec)
+            .collect::<Words>()
+    };
+    Ok(match postcard::from_bytes(row)? {
+        Row::Entry(entry) => vec![request(
+            "XADD",
+            &[&[entry.id.to_string().as_bytes()], &entry.words()[..]].concat(),
+            "",
+        )],
+        Row::Past(past) => {
+            // A stream without entries is created by adding one and trimming it away.
+            let creation =
+                is_first.then(|| request("XADD", &[], &format!("MAXLEN 0 {} x y", EntryId(0, 1))));
+            let max_deleted = past.max_deleted.min(past.last_id);
+            let rest = format!(
+                "{} ENTRIESADDED {} MAXDELETEDID {max_deleted}",
+                past.last_id, past.added
+            );
+            creation
+                .into_iter()
+                .chain([request("XSETID", &[], &rest)])
+                .collect()
+        }
+        Row::Group(it) => vec![request(
+            "XGROUP CREATE",
+            &[&it.name],
+            &format!("{} ENTRIESREAD {}", it.last_id, it.read.unwrap_or(-1)),
+        )],
+        Row::Consumer(it) => vec![request("XGROUP CREATECONSUMER", &[&it.group, &it.name], "")],
+        Row::Pending(it) => {
+            let rest = format!(
+                "0 {} TIME {} RETRYCOUNT {} JUSTID FORCE",
+                it.id,
+                since_1970(it.delivered_ms),
+                it.deliveries
+            );
+            vec![request("XCLAIM", &[&it.group, &it.consumer], &rest)]
+        }
+    })
+}

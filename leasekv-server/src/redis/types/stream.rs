@@ -1,0 +1,414 @@
+//! A stream: entries in the order of their IDs, and the consumer groups that read them.
+
+use std::fmt;
+use std::ops::{Range, RangeInclusive};
+
+use serde::{Deserialize, Serialize};
+
+use super::Text;
+use crate::redis::packed::{Args, unpack};
+use crate::rope::{Element, Iter, Rope};
+
+/// The ID of an entry: a time in milliseconds, and a sequence number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct EntryId(pub u64, pub u64);
+
+impl EntryId {
+    pub(crate) const MIN: EntryId = EntryId(0, 0);
+    pub(crate) const MAX: EntryId = EntryId(u64::MAX, u64::MAX);
+    pub(crate) const ALL: RangeInclusive<EntryId> = EntryId::MIN..=EntryId::MAX;
+
+    /// The ID that is `steps` later, if there is one.
+    pub(crate) fn plus(self, steps: i128) -> Option<EntryId> {
+        let number = (u128::from(self.0) << 64 | u128::from(self.1)).checked_add_signed(steps)?;
+        Some(EntryId((number >> 64) as u64, number as u64))
+    }
+}
+
+impl fmt::Display for EntryId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.0, self.1)
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    pub id: EntryId,
+    /// The fields and their values, packed like a request.
+    pub packed: Text,
+}
+
+impl Entry {
+    pub(crate) fn words(&self) -> Args<'_> {
+        unpack(&self.packed)
+            .map(|(words, _)| words)
+            .unwrap_or_default()
+    }
+}
+
+/// What a stream remembers of entries that may be gone.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Past {
+    pub last_id: EntryId,
+    /// The highest ID that XDEL has deleted.
+    pub max_deleted: EntryId,
+    /// The number of entries that were ever added.
+    pub added: i64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Group {
+    pub name: Text,
+    /// The ID of the last delivered entry.
+    pub last_id: EntryId,
+    /// The number of entries that were ever added up to `last_id`, if it is known.
+    pub read: Option<i64>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Consumer {
+    pub group: Text,
+    pub name: Text,
+    /// The log's time of the consumer's last request.
+    pub seen_ms: u64,
+}
+
+/// An entry that was delivered to a consumer and is not acknowledged yet.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Pending {
+    pub group: Text,
+    pub consumer: Text,
+    pub id: EntryId,
+    /// The log's time of the last delivery.
+    pub delivered_ms: u64,
+    pub deliveries: i64,
+}
+
+impl Element for Entry {
+    fn bytes(&self) -> usize {
+        self.packed.len()
+    }
+}
+
+impl Element for Group {
+    fn bytes(&self) -> usize {
+        self.name.len()
+    }
+}
+
+impl Element for Consumer {
+    fn bytes(&self) -> usize {
+        self.name.len()
+    }
+}
+
+impl Element for Pending {
+    fn bytes(&self) -> usize {
+        0
+    }
+}
+
+/// A part of a stream in a snapshot. The rows of a stream are in the order of these variants.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Row {
+    Entry(Entry),
+    Past(Past),
+    Group(Group),
+    Consumer(Consumer),
+    Pending(Pending),
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Stream {
+    pub entries: Rope<Entry>,
+    pub past: Past,
+    /// The groups, sorted by name.
+    groups: Rope<Group>,
+    /// The consumers, sorted by group and name.
+    consumers: Rope<Consumer>,
+    /// The pending entries, sorted by group and ID.
+    pending: Rope<Pending>,
+    /// The same pending entries, sorted by group, consumer and ID.
+    owned: Rope<Pending>,
+}
+
+/// Replaces the element in `places`, or inserts one there if that range is empty.
+fn put<T: Element>(rope: &mut Rope<T>, places: Range<usize>, element: T) {
+    match places.is_empty() {
+        true => rope.insert(places.start, element),
+        false => rope.set(places.start, element),
+    }
+}
+
+/// The positions of the elements of a sorted rope whose keys are between two keys, both included.
+macro_rules! places {
+    ($rope:expr, |$it:ident| $key:expr, $low:expr, $high:expr) => {
+        $rope.partition_point(|$it| $key < $low)..$rope.partition_point(|$it| $key <= $high)
+    };
+}
+
+impl Stream {
+    pub(super) fn rows(&self) -> usize {
+        self.entries.len() + 1 + self.groups.len() + self.consumers.len() + self.pending.len()
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        size_of::<Stream>()
+            + self.entries.memory()
+            + self.groups.memory()
+            + self.consumers.memory()
+            + 2 * self.pending.memory()
+    }
+
+    /// The rows from number `start` on.
+    pub(super) fn rows_from(&self, mut start: usize) -> impl Iterator<Item = Row> {
+        let mut rest = |len: usize| {
+            let skipped = start.min(len);
+            start -= skipped;
+            skipped..len
+        };
+        (self
+            .entries
+            .range(rest(self.entries.len()))
+            .cloned()
+            .map(Row::Entry))
+        .chain(rest(1).map(|_| Row::Past(self.past)))
+        .chain(
+            self.groups
+                .range(rest(self.groups.len()))
+                .cloned()
+                .map(Row::Group),
+        )
+        .chain(
+            self.consumers
+                .range(rest(self.consumers.len()))
+                .cloned()
+                .map(Row::Consumer),
+        )
+        .chain(
+            self.pending
+                .range(rest(self.pending.len()))
+                .cloned()
+                .map(Row::Pending),
+        )
+    }
+
+    /// Adds the next row of a snapshot; `None` if it does not fit to the rows before.
+    pub(super) fn add_row(&mut self, row: Row) -> Option<()> {
+        match row {
+            Row::Entry(entry) if entry.id > self.past.last_id => self.add(entry),
+            Row::Past(past) if past.last_id >= self.past.last_id && past.added >= 0 => {
+                self.past = past
+            }
+            Row::Entry(_) | Row::Past(_) => return None,
+            Row::Group(group) => self.set_group(group),
+            Row::Consumer(it) => {
+                drop(self.see(&self.group(&it.group)?.clone(), &it.name, it.seen_ms))
+            }
+            Row::Pending(pending) => {
+                let Consumer { group, name, .. } =
+                    self.consumer(&pending.group, &pending.consumer)?.clone();
+                self.set_pending(Pending {
+                    group,
+                    consumer: name,
+                    ..pending
+                });
+            }
+        }
+        Some(())
+    }
+
+    /// Appends an entry, whose ID must be higher than all before.
+    pub(crate) fn add(&mut self, entry: Entry) {
+        assert!(entry.id > self.past.last_id);
+        self.past.last_id = entry.id;
+        self.past.added = self.past.added.saturating_add(1);
+        self.entries.push(entry);
+    }
+
+    /// The positions of the entries with these IDs.
+    pub(crate) fn places(&self, ids: RangeInclusive<EntryId>) -> Range<usize> {
+        places!(self.entries, |it| it.id, *ids.start(), *ids.end())
+    }
+
+    pub(crate) fn entry(&self, id: EntryId) -> Option<&Entry> {
+        self.entries.range(self.places(id..=id)).next()
+    }
+
+    /// The entries whose IDs are higher than `id`.
+    pub(crate) fn after(&self, id: EntryId) -> Iter<'_, Entry> {
+        self.entries
+            .range(self.entries.partition_point(|it| it.id <= id)..usize::MAX)
+    }
+
+    pub(crate) fn first_id(&self) -> EntryId {
+        self.entries.get(0).map_or(EntryId::MIN, |entry| entry.id)
+    }
+
+    pub(crate) fn groups(&self) -> Iter<'_, Group> {
+        self.groups.iter()
+    }
+
+    fn group_place(&self, name: &[u8]) -> Range<usize> {
+        places!(self.groups, |it| &*it.name, name, name)
+    }
+
+    pub(crate) fn group(&self, name: &[u8]) -> Option<&Group> {
+        self.groups.range(self.group_place(name)).next()
+    }
+
+    pub(crate) fn set_group(&mut self, group: Group) {
+        let place = self.group_place(&group.name);
+        put(&mut self.groups, place, group);
+    }
+
+    pub(crate) fn remove_group(&mut self, name: &[u8]) {
+        self.groups.remove_range(self.group_place(name));
+        self.consumers
+            .remove_range(places!(self.consumers, |it| &*it.group, name, name));
+        let pending = self.pending_places(name, EntryId::ALL);
+        self.pending.remove_range(pending.clone());
+        self.owned.remove_range(pending);
+    }
+
+    pub(crate) fn consumers(&self, group: &[u8]) -> Iter<'_, Consumer> {
+        self.consumers
+            .range(places!(self.consumers, |it| &*it.group, group, group))
+    }
+
+    fn consumer_place(&self, group: &[u8], name: &[u8]) -> Range<usize> {
+        places!(
+            self.consumers,
+            |it| (&*it.group, &*it.name),
+            (group, name),
+            (group, name)
+        )
+    }
+
+    pub(crate) fn consumer(&self, group: &[u8], name: &[u8]) -> Option<&Consumer> {
+        self.consumers
+            .range(self.consumer_place(group, name))
+            .next()
+    }
+
+    /// Notes a request of a consumer, which is created if it is new. Returns its name.
+    pub(crate) fn see(&mut self, group: &Group, name: &[u8], seen_ms: u64) -> Text {
+        let place = self.consumer_place(&group.name, name);
+        let known = self.consumers.range(place.clone()).next();
+        let name = known.map_or_else(|| Text::new(name), |it| it.name.clone());
+        put(
+            &mut self.consumers,
+            place,
+            Consumer {
+                group: group.name.clone(),
+                name: name.clone(),
+                seen_ms,
+            },
+        );
+        name
+    }
+
+    /// Removes a consumer, and returns the number of its pending entries.
+    pub(crate) fn remove_consumer(&mut self, group: &[u8], name: &[u8]) -> usize {
+        self.consumers
+            .remove_range(self.consumer_place(group, name));
+        let ids: Vec<EntryId> = self
+            .owned(group, name, EntryId::ALL)
+            .map(|it| it.id)
+            .collect();
+        ids.into_iter()
+            .filter(|id| self.acknowledge(group, *id))
+            .count()
+    }
+
+    fn pending_places(&self, group: &[u8], ids: RangeInclusive<EntryId>) -> Range<usize> {
+        places!(
+            self.pending,
+            |it| (&*it.group, it.id),
+            (group, *ids.start()),
+            (group, *ids.end())
+        )
+    }
+
+    fn owned_places(
+        &self,
+        group: &[u8],
+        name: &[u8],
+        ids: RangeInclusive<EntryId>,
+    ) -> Range<usize> {
+        places!(
+            self.owned,
+            |it| (&*it.group, &*it.consumer, it.id),
+            (group, name, *ids.start()),
+            (group, name, *ids.end())
+        )
+    }
+
+    /// The pending entries of a group with these IDs.
+    pub(crate) fn pending(&self, group: &[u8], ids: RangeInclusive<EntryId>) -> Iter<'_, Pending> {
+        self.pending.range(self.pending_places(group, ids))
+    }
+
+    /// The pending entries of one consumer with these IDs.
+    pub(crate) fn owned(
+        &self,
+        group: &[u8],
+        name: &[u8],
+        ids: RangeInclusive<EntryId>,
+    ) -> Iter<'_, Pending> {
+        self.owned.range(self.owned_places(group, name, ids))
+    }
+
+    /// Makes an entry pending for a consumer, instead of any other one of the group.
+    pub(crate) fn set_pending(&mut self, new: Pending) {
+        self.acknowledge(&new.group, new.id);
+        self.pending.insert(
+            self.pending_places(&new.group, new.id..=new.id).start,
+            new.clone(),
+        );
+        self.owned.insert(
+            self.owned_places(&new.group, &new.consumer, new.id..=new.id)
+                .start,
+            new,
+        );
+    }
+
+    /// Removes a pending entry, and returns whether there was one.
+    pub(crate) fn acknowledge(&mut self, group: &[u8], id: EntryId) -> bool {
+        let place = self.pending_places(group, id..=id);
+        let Some(old) = self.pending.range(place.clone()).next() else {
+            return false;
+        };
+        self.owned
+            .remove_range(self.owned_places(group, &old.consumer, id..=id));
+        self.pending.remove_range(place);
+        true
+    }
+
+    /// Whether entries from `id` on may have been deleted between remaining ones.
+    pub(crate) fn has_gaps_from(&self, id: EntryId) -> bool {
+        !self.entries.is_empty() && self.past.max_deleted >= id.max(self.first_id())
+    }
+
+    /// The number of entries that were ever added up to `id`, if it follows from what the stream remembers.
+    pub(crate) fn added_through(&self, id: EntryId) -> Option<i64> {
+        let Past { last_id, added, .. } = self.past;
+        if added == 0 || id == last_id || self.entries.is_empty() && id < last_id {
+            return Some(added);
+        }
+        let is_known = id <= self.first_id() && !self.has_gaps_from(EntryId::MIN);
+        is_known.then(|| added - self.entries.len() as i64 + i64::from(id == self.first_id()))
+    }
+
+    /// The number of entries that a group has not read yet, if it is known.
+    pub(crate) fn lag(&self, group: &Group) -> Option<i64> {
+        let read = group
+            .read
+            .filter(|_| self.past.added > 0 && !self.has_gaps_from(group.last_id));
+        Some(
+            self.past
+                .added
+                .saturating_sub(read.or_else(|| self.added_through(group.last_id))?),
+        )
+    }
+}

@@ -1,0 +1,241 @@
+//! Values by their names, and the sets, hashes and sorted sets that are built on them.
+
+use std::ops::Range;
+
+use siphasher::sip::SipHasher13;
+
+use super::Text;
+use crate::rope::{Element, Rope};
+
+/// Values in the order of the hashes of their names. A hash is the cursor for HSCAN and its relatives, and is the same
+/// on all members. Equal hashes do not slow a search down, so they need no secret seed.
+#[derive(Clone, Debug)]
+pub(crate) struct Table<V: Element>(Rope<Slot<V>>);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Slot<V> {
+    pub cursor: u64,
+    pub name: Text,
+    pub value: V,
+}
+
+impl<V: Element> Element for Slot<V> {
+    fn bytes(&self) -> usize {
+        self.name.len() + self.value.bytes()
+    }
+}
+
+impl<V: Element> Default for Table<V> {
+    fn default() -> Self {
+        Table(Rope::default())
+    }
+}
+
+/// The hash of a name. It has 48 bits, because some clients read cursors as floating-point numbers.
+fn cursor(name: &[u8]) -> u64 {
+    SipHasher13::new().hash(name) >> 16
+}
+
+impl<V: Element> Table<V> {
+    pub(crate) fn slots(&self) -> &Rope<Slot<V>> {
+        &self.0
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    fn search(&self, cursor: u64, name: &[u8]) -> Result<(usize, &Slot<V>), usize> {
+        self.0.search(|slot| {
+            slot.cursor
+                .cmp(&cursor)
+                .then_with(|| (*slot.name).cmp(name))
+        })
+    }
+
+    pub(crate) fn get(&self, name: &[u8]) -> Option<&V> {
+        self.search(cursor(name), name)
+            .ok()
+            .map(|(_, slot)| &slot.value)
+    }
+
+    /// Sets the value that `change` returns for the present one, unless it returns `None`. Returns whether the name
+    /// was added.
+    fn update(&mut self, name: Text, change: impl FnOnce(Option<&V>) -> Option<V>) -> bool {
+        let cursor = cursor(&name);
+        let found = self.search(cursor, &name);
+        let Some(value) = change(found.ok().map(|(_, slot)| &slot.value)) else {
+            return false;
+        };
+        let (place, slot) = (
+            found.map(|(at, _)| at),
+            Slot {
+                cursor,
+                name,
+                value,
+            },
+        );
+        match place {
+            Ok(at) => self.0.set(at, slot),
+            Err(at) => self.0.insert(at, slot),
+        }
+        place.is_err()
+    }
+
+    pub(crate) fn remove(&mut self, name: &[u8]) -> Option<V> {
+        let (at, slot) = self.search(cursor(name), name).ok()?;
+        let value = slot.value.clone();
+        self.0.remove(at);
+        Some(value)
+    }
+}
+
+pub(crate) type Set = Table<()>;
+
+impl Element for () {
+    fn bytes(&self) -> usize {
+        0
+    }
+}
+
+impl Set {
+    /// Adds a member, and returns whether it is new.
+    pub(crate) fn add(&mut self, name: Text) -> bool {
+        self.update(name, |old| old.is_none().then_some(()))
+    }
+}
+
+/// Fields with values.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Hash {
+    pub fields: Table<Field>,
+    /// The number of the next new field.
+    pub(super) next_number: u64,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Field {
+    /// The field's place in the order of creation.
+    pub number: u64,
+    pub text: Text,
+}
+
+impl Element for Field {
+    fn bytes(&self) -> usize {
+        self.text.len()
+    }
+}
+
+impl Hash {
+    pub(crate) fn get(&self, name: &[u8]) -> Option<&[u8]> {
+        self.fields.get(name).map(|field| &*field.text)
+    }
+
+    /// Sets a field, and returns whether it is new.
+    pub(crate) fn set(&mut self, name: &[u8], value: &[u8]) -> bool {
+        let is_new = self.fields.update(Text::new(name), |old| {
+            Some(Field {
+                number: old.map_or(self.next_number, |old| old.number),
+                text: Text::new(value),
+            })
+        });
+        self.next_number = self.next_number.saturating_add(is_new.into());
+        is_new
+    }
+}
+
+/// Members with scores, none of which is NaN.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SortedSet {
+    scores: Table<f64>,
+    /// The members in the order of their scores, and then of their names.
+    ranked: Rope<Scored>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Scored {
+    pub score: f64,
+    pub name: Text,
+}
+
+impl Element for f64 {
+    fn bytes(&self) -> usize {
+        0
+    }
+}
+
+impl Element for Scored {
+    fn bytes(&self) -> usize {
+        self.name.len()
+    }
+}
+
+fn rank(ranked: &Rope<Scored>, score: f64, name: &[u8]) -> usize {
+    ranked.partition_point(|it| it.score < score || it.score == score && *it.name < *name)
+}
+
+impl SortedSet {
+    pub(crate) fn len(&self) -> usize {
+        self.ranked.len()
+    }
+
+    pub(crate) fn scores(&self) -> &Table<f64> {
+        &self.scores
+    }
+
+    pub(crate) fn ranked(&self) -> &Rope<Scored> {
+        &self.ranked
+    }
+
+    pub(crate) fn score(&self, name: &[u8]) -> Option<f64> {
+        self.scores.get(name).copied()
+    }
+
+    pub(crate) fn rank(&self, name: &[u8]) -> Option<usize> {
+        Some(rank(&self.ranked, self.score(name)?, name))
+    }
+
+    /// Sets the score that `change` returns for the present one, unless it returns `None`. Returns whether the member
+    /// was added.
+    pub(crate) fn update(
+        &mut self,
+        name: Text,
+        change: impl FnOnce(Option<f64>) -> Option<f64>,
+    ) -> bool {
+        let ranked = &mut self.ranked;
+        self.scores.update(name.clone(), |old| {
+            // Adding zero turns -0 into 0.
+            let score = change(old.copied()).filter(|new| old != Some(new))? + 0.0;
+            assert!(!score.is_nan());
+            if let Some(old) = old {
+                ranked.remove(rank(ranked, *old, &name));
+            }
+            ranked.insert(rank(ranked, score, &name), Scored { score, name });
+            Some(score)
+        })
+    }
+
+    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
+        let score = self.scores.remove(name);
+        score
+            .inspect(|score| self.ranked.remove(rank(&self.ranked, *score, name)))
+            .is_some()
+    }
+
+    /// Removes the members with these ranks. The time for it depends on the number of removed members or on that of the
+    /// remaining ones, whichever is lower.
+    pub(crate) fn remove_ranks(&mut self, ranks: Range<usize>) {
+        if ranks.len() <= self.len() / 2 {
+            for member in self.ranked.range(ranks.clone()) {
+                self.scores.remove(&member.name);
+            }
+            return self.ranked.remove_range(ranks);
+        }
+        self.ranked.remove_range(ranks);
+        self.scores = Table::default();
+        for member in self.ranked.iter() {
+            self.scores
+                .update(member.name.clone(), |_| Some(member.score));
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The bytes of an element, which are cheap to copy.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::rope::Element;
+
+/// The longest text that needs no allocation. With it, a text takes 24 bytes.
+const MAX_SHORT: usize = 22;
+
+/// Immutable bytes.
+#[derive(Clone, Debug)]
+pub(crate) enum Text {
+    Short(u8, [u8; MAX_SHORT]),
+    Long(Arc<[u8]>),
+}
+
+impl Text {
+    pub(crate) fn new(bytes: &[u8]) -> Text {
+        if bytes.len() > MAX_SHORT {
+            return Text::Long(bytes.into());
+        }
+        let mut short = [0; MAX_SHORT];
+        short[..bytes.len()].copy_from_slice(bytes);
+        Text::Short(bytes.len() as u8, short)
+    }
+}
+
+impl Deref for Text {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Text::Short(len, bytes) => &bytes[..usize::from(*len)],
+            Text::Long(bytes) => bytes,
+        }
+    }
+}
+
+impl Element for Text {
+    fn bytes(&self) -> usize {
+        self.len()
+    }
+}
+
+impl Serialize for Text {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Text {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Text, D::Error> {
+        <&[u8]>::deserialize(deserializer).map(Text::new)
+    }
+}

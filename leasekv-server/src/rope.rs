@@ -1,0 +1,469 @@
+//! A sequence that can be copied in constant time: a B-tree whose nodes know the number of elements below them.
+//!
+//! Finding, inserting and replacing an element take logarithmic time, and so does removing a range of any length. If
+//! the caller keeps the elements sorted, they can also be searched. A copy shares all nodes with the original, and a
+//! change copies only the nodes on its path.
+//!
+//! A dropped rope is freed in parts, so that no step takes long: see [`free_some`].
+
+use std::cmp::Ordering;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The maximum number of elements in a leaf, and of children in a branch.
+const MAX_WIDTH: usize = 32;
+
+/// An element of a rope. Cloning it must be cheap.
+pub trait Element: Clone + Send + Sync + 'static {
+    /// The length of the texts in the element, in bytes.
+    fn bytes(&self) -> usize;
+}
+
+/// A sequence that can be copied in constant time. See the module's documentation.
+#[derive(Clone, Debug)]
+pub struct Rope<T: Element>(Option<Tree<T>>);
+
+/// A node that is not empty, with a summary of its elements.
+#[derive(Clone, Debug)]
+struct Tree<T: Element> {
+    node: Arc<Node<T>>,
+    len: usize,
+    bytes: usize,
+    /// A copy of the first element, so that a search need not read the node.
+    first: T,
+}
+
+#[derive(Clone, Debug)]
+enum Node<T: Element> {
+    Leaf(Vec<T>),
+    Branch(Vec<Tree<T>>),
+}
+
+/// The children of dropped branches, of all ropes in the process. Each new node frees some of them, so they cannot
+/// accumulate.
+fn dropped() -> MutexGuard<'static, Vec<Box<dyn Send>>> {
+    static DROPPED: Mutex<Vec<Box<dyn Send>>> = Mutex::new(Vec::new());
+    DROPPED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Frees the children of up to `branches` dropped branches. Each has at most a thousand elements in its own leaves.
+pub fn free_some(branches: usize) {
+    for _ in 0..branches {
+        // The lock is released before the children are freed, because they may add their own children.
+        let children = dropped().pop();
+        if children.is_none() {
+            return;
+        }
+    }
+}
+
+impl<T: Element> Drop for Node<T> {
+    fn drop(&mut self) {
+        if let Node::Branch(children) = self
+            && children
+                .iter()
+                .any(|child| Arc::strong_count(&child.node) == 1)
+        {
+            dropped().push(Box::new(std::mem::take(children)));
+        }
+    }
+}
+
+impl<T: Element> Default for Rope<T> {
+    fn default() -> Self {
+        Rope(None)
+    }
+}
+
+impl<T: Element> Rope<T> {
+    /// The number of elements.
+    pub fn len(&self) -> usize {
+        self.0.as_ref().map_or(0, |root| root.len)
+    }
+
+    /// Whether there are no elements.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// The length of the texts in all elements, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |root| root.bytes)
+    }
+
+    /// The approximate memory that the rope takes, in bytes.
+    pub fn memory(&self) -> usize {
+        self.bytes() + self.len() * size_of::<T>()
+    }
+
+    /// The element at a position; `None` beyond the end.
+    pub fn get(&self, at: usize) -> Option<&T> {
+        let (leaf, at) = self.leaf(at)?;
+        leaf.get(at)
+    }
+
+    /// The leaf that has a position, and the position in that leaf.
+    fn leaf(&self, mut at: usize) -> Option<(&[T], usize)> {
+        let mut tree = self.0.as_ref().filter(|root| at < root.len)?;
+        loop {
+            match &*tree.node {
+                Node::Leaf(elements) => return Some((elements, at)),
+                Node::Branch(children) => tree = &children[locate(children, &mut at)],
+            }
+        }
+    }
+
+    /// The elements in a range of positions. Positions beyond the end are ignored.
+    pub fn range(&self, range: Range<usize>) -> Iter<'_, T> {
+        Iter {
+            rope: self,
+            range: range.start..range.end.min(self.len()),
+            front: &[],
+            back: &[],
+        }
+    }
+
+    /// All elements.
+    pub fn iter(&self) -> Iter<'_, T> {
+        self.range(0..self.len())
+    }
+
+    /// The number of elements for which `is_before` is `true`. They must come before all others.
+    pub fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
+        self.last_before(is_before).map_or(0, |(at, _)| at + 1)
+    }
+
+    fn last_before(&self, is_before: impl Fn(&T) -> bool) -> Option<(usize, &T)> {
+        let (mut tree, mut skipped) = (self.0.as_ref()?, 0);
+        loop {
+            match &*tree.node {
+                Node::Leaf(elements) => {
+                    let at = elements.partition_point(&is_before).checked_sub(1)?;
+                    return Some((skipped + at, &elements[at]));
+                }
+                Node::Branch(children) => {
+                    let at = children
+                        .partition_point(|child| is_before(&child.first))
+                        .checked_sub(1)?;
+                    skipped += children[..at].iter().map(|child| child.len).sum::<usize>();
+                    tree = &children[at];
+                }
+            }
+        }
+    }
+
+    /// Finds an element and its position in a sorted rope. `compare` compares an element with the wanted one.
+    ///
+    /// # Errors
+    ///
+    /// The position at which the missing element belongs.
+    pub fn search(&self, compare: impl Fn(&T) -> Ordering) -> Result<(usize, &T), usize> {
+        match self.last_before(|it| compare(it).is_le()) {
+            Some((at, found)) if compare(found).is_eq() => Ok((at, found)),
+            before => Err(before.map_or(0, |(at, _)| at + 1)),
+        }
+    }
+
+    /// Inserts an element before the one at a position, or at the end.
+    ///
+    /// # Panics
+    ///
+    /// If the position is higher than the length.
+    pub fn insert(&mut self, at: usize, element: T) {
+        assert!(at <= self.len());
+        match &mut self.0 {
+            None => self.0 = Some(Tree::of(Node::Leaf(vec![element]))),
+            Some(root) => {
+                if let Some(right) = root.insert(at, element) {
+                    *root = Tree::of(Node::Branch(vec![root.clone(), right]));
+                }
+            }
+        }
+    }
+
+    /// Appends an element.
+    pub fn push(&mut self, element: T) {
+        self.insert(self.len(), element);
+    }
+
+    /// Replaces the element at a position.
+    ///
+    /// # Panics
+    ///
+    /// If there is none.
+    pub fn set(&mut self, at: usize, element: T) {
+        self.0
+            .as_mut()
+            .expect("the element exists")
+            .set(at, element);
+    }
+
+    /// Removes the element at a position, if there is one.
+    pub fn remove(&mut self, at: usize) {
+        self.remove_range(at..at + 1);
+    }
+
+    /// Removes the elements in a range of positions. Positions beyond the end are ignored.
+    pub fn remove_range(&mut self, range: Range<usize>) {
+        self.0.take_if(|root| !root.remove(range));
+        while let Some(root) = &mut self.0
+            && let Node::Branch(children) = &*root.node
+            && let [only] = &children[..]
+        {
+            *root = only.clone();
+        }
+    }
+}
+
+/// Returns the number of the child that has a position, or else of the last one. Makes `at` relative to that child.
+fn locate<T: Element>(children: &[Tree<T>], at: &mut usize) -> usize {
+    let mut number = 0;
+    while number + 1 < children.len() && *at >= children[number].len {
+        *at -= children[number].len;
+        number += 1;
+    }
+    number
+}
+
+/// Inserts into a node's vector. If that is full, its second half is split off and returned.
+fn insert_or_split<E>(all: &mut Vec<E>, at: usize, new: E) -> Option<Vec<E>> {
+    let mut right = (all.len() >= MAX_WIDTH).then(|| all.split_off(MAX_WIDTH / 2));
+    match &mut right {
+        Some(right) if at > all.len() => {
+            right.insert(at - all.len(), new);
+            all.shrink_to_fit();
+        }
+        _ => all.insert(at, new),
+    }
+    right
+}
+
+impl<T: Element> Node<T> {
+    fn width(&self) -> usize {
+        match self {
+            Node::Leaf(elements) => elements.len(),
+            Node::Branch(children) => children.len(),
+        }
+    }
+
+    /// The number of elements, the length of their texts, and the first one.
+    fn summary(&self) -> (usize, usize, T) {
+        match self {
+            Node::Leaf(all) => (all.len(), all.iter().map(T::bytes).sum(), all[0].clone()),
+            Node::Branch(all) => (
+                all.iter().map(|it| it.len).sum(),
+                all.iter().map(|it| it.bytes).sum(),
+                all[0].first.clone(),
+            ),
+        }
+    }
+}
+
+impl<T: Element> Tree<T> {
+    fn of(node: Node<T>) -> Tree<T> {
+        free_some(1);
+        let (len, bytes, first) = node.summary();
+        Tree {
+            node: Arc::new(node),
+            len,
+            bytes,
+            first,
+        }
+    }
+
+    fn summarize(&mut self) {
+        (self.len, self.bytes, self.first) = self.node.summary();
+    }
+
+    /// Inserts an element, and returns the second half of this tree if it had to be split.
+    fn insert(&mut self, mut at: usize, element: T) -> Option<Tree<T>> {
+        self.len += 1;
+        self.bytes += element.bytes();
+        if at == 0 {
+            self.first = element.clone();
+        }
+        let right = match Arc::make_mut(&mut self.node) {
+            Node::Leaf(elements) => Node::Leaf(insert_or_split(elements, at, element)?),
+            Node::Branch(children) => {
+                let number = locate(children, &mut at);
+                let split = children[number].insert(at, element)?;
+                Node::Branch(insert_or_split(children, number + 1, split)?)
+            }
+        };
+        self.summarize();
+        Some(Tree::of(right))
+    }
+
+    fn set(&mut self, mut at: usize, element: T) -> T {
+        self.bytes += element.bytes();
+        if at == 0 {
+            self.first = element.clone();
+        }
+        let old = match Arc::make_mut(&mut self.node) {
+            Node::Leaf(elements) => std::mem::replace(&mut elements[at], element),
+            Node::Branch(children) => {
+                let number = locate(children, &mut at);
+                children[number].set(at, element)
+            }
+        };
+        self.bytes -= old.bytes();
+        old
+    }
+
+    /// Removes a range of elements, and returns whether any are left. If not, the caller must drop the tree.
+    fn remove(&mut self, range: Range<usize>) -> bool {
+        let mut range = range.start..range.end.min(self.len);
+        if range.is_empty() || range.len() == self.len {
+            return range.is_empty();
+        }
+        match Arc::make_mut(&mut self.node) {
+            Node::Leaf(elements) => drop(elements.drain(range)),
+            Node::Branch(children) => {
+                let first = locate(children, &mut { range.start });
+                children.retain_mut(|child| {
+                    let behind =
+                        range.start.saturating_sub(child.len)..range.end.saturating_sub(child.len);
+                    child.remove(std::mem::replace(&mut range, behind))
+                });
+                (first.saturating_sub(1)..=first)
+                    .rev()
+                    .for_each(|left| join_if_narrow(children, left));
+            }
+        }
+        self.summarize();
+        true
+    }
+}
+
+/// Joins a child with the next one if both together leave room for new elements.
+fn join_if_narrow<T: Element>(children: &mut Vec<Tree<T>>, left: usize) {
+    let Some([first, second]) = children.get_mut(left..left + 2) else {
+        return;
+    };
+    if first.node.width() + second.node.width() <= MAX_WIDTH * 3 / 4 {
+        match (Arc::make_mut(&mut first.node), &*second.node) {
+            (Node::Leaf(all), Node::Leaf(more)) => all.extend_from_slice(more),
+            (Node::Branch(all), Node::Branch(more)) => all.extend_from_slice(more),
+            _ => unreachable!("all leaves have the same depth"),
+        }
+        first.summarize();
+        children.remove(left + 1);
+    }
+}
+
+/// The elements in a range of a rope.
+#[derive(Clone, Debug)]
+pub struct Iter<'a, T: Element> {
+    rope: &'a Rope<T>,
+    range: Range<usize>,
+    /// The rest of the leaf at the start of the range.
+    front: &'a [T],
+    /// The rest of the leaf at the end of the range.
+    back: &'a [T],
+}
+
+impl<'a, T: Element> Iter<'a, T> {
+    /// The same elements, from the last to the first if `is_reversed`.
+    pub fn directed(mut self, is_reversed: bool) -> impl Iterator<Item = &'a T> {
+        std::iter::from_fn(move || match is_reversed {
+            true => self.next_back(),
+            false => self.next(),
+        })
+    }
+}
+
+impl<'a, T: Element> Iterator for Iter<'a, T> {
+    type Item = &'a T;
+
+    fn next(&mut self) -> Option<&'a T> {
+        let at = self.range.next()?;
+        if self.front.is_empty() {
+            let (leaf, at) = self.rope.leaf(at)?;
+            self.front = &leaf[at..];
+        }
+        self.front.split_off_first()
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.range.size_hint()
+    }
+}
+
+impl<'a, T: Element> DoubleEndedIterator for Iter<'a, T> {
+    fn next_back(&mut self) -> Option<&'a T> {
+        let at = self.range.next_back()?;
+        if self.back.is_empty() {
+            let (leaf, at) = self.rope.leaf(at)?;
+            self.back = &leaf[..=at];
+        }
+        self.back.split_off_last()
+    }
+}
+
+impl<T: Element> ExactSizeIterator for Iter<'_, T> {}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::Xoshiro256PlusPlus;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+
+    impl Element for usize {
+        fn bytes(&self) -> usize {
+            *self
+        }
+    }
+
+    #[test]
+    fn a_sorted_rope_behaves_like_a_vector_and_its_copies_stay_unchanged() {
+        let mut chance = Xoshiro256PlusPlus::seed_from_u64(1);
+        let (mut rope, mut vector, mut copies) = (Rope::default(), Vec::new(), Vec::new());
+        for step in 0..200_000 {
+            let number = chance.random_range(0..20_000_usize);
+            let found = rope
+                .search(|it: &usize| (it / 2).cmp(&(number / 2)))
+                .map(|(at, _)| at);
+            assert_eq!(
+                found,
+                vector.binary_search_by_key(&(number / 2), |it| it / 2)
+            );
+            let is_growing = step / 20_000 % 2 == 0;
+            match found {
+                Ok(at) if is_growing => {
+                    rope.set(at, number);
+                    vector[at] = number;
+                }
+                Err(at) if is_growing => {
+                    rope.insert(at, number);
+                    vector.insert(at, number);
+                }
+                Ok(at) | Err(at) => {
+                    let end = vector
+                        .len()
+                        .min(at + if step % 3_000 == 0 { number / 8 } else { 1 });
+                    rope.remove_range(at..end);
+                    vector.drain(at..end);
+                }
+            }
+            if step % 1_000 == 0 {
+                copies.push((rope.clone(), vector.clone()));
+            }
+        }
+        for (rope, vector) in copies {
+            assert!(rope.iter().eq(&vector) && rope.iter().rev().eq(vector.iter().rev()));
+            assert_eq!(
+                (rope.len(), rope.bytes()),
+                (vector.len(), vector.iter().sum())
+            );
+        }
+    }
+
+    #[test]
+    fn dropping_a_large_rope_frees_only_its_root_immediately() {
+        let mut rope = Rope::default();
+        (0..100_000_usize).for_each(|number| rope.push(number));
+        let counted = allocation_counter::measure(|| drop(rope));
+        assert!(counted.count_current > -10, "{counted:?}");
+    }
+}

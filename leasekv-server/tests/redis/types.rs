@@ -1,0 +1,262 @@
+//! Runs random commands for lists, hashes, sets, sorted sets and streams here and on a real Redis.
+
+use leasekv_server::redis::keyspace::clock::LATEST_VERSION;
+use leasekv_server::redis::{Keyspace, Kind, Protocol, look_up, table};
+use leasekv_server::server::dump::requests::Export;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+
+use crate::answers::{Both, lines, now_ms, shown};
+use crate::server::Redis;
+
+const SEQUENCES: u64 = 1_500;
+const COMMANDS: usize = 100;
+
+/// The forms of the commands for each type. A capital letter stands for one of its [`words`], and `a|b` for either word.
+/// Parts after a `?` may be missing.
+const FORMS: [&str; 6] = [
+    "lpush|rpush K V ? V V ? V, lpush|rpush K V V V, lpushx|rpushx K V ? V, lpop|rpop K ? N, llen K, lrange K N N, lindex K N, \
+     lset K N V, ltrim K N N, lrem K N V, linsert K before|after|x V V, rpoplpush K K, brpoplpush K K T, lmove K K E E, \
+     blmove K K E E T, blpop|brpop K K T, lmpop 2|2|1|0|9 K K E ? count N, blmpop T 2|2|1|0 K K E ? count N, \
+     lpos K V ? rank|count|maxlen C ? rank|count|maxlen C",
+    "hset|hmset K V V ? V N, hset K V F V V, hsetnx K V V, hget|hexists|hstrlen K V, hmget|hdel K V ? V, hincrby K V N, \
+     hincrbyfloat K V F, hgetall|hkeys|hvals|hlen K, hrandfield K ? C ? withvalues, hscan K 0|0|x ? match P ? count N",
+    "sadd K V ? V V, sadd K N N, srem K V ? V, smove K K V, spop K 100|0|-1|x, smembers|scard K, sismember K V, \
+     smismember K V ? V, srandmember K ? C, sunion|sinter|sdiff K ? K ? K, sunionstore|sinterstore|sdiffstore K K ? K ? K, \
+     sintercard 2|2|1|0|9 K K ? limit N, sscan K 0 count 1000 ? match P",
+    "zadd K F V ? F V F V, zadd K 1|2 V 2|3 V 0.1 V, zadd K Z F V ? F V, zadd K Z Z F V, zincrby K F V, zrem|zmscore K V ? V, \
+     zscore|zrank|zrevrank K V, zcard K, zcount|zremrangebyscore K S S, zremrangebyrank K N N, zpopmin|zpopmax K ? N, \
+     zrange|zrevrange K N N ? rev|withscores ? withscores ? limit N N, zrange K S S byscore ? rev|withscores ? limit N N, \
+     zrangebyscore|zrevrangebyscore K S S ? withscores ? limit N N, zrangestore K K N N ? rev|withscores, \
+     zrangestore K K S S byscore ? rev ? limit N N, bzpopmin|bzpopmax K K T, zmpop 2|2|0 K K min|max|x ? count N, \
+     bzmpop T 1 K min|max ? count N, zrandmember K ? C ? withscores, zscan K 0 ? match P, sadd c V V, \
+     zunion|zinter|zdiff 2|2|2|1|0 K K ? withscores ? weights W W ? aggregate sum|min|max|x, zintercard 2|2|0 K K ? limit N, \
+     zunionstore|zinterstore|zdiffstore K 2|2|2|9 K K ? aggregate sum|min|max ? weights W W ? withscores",
+    "zadd K 0 V 0 V 0 V, zlexcount|zremrangebylex K L L, zrangebylex|zrevrangebylex K L L ? limit N N ? withscores, \
+     zrange K L L bylex ? rev ? limit N N, zrangestore K K L L bylex ? rev",
+    "xadd K I V V ? V V, xadd K 1-*|2-* V V, xadd K 2-* V V, xadd K nomkstream 2-* V V, xadd K maxlen|minid N 2-* V V, \
+     xtrim K maxlen = N ? limit N, xtrim K minid I, xdel K I ? I, xlen K, xrange|xrevrange K B B ? count N, \
+     xsetid K I ? entriesadded C ? maxdeletedid I, xread count N streams K I, xread block 0|-1|x streams K K I I, \
+     xgroup create K G 0|0|$ ? mkstream ? entriesread C, xgroup create|setid K G I ? entriesread C, xgroup destroy K h, \
+     xgroup createconsumer|delconsumer K G U, xreadgroup group G U count C streams K >, xreadgroup group G U streams K K > >, \
+     xreadgroup group G U noack streams K >, xreadgroup group G U streams K I, xack K G I ? I, xpending K G, \
+     xpending K G B B N ? U, xpending K G idle 0|500000 - + 9, xinfo groups K, xinfo consumers K G, \
+     xclaim K G U 0|0|500000|x I I ? force|justid ? retrycount C ? idle 900000 ? lastid I, xinfo stream K ? full ? count N, \
+     xautoclaim K G U 0|0|500000 B ? count N ? justid",
+];
+const FOR_ALL: &str =
+    "del|type|exists|get|persist|pexpiretime K, set c x, rename K K, pexpireat K 4102444800000";
+const READS: [&str; 6] = [
+    "lrange K 0 -1",
+    "hgetall K",
+    "smembers K",
+    "zrange K 0 -1 withscores",
+    "xrange K - +",
+    "pexpiretime K",
+];
+
+fn words(word: &str) -> &str {
+    match word {
+        "K" => "a|a|a|b|b|c",
+        "V" => "a|b|c|1|2|10||a-value-that-is-too-long-to-be-inline",
+        "N" => "0|0|1|1|2|3|-1|-1|-2|-5|100|9223372036854775807|-9223372036854775807|x",
+        "C" => "0|1|2|3|-1|-3|20|x",
+        "F" => "0|1|2|-1|0.1|1.5|1e3|1e-7|1e25|inf|-inf|+3|nan|x|",
+        "W" => "1|2|0.5|inf|x",
+        "S" => "-inf|-inf|+inf|inf|0|1|(1|2|(2|(0.1|(inf|x",
+        "L" => "-|-|+|+|[a|(a|[b|(c|[|[10|x",
+        "T" => "0|1|0.5|0|-1|x",
+        "E" => "left|right|LEFT|RIGHT|x",
+        "Z" => "nx|xx|gt|lt|ch|incr",
+        "P" => "*|a*|?",
+        "I" => "0|0-1|1|1-1|2|2-0|2-1|2-2|2-3|$|-|x",
+        "B" => "-|-|+|+|0|1|2|2-1|(2-1|(2|(0-0|(-|x",
+        "G" => "g|g|g|h",
+        "U" => "u|v",
+        other => other,
+    }
+}
+
+fn command(forms: &str, chance: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
+    let forms: Vec<&str> = if chance.random_ratio(1, 15) {
+        FOR_ALL
+    } else {
+        forms
+    }
+    .split(", ")
+    .collect();
+    let mut command = Vec::new();
+    for word in forms.choose(chance).expect("a form").split(' ') {
+        match word {
+            "?" if chance.random_ratio(1, 3) => break,
+            "?" => {}
+            _ => command.push(
+                words(word)
+                    .split('|')
+                    .collect::<Vec<_>>()
+                    .choose(chance)
+                    .expect("a word")
+                    .as_bytes()
+                    .to_vec(),
+            ),
+        }
+    }
+    match chance.random_range(0..40) {
+        // Without its count, SPOP would remove another member than in Redis.
+        0 if command[0] != b"spop" => drop(command.pop()),
+        1 => command.push(b"x".to_vec()),
+        2 => command[0].make_ascii_uppercase(),
+        _ => {}
+    }
+    command
+}
+
+/// Takes the next reply from some lines. No value in these tests has a line end.
+fn next_reply<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let first = lines.next().expect("a reply");
+    let mut reply = vec![first];
+    match (&first[..1], first[1..].parse::<usize>()) {
+        ("$", Ok(_)) => reply.extend(lines.next()),
+        ("*" | "~", Ok(count)) => (0..count).for_each(|_| reply.extend(next_reply(lines))),
+        ("%", Ok(count)) => (0..2 * count).for_each(|_| reply.extend(next_reply(lines))),
+        _ => {}
+    }
+    reply
+}
+
+/// Removes from a reply what may differ: the order of a set, random members, times, and Redis' inner structure.
+fn comparable<'a>(name: &str, mut reply: Vec<&'a str>) -> Vec<&'a str> {
+    match name {
+        "smembers" | "sunion" | "sinter" | "sdiff" | "spop" | "sscan" => reply.sort_unstable(),
+        "srandmember" | "hrandfield" | "zrandmember" => reply
+            .retain(|line| line.starts_with(['*', '_']) || line.contains(' ') || *line == "$-1"),
+        "xpending" | "xinfo|stream" | "xinfo|consumers" => {
+            for at in 1..reply.len() {
+                // In a pending entry, the time comes before the number of deliveries.
+                let is_delivery = reply[at].starts_with(':')
+                    && reply.get(at + 1).is_some_and(|next| next.starts_with(':'));
+                if is_delivery
+                    || ["idle", "seen-time", "radix-tree-keys", "radix-tree-nodes"]
+                        .contains(&reply[at - 1])
+                {
+                    reply[at] = "";
+                }
+            }
+        }
+        _ => {}
+    }
+    reply
+}
+
+fn spec(command: &[Vec<u8>]) -> Option<&'static table::Spec> {
+    look_up(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()).ok()
+}
+
+fn snapshot(keyspace: &Keyspace) -> Vec<u8> {
+    keyspace.freeze().part(0, usize::MAX).0
+}
+
+/// Runs commands on Redis and on each keyspace, and asserts that the replies are the same.
+fn assert_same(
+    both: &mut Both,
+    keyspaces: &mut [Keyspace],
+    commands: &[Vec<Vec<u8>>],
+    tokens: &mut impl Iterator<Item = Option<usize>>,
+) {
+    // In a transaction, Redis does not wait either.
+    let blocks = |command: &[Vec<u8>]| spec(command).is_some_and(|spec| spec.may_block());
+    let requests = commands.iter().flat_map(|command| match blocks(command) {
+        true => [lines(&["multi"]), vec![command.clone()], lines(&["exec"])].concat(),
+        false => vec![command.clone()],
+    });
+    let theirs = String::from_utf8(both.theirs(&requests.collect::<Vec<_>>())).expect("text");
+    let theirs = theirs.replace("+OK\r\n+QUEUED\r\n*1\r\n", "");
+    let mut theirs = theirs.lines();
+    for (number, command) in commands.iter().enumerate() {
+        let name = spec(command).map_or("", |spec| spec.name);
+        let expected = comparable(name, next_reply(&mut theirs));
+        let request = match tokens
+            .next()
+            .flatten()
+            .filter(|_| spec(command).is_some_and(|it| it.kind == Kind::Write))
+        {
+            Some(token) => [&lines(&[&format!("once {token}")])[0][..], command].concat(),
+            None => command.clone(),
+        };
+        for keyspace in &mut *keyspaces {
+            let ours = String::from_utf8(both.ours(keyspace, &request)).expect("text");
+            assert_eq!(
+                comparable(name, ours.lines().collect()),
+                expected,
+                "after\n{}",
+                shown(&commands[..=number])
+            );
+        }
+    }
+}
+
+/// In the middle of each sequence, a second keyspace starts from a snapshot. At the end, Redis is restored from a backup.
+pub(crate) fn compare(protocol: Protocol) {
+    let redis = Redis::start();
+    let mut both = Both::new(&redis, protocol);
+    let reads: Vec<_> = ["a", "b", "c"]
+        .iter()
+        .flat_map(|key| READS.map(|read| lines(&[&read.replace('K', key)])))
+        .flatten()
+        .collect();
+    for seed in 0..SEQUENCES {
+        let mut chance = Xoshiro256PlusPlus::seed_from_u64(2 * seed + protocol as u64);
+        let commands: Vec<_> = (0..COMMANDS)
+            .map(|_| command(FORMS[seed as usize % FORMS.len()], &mut chance))
+            .collect();
+        let mut tokens = (0..).map(|token| chance.random_ratio(1, 4).then_some(token));
+        let mut keyspaces = [Keyspace::new(seed), Keyspace::new(0)];
+        let mut clock = keyspaces[0].clock();
+        clock.switch(LATEST_VERSION);
+        clock.go_on(now_ms());
+        keyspaces[0].set_clock(clock);
+        both.theirs(&lines(&["flushall"]));
+        let (first, second) = commands.split_at(COMMANDS / 2);
+        assert_same(&mut both, &mut keyspaces[..1], first, &mut tokens);
+        let items = snapshot(&keyspaces[0]);
+        keyspaces[1].take_in(&items).expect("a snapshot");
+        assert_same(
+            &mut both,
+            &mut keyspaces,
+            &[second, &reads].concat(),
+            &mut tokens,
+        );
+        assert_eq!(
+            snapshot(&keyspaces[0]),
+            snapshot(&keyspaces[1]),
+            "seed {seed}"
+        );
+
+        let mut backup = b"flushall\r\n".to_vec();
+        Export::begin(&keyspaces[0], 1 << 20)
+            .expect("few exports")
+            .write(&mut backup)
+            .expect("memory");
+        let restored = String::from_utf8(redis.answers(&backup)).expect("text");
+        assert!(!restored.contains("\n-"), "seed {seed}: {restored}");
+        assert_same(&mut both, &mut keyspaces, &reads, &mut tokens);
+    }
+}
+
+/// Compares the replies to `COMMAND INFO`. XADD is left out, because Redis adds a note to the description of its key.
+pub(crate) fn compare_the_table() {
+    let redis = Redis::start();
+    let typed = table::all()
+        .iter()
+        .filter(|it| it.is_typed() && !["xadd", "xgroup", "xinfo"].contains(&it.name));
+    let commands: Vec<_> = typed
+        .flat_map(|it| lines(&[&format!("command info {}", it.name)]))
+        .collect();
+    assert_same(
+        &mut Both::new(&redis, Protocol::Resp3),
+        &mut [Keyspace::new(0)],
+        &commands,
+        &mut std::iter::empty(),
+    );
+}
