@@ -11,6 +11,7 @@
 
 #[path = "../../tests/server/addresses.rs"]
 mod addresses;
+mod collections;
 mod grpc;
 mod language;
 mod large;
@@ -60,6 +61,9 @@ fn main() {
         if wants("pipeline") {
             pipelines(&mut systems, duration, &mut table);
         }
+    }
+    if wants("pipeline") {
+        collections::measure(duration, &mut table);
     }
     if wants("outage") {
         outage::measure(&mut start(&[Kind::Leasekv, Kind::Etcd]), &mut table);

@@ -211,10 +211,20 @@ impl System {
     /// Runs a load on the leader. If a request fails, for instance because the leader has changed, this is printed
     /// and the load is repeated.
     pub(crate) fn load(&mut self, load: &Load) -> Measured {
+        let kind = self.kind;
+        self.load_with(load, || kind.language())
+    }
+
+    /// Like [`System::load`], but `language` encodes the requests.
+    pub(crate) fn load_with(
+        &mut self,
+        load: &Load,
+        language: impl Fn() -> Box<dyn Language>,
+    ) -> Measured {
         for _ in 0..5 {
             let address = self.addresses[self.leader()];
             let before = self.processor_time();
-            match load::run(load, address, || self.kind.language()) {
+            match load::run(load, address, &language) {
                 Err(problem) => println!("{}, and once more: {problem}", self.kind.name()),
                 Ok(mut measured) => {
                     // The processor time includes the warm-up, so the number of requests must include it, too.

@@ -1,0 +1,93 @@
+//! Measures pipelines of commands that add elements to hashes, sorted sets, lists and sets.
+//!
+//! Each request adds a new element to one of 100 collections, because Redis neither logs nor syncs a command that
+//! changes nothing. The collections grow all the time, so each measurement has new servers.
+
+use std::time::Duration;
+
+use crate::language::{Answer, Language, VALUE};
+use crate::load::{Load, Measured, Until};
+use crate::resp::Resp;
+use crate::systems::{Kind, System};
+use crate::table::Table;
+use crate::{ROUNDS, figures};
+
+/// The number of different elements: all that [`crate::language::key`] can return.
+const ELEMENTS: u64 = 1_000_000_000_000;
+
+/// A command that replaces `SET` in a load. The load's keys are the fields or members.
+#[derive(Clone, Copy)]
+enum Add {
+    Hash,
+    SortedSet,
+    List,
+    Set,
+}
+
+impl Language for Add {
+    fn open(&mut self, _: &mut Vec<u8>) {}
+
+    fn put(&mut self, element: &[u8], to: &mut Vec<u8>) {
+        let (key, score) = (&element[14..], &element[8..14]);
+        let (command, arguments): (&[u8], &[&[u8]]) = match self {
+            Add::Hash => (
+                b"*4\r\n$4\r\nHSET",
+                &[b"$2", key, b"$16", element, b"$256", &VALUE],
+            ),
+            Add::SortedSet => (
+                b"*4\r\n$4\r\nZADD",
+                &[b"$2", key, b"$6", score, b"$16", element],
+            ),
+            Add::List => (b"*3\r\n$5\r\nLPUSH", &[b"$2", key, b"$256", &VALUE]),
+            Add::Set => (b"*3\r\n$4\r\nSADD", &[b"$2", key, b"$16", element]),
+        };
+        for line in [command].iter().chain(arguments) {
+            to.extend_from_slice(line);
+            to.extend_from_slice(b"\r\n");
+        }
+    }
+
+    fn get(&mut self, _: &[u8], _: &mut Vec<u8>) {
+        unreachable!("the load only writes");
+    }
+
+    fn answer(&mut self, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>) {
+        Resp.answer(input, output)
+    }
+}
+
+pub(crate) fn measure(duration: Duration, table: &mut Table) {
+    let load = Load {
+        is_put: true,
+        connections: 64,
+        pipeline: 16,
+        keys: ELEMENTS,
+        until: Until::Over(duration),
+    };
+    for (name, add) in [
+        ("HSET", Add::Hash),
+        ("ZADD", Add::SortedSet),
+        ("LPUSH", Add::List),
+        ("SADD", Add::Set),
+    ] {
+        let mut rounds = vec![(Kind::Leasekv, Vec::new()), (Kind::RedisSynced, Vec::new())];
+        rounds.retain(|(kind, _)| kind.is_installed());
+        for _ in 0..ROUNDS {
+            for (kind, measured) in &mut rounds {
+                measured.push(System::start(*kind).load_with(&load, || Box::new(add)));
+            }
+        }
+        let medians = rounds
+            .iter()
+            .map(|(kind, all)| (*kind, Measured::median(all)));
+        let all: Vec<_> = medians.collect();
+        let what = format!("{name}/s, 64 connections, pipelines of 16");
+        let rates = figures(&all, |it| it.per_second);
+        table.at_least(&what, &rates, &[(Kind::RedisSynced, 0.5)]);
+        table.plain("  p99 of a pipeline, ms", &figures(&all, |it| it.tail_ms));
+        table.plain(
+            "  processor time a command, µs",
+            &figures(&all, |it| it.cost_us),
+        );
+    }
+}
