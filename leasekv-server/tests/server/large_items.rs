@@ -25,7 +25,7 @@ fn write(cluster: &Cluster, length: usize) {
     assert_eq!(appended, Value::Integer(length as i64));
 }
 
-/// Writes a list with as many one-byte elements as are accepted, and returns its length.
+/// Writes a list of one-byte elements that is longer than earlier versions of the log allow, and returns its length.
 fn write_list(cluster: &Cluster) -> i64 {
     let some = 200_000;
     let words: Vec<&str> = ["RPUSH", "list"]
@@ -33,7 +33,10 @@ fn write_list(cluster: &Cluster) -> i64 {
         .chain(std::iter::repeat_n("e", some))
         .collect();
     let mut length = 0;
-    while let Value::Integer(more) = cluster.insist(&words) {
+    while length * 5 <= MOST_BYTES as i64 {
+        let Value::Integer(more) = cluster.insist(&words) else {
+            panic!("refused after {length} elements");
+        };
         length = more;
     }
     assert!(length > 3_000_000, "{length}");
@@ -43,7 +46,9 @@ fn write_list(cluster: &Cluster) -> i64 {
 #[test]
 fn keys_of_any_size_survive_snapshots_transfers_and_restarts() {
     let mut cluster = Cluster::start(3, &[]);
-    assert_eq!(cluster.insist(&["SET", "first", "1"]), Value::ok());
+    wait_until("the log has switched", || {
+        (cluster.insist(&["HMSET", "first", "a", "1"]) == Value::ok()).then_some(())
+    });
     let late = (cluster.leader() + 1) % 3;
     cluster.kill(late);
     let elements = write_list(&cluster);

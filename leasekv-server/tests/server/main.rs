@@ -8,6 +8,7 @@ mod cluster;
 mod operator;
 
 mod backup;
+mod blocking;
 mod clients;
 mod crashes;
 mod databases;
@@ -19,6 +20,7 @@ mod members;
 mod moving;
 mod operating;
 mod pipelines;
+mod reference;
 mod scripts;
 mod sentinel;
 mod serving;

@@ -160,16 +160,25 @@ fn subscriptions_have_limits() {
     let cluster = Cluster::start(1, &[]);
     let mut client = cluster.client(0);
     let refused = Value::Error(
-        "ERR a client can subscribe to up to 100 channels with names of up to 100 bytes".to_owned(),
+        "ERR a client can subscribe to up to 100000 channels with names of up to 4096 bytes"
+            .to_owned(),
     );
-    assert_eq!(client.ask(&["SUBSCRIBE", &"x".repeat(101)]), refused);
-    for number in 0..100 {
-        let reply = client.ask(&["SUBSCRIBE", &number.to_string()]);
+    assert_eq!(client.ask(&["SUBSCRIBE", &"x".repeat(4_097)]), refused);
+    let names: Vec<String> = (0..100_000).map(|number| number.to_string()).collect();
+    let words: Vec<&str> = ["SUBSCRIBE"]
+        .into_iter()
+        .chain(names.iter().map(String::as_str))
+        .collect();
+    client
+        .send(&crate::client::request(&words))
+        .expect("a connection");
+    for _ in &names {
+        let reply = client.read().expect("a reply");
         assert!(matches!(reply, Value::List(_)), "{reply:?}");
     }
     assert_eq!(client.ask(&["PSUBSCRIBE", "x"]), refused);
     let again = ["subscribe", "5"].map(Value::bulk);
-    let again = [&again[..], &[Value::Integer(100)]].concat();
+    let again = [&again[..], &[Value::Integer(100_000)]].concat();
     assert_eq!(client.ask(&["SUBSCRIBE", "5"]), Value::List(again));
 }
 

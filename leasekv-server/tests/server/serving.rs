@@ -109,9 +109,9 @@ fn a_client_introduces_itself_in_either_protocol() {
         refused,
         Value::Error("NOPROTO unsupported protocol version".to_owned())
     );
-    let unknown = client.ask(&["HGETALL", "a"]).text();
+    let unknown = client.ask(&["GEOPOS", "a"]).text();
     assert!(
-        unknown.starts_with("ERR unknown command 'HGETALL'"),
+        unknown.starts_with("ERR unknown command 'GEOPOS'"),
         "{unknown}"
     );
     assert_eq!(client.ask(&["SELECT", "0"]), Value::ok());

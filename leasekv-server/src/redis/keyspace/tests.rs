@@ -628,3 +628,130 @@ fn scripts_wait_for_the_second_version_of_the_log() {
         assert!(find(name.as_bytes()).expect("a command").version > clock::FIRST_VERSION);
     }
 }
+
+/// An empty keyspace with a version of the log's contents.
+fn of_version(version: u32) -> Keyspace {
+    let mut keyspace = after(&[]);
+    let mut clock = keyspace.clock();
+    clock.switch(version);
+    keyspace.set_clock(clock);
+    keyspace
+}
+
+/// A keyspace with a collection of each type, each of which has `len` elements.
+fn with_collections(len: usize) -> Keyspace {
+    let mut keyspace = of_version(clock::TYPES_VERSION);
+    for number in 0..len {
+        for form in [
+            "lpush l element-N",
+            "hset h N N",
+            "sadd e member-N",
+            "zadd z N member-N",
+            "xadd x * a N",
+        ] {
+            run(&mut keyspace, &form.replace('N', &number.to_string()));
+        }
+    }
+    for line in [
+        "xgroup create x g 0",
+        "xreadgroup group g u streams x >",
+        "expire h 100",
+    ] {
+        assert!(!run(&mut keyspace, line).starts_with('-'));
+    }
+    keyspace
+}
+
+#[test]
+fn large_collections_are_split_among_the_parts_of_a_snapshot() {
+    let mut first = with_collections(20_000);
+    let small = parts(&first, 1);
+    assert!(small.iter().all(|part| part.len() < 70_000));
+    assert_eq!(small.concat(), parts(&first, usize::MAX).concat());
+    let mut second = taken_in(&small).expect("a snapshot");
+    // The trees now have different shapes, on which no result may depend.
+    for line in [
+        "spop e 100",
+        "zremrangebylex z [member-3 [member-5",
+        "ltrim l 77 -99",
+        "hscan h 0",
+        "xautoclaim x g v 0 0",
+        "ttl h",
+    ] {
+        assert_eq!(run(&mut first, line), run(&mut second, line), "{line}");
+    }
+    assert_eq!(parts(&first, 1), parts(&second, 1));
+    check(&second);
+}
+
+#[test]
+fn changing_or_removing_a_large_shared_collection_takes_little_work() {
+    let mut keyspace = with_collections(20_000);
+    let _snapshot = keyspace.freeze();
+    for line in [
+        "lpop l",
+        "hset h 7 x",
+        "spop e",
+        "zincrby z 500 member-7",
+        "xtrim x maxlen 5",
+        "ltrim l 0 3",
+        "zremrangebyrank z 1 -1",
+        "del l h e z x",
+    ] {
+        let counted =
+            allocation_counter::measure(|| assert!(!run(&mut keyspace, line).starts_with('-')));
+        assert!(counted.bytes_total < 50_000, "{line}: {counted:?}");
+    }
+}
+
+#[test]
+fn a_scan_returns_each_member_that_stays_in_a_changing_set() {
+    let mut keyspace = with_collections(2_000);
+    let (mut cursor, mut seen) = ("0".to_owned(), Vec::new());
+    loop {
+        let reply = run(&mut keyspace, &format!("sscan e {cursor} match member-*"));
+        seen.extend(
+            reply
+                .split(' ')
+                .filter_map(|word| word.strip_prefix("member-")?.parse::<usize>().ok()),
+        );
+        cursor = reply.split(' ').nth(2).expect("a cursor").to_owned();
+        run(&mut keyspace, &format!("sadd e {cursor}"));
+        if cursor == "0" {
+            break;
+        }
+    }
+    seen.sort_unstable();
+    assert!(seen.into_iter().eq(0..2_000));
+}
+
+#[test]
+fn damaged_collections_in_a_snapshot_are_refused_or_usable() {
+    let whole = parts(&with_collections(2), usize::MAX).concat();
+    let mut refused = 0;
+    for (at, byte) in (0..whole.len()).flat_map(|at| [0, 1, 127, 255].map(|byte| (at, byte))) {
+        let mut bytes = whole.clone();
+        bytes[at] = byte;
+        let Ok(mut keyspace) = taken_in(&[bytes]) else {
+            refused += 1;
+            continue;
+        };
+        for line in [
+            "xinfo stream x full",
+            "xadd x * a b",
+            "zpopmin z",
+            "hgetall h",
+        ] {
+            run(&mut keyspace, line);
+        }
+        check(&keyspace);
+    }
+    assert!(refused > 100);
+}
+
+#[test]
+fn a_script_creates_no_hash_in_a_log_that_older_members_read() {
+    let script = "eval return(redis.call('hset','h',1,1)) 0";
+    assert!(run(&mut of_version(2), script).contains("needs an upgrade"));
+    assert_eq!(run(&mut of_version(3), script), ":1");
+}

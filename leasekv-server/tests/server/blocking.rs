@@ -1,0 +1,174 @@
+//! Tests of blocking commands and of messages to subscribers.
+
+use crate::client::{Client, Value, request};
+use crate::cluster::{Cluster, wait_until};
+
+fn list(words: &[&str]) -> Value {
+    Value::List(words.iter().map(|word| Value::bulk(word)).collect())
+}
+
+fn ask(client: &mut Client, line: &str) -> Value {
+    client.ask(&line.split(' ').collect::<Vec<_>>())
+}
+
+/// Starts a cluster whose log has all commands, and connects to its leader.
+fn start(count: usize) -> (Cluster, Client) {
+    let cluster = Cluster::start(count, &[]);
+    wait_until("the log has switched", || {
+        (cluster.insist(&["LPOP", "none"]) == Value::Null).then_some(())
+    });
+    let client = cluster.leaders_client();
+    (cluster, client)
+}
+
+fn await_blocked(cluster: &Cluster, count: usize) {
+    let line = format!("blocked_clients:{count}\r");
+    wait_until(&line, || {
+        ask(&mut cluster.leaders_client(), "INFO clients")
+            .text()
+            .contains(&line)
+            .then_some(())
+    });
+}
+
+/// Sends each text on a connection of its own, and waits until that is blocked.
+fn block<const N: usize>(cluster: &Cluster, texts: [&str; N]) -> [Client; N] {
+    std::array::from_fn(|number| {
+        let mut client = cluster.leaders_client();
+        client
+            .send(format!("{}\r\n", texts[number]).as_bytes())
+            .expect("a connection");
+        await_blocked(cluster, number + 1);
+        client
+    })
+}
+
+fn reply(client: &mut Client) -> Value {
+    client.read().expect("a reply")
+}
+
+#[test]
+fn elements_go_to_the_clients_that_have_waited_longest() {
+    let (cluster, mut client) = start(1);
+    let [mut first, mut second, mut third] = block(
+        &cluster,
+        ["BLPOP a b 0", "BLMOVE b c LEFT LEFT 0", "BRPOP c b 0"],
+    );
+    // The first client is woken for both keys, but takes only one element.
+    client
+        .send(b"MULTI\r\nRPUSH b 2\r\nRPUSH a 1\r\nEXEC\r\n")
+        .expect("a connection");
+    assert_eq!(reply(&mut first), list(&["a", "1"]));
+    assert_eq!(reply(&mut second), Value::bulk("2"));
+    assert_eq!(reply(&mut third), list(&["c", "2"]));
+}
+
+#[test]
+fn requests_after_a_blocked_one_wait_for_its_reply_or_timeout() {
+    let (cluster, mut client) = start(1);
+    let [mut worker] = block(&cluster, ["BZPOPMIN z 0\r\nBLPOP a 0.01\r\nRPUSH a 1"]);
+    assert_eq!(ask(&mut client, "EXISTS a"), Value::Integer(0));
+    ask(&mut client, "ZADD z 5 job");
+    assert_eq!(
+        [(); 3].map(|()| reply(&mut worker)),
+        [list(&["z", "job", "5"]), Value::Null, Value::Integer(1)]
+    );
+}
+
+#[test]
+fn nothing_is_popped_for_a_client_that_has_gone() {
+    let (cluster, mut client) = start(1);
+    drop(block(&cluster, ["BLPOP a 0", "BLPOP a 0\r\nPING"]));
+    await_blocked(&cluster, 0);
+    ask(&mut client, "RPUSH a 1");
+    assert_eq!(ask(&mut client, "LPOP a"), Value::bulk("1"));
+}
+
+#[test]
+fn an_entry_reaches_each_reader_and_one_consumer_of_each_group() {
+    let (cluster, mut client) = start(1);
+    for line in [
+        "XADD s 1 old 1",
+        "XGROUP CREATE s g $",
+        "XGROUP CREATE s h $",
+    ] {
+        ask(&mut client, line);
+    }
+    let [served @ .., mut left] = block(
+        &cluster,
+        [
+            "XREADGROUP GROUP g u BLOCK 0 STREAMS s >",
+            "XREADGROUP GROUP h u BLOCK 0 STREAMS s >",
+            "XREAD BLOCK 0 STREAMS s $",
+            "XREAD BLOCK 0 STREAMS s $",
+            "XREADGROUP GROUP g v BLOCK 0 STREAMS s >",
+        ],
+    );
+    ask(&mut client, "XADD s 2 new 2");
+    let new = ask(&mut client, "XREAD STREAMS s 1");
+    for mut reader in served {
+        assert_eq!(reply(&mut reader), new);
+    }
+    await_blocked(&cluster, 1);
+    ask(&mut client, "FLUSHALL");
+    assert!(matches!(reply(&mut left), Value::Error(_)));
+}
+
+#[test]
+fn a_leader_that_stops_ends_the_waits_of_its_clients() {
+    let (mut cluster, _) = start(3);
+    let [mut worker] = block(&cluster, ["BLPOP a 0"]);
+    assert!(cluster.terminate(cluster.leader()).success());
+    assert!(worker.is_closed());
+    cluster.insist(&["RPUSH", "a", "1"]);
+    assert_eq!(cluster.insist(&["BLPOP", "a", "0"]), list(&["a", "1"]));
+}
+
+#[test]
+fn messages_reach_the_subscribers_at_all_members_also_under_the_next_leader() {
+    let (mut cluster, mut client) = start(3);
+    let mut subscribers = vec![];
+    for place in 0..3 {
+        let mut subscriber = cluster.client(place);
+        wait_until("it has caught up", || {
+            (!ask(&mut subscriber, "INFO")
+                .text()
+                .contains("state_age_ms:-1"))
+            .then_some(())
+        });
+        ask(&mut subscriber, "PSUBSCRIBE news.*");
+        subscribers.push(subscriber);
+    }
+    assert_eq!(ask(&mut client, "PUBLISH news.a 1"), Value::Integer(1));
+    assert_eq!(
+        ask(
+            &mut client,
+            "EVAL return(redis.call('publish','news.a',2)) 0"
+        ),
+        Value::Integer(0)
+    );
+    let expect = |all: &mut [Client], text| {
+        all.iter_mut()
+            .for_each(|it| assert_eq!(reply(it), list(&["pmessage", "news.*", "news.a", text])))
+    };
+    expect(&mut subscribers, "1");
+    expect(&mut subscribers, "2");
+    let leader = cluster.leader();
+    cluster.kill(leader);
+    subscribers.remove(leader);
+    cluster.insist(&["PUBLISH", "news.a", "3"]);
+    expect(&mut subscribers, "3");
+}
+
+#[test]
+fn a_subscriber_that_does_not_read_is_disconnected() {
+    let (cluster, mut client) = start(1);
+    let mut subscriber = cluster.leaders_client();
+    ask(&mut subscriber, "SUBSCRIBE news");
+    let publish = request(&["PUBLISH", "news", &"x".repeat(1 << 20)]);
+    let received = (0..100).take_while(|_| {
+        client.send(&publish).expect("a connection");
+        reply(&mut client) == Value::Integer(1)
+    });
+    assert!((32..100).contains(&received.count()));
+}
