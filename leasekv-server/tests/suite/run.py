@@ -1,0 +1,178 @@
+#!/usr/bin/env python3
+"""Runs the test suite of Redis 7.0.15 against a single leasekv-server. See docs/redis-suite.md."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+
+TYPES = ["string", "incr", "list", "list-2", "list-3", "hash", "set", "zset", "stream", "stream-cgroups"]
+KEYS = ["keyspace", "expire", "scan", "multi", "pubsub", "scripting"]
+SERVER = ["protocol", "quit", "other", "lazyfree", "info-command", "introspection", "introspection-2"]
+UNITS = [f"type/{name}" for name in TYPES] + KEYS + SERVER
+OPTIONS = ["--singledb", "--ignore-encoding", "--ignore-digest", "--durable", "--tags", "-needs:debug -needs:repl"]
+HOST = "127.0.0.1"
+WANTED_SHARE = 0.95
+# The longest time for the server's start or for one test, in seconds.
+PATIENCE = 600
+
+
+@dataclass
+class Results:
+    """The results of one or more units."""
+
+    passed: int = 0
+    # The name and message of each failed test.
+    failed: list[str] = field(default_factory=list)
+    # The missing command and the name of each excluded test.
+    excluded: list[tuple[str, str]] = field(default_factory=list)
+    # Errors outside of tests, after which an unknown number of tests has not run.
+    aborts: list[str] = field(default_factory=list)
+
+    def add(self, other: Results) -> None:
+        self.passed += other.passed
+        self.failed += other.failed
+        self.excluded += other.excluded
+        self.aborts += other.aborts
+
+    def row(self, name: str) -> str:
+        return f"{name:20}{self.passed:9}{len(self.failed):9}{len(self.excluded):9}"
+
+
+def missing_command(refusal: str) -> str | None:
+    """Returns the command or setting that the server lacks, according to its error reply."""
+    if match := re.search(r"unknown command '(\w+)'", refusal):
+        return match[1].upper()
+    if match := re.search(r"unknown subcommand '(.*?)'.* Try (\w+) HELP", refusal):
+        return f"{match[2]} {match[1].upper()}"
+    if match := re.search(r"CONFIG SET - '(.*?)'", refusal):
+        return f"CONFIG SET {match[1]}"
+    return None
+
+
+def parse(unit: str, lines: list[str]) -> Results:
+    """Counts the results that hooks.tcl has recorded."""
+    results = Results()
+    running: list[str] = []  # Tests may be nested.
+    for line in lines:
+        status, text, refusal = line.split("\t")
+        if status == "testing":
+            running.append(text)
+        elif status == "ok":
+            running.pop()
+            results.passed += 1
+        elif status == "err" and running:
+            name = running.pop()
+            if command := missing_command(refusal):
+                results.excluded.append((command, f"{unit}: {name}"))
+            else:
+                results.failed.append(text)
+        elif status in ("err", "exception"):
+            results.aborts.append(f"{unit}: {text}")
+        elif status == "done":
+            return results
+    results.aborts.append(f"{unit} has not finished; running tests: {running}")
+    return results
+
+
+@contextlib.contextmanager
+def started(command: list[str], directory: Path) -> Iterator[subprocess.Popen[bytes]]:
+    """Starts a program, and kills it and its children at the end."""
+    environment = {**os.environ, "RUST_LOG": "error"}
+    environment.pop("LEASEKV_PASSWORD", None)
+    with subprocess.Popen(
+        command, cwd=directory, env=environment, stdout=subprocess.DEVNULL, start_new_session=True
+    ) as process:
+        try:
+            yield process
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+def free_port() -> int:
+    with socket.create_server((HOST, 0)) as listener:
+        return int(listener.getsockname()[1])
+
+
+def wait_until_listening(server: subprocess.Popen[bytes], port: int) -> None:
+    deadline = time.monotonic() + PATIENCE
+    while server.poll() is None and time.monotonic() < deadline:
+        with contextlib.suppress(ConnectionError), socket.create_connection((HOST, port)):
+            return
+        time.sleep(0.05)
+    sys.exit("the server has not started")
+
+
+def run_unit(source: Path, program: Path, unit: str) -> Results:
+    """Runs one unit in a copy of the suite, against a new server."""
+    with tempfile.TemporaryDirectory() as name:
+        directory = Path(name)
+        shutil.copytree(source / "tests", directory / "tests")
+        # The suite loads this file after its other support files.
+        with (directory / "tests/support/util.tcl").open("a") as support:
+            support.write(Path(__file__).with_name("hooks.tcl").read_text())
+        recorded = directory / "results"
+        recorded.touch()
+        port = free_port()
+        command = ["tclsh", "tests/test_helper.tcl", "--host", HOST, "--port", str(port), *OPTIONS]
+        command += ["--timeout", str(PATIENCE), "--single", f"unit/{unit}"]
+        with started([str(program), "--data", "data", "--listen", f"{HOST}:{port}"], directory) as server:
+            wait_until_listening(server, port)
+            with started(command, directory) as suite:
+                suite.wait()
+            results = parse(unit, recorded.read_text().splitlines())
+            if server.poll() is not None:
+                results.aborts.append(f"{unit}: the server has ended with status {server.returncode}")
+            return results
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("source", type=Path, help="the directory with Redis' source")
+    parser.add_argument("server", type=Path, help="the program leasekv-server")
+    parser.add_argument("units", nargs="*", default=UNITS, help="units such as type/hash or expire (default: all)")
+    parser.add_argument("--list-excluded", action="store_true", help="print the name of each excluded test")
+    arguments = parser.parse_args()
+    for path in [arguments.server, *(arguments.source / f"tests/unit/{unit}.tcl" for unit in arguments.units)]:
+        if not path.is_file():
+            parser.error(f"{path}: no such file")
+    if not shutil.which("tclsh"):
+        parser.error("tclsh is not installed")
+
+    total = Results()
+    print(f"{'unit':20}{'passed':>9}{'failed':>9}{'excluded':>9}")
+    for unit in arguments.units:
+        results = run_unit(arguments.source, arguments.server.resolve(), unit)
+        print(results.row(unit), flush=True)
+        total.add(results)
+    print(total.row("total"), end="\n\n")
+    for command, count in Counter(command for command, _ in total.excluded).most_common():
+        print(f"excluded: {count} without {command}")
+        for needed, name in total.excluded:
+            if arguments.list_excluded and needed == command:
+                print(f"    {name}")
+    for text in total.failed:
+        print(f"failed: {text}")
+    for text in total.aborts:
+        print(f"aborted: {text}")
+    share = total.passed / max(1, total.passed + len(total.failed))
+    print(f"\n{share:.1%} passed, wanted {WANTED_SHARE:.0%}" + ("; the run is incomplete" if total.aborts else ""))
+    return 0 if share >= WANTED_SHARE and not total.aborts else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
