@@ -669,6 +669,9 @@ fn large_collections_are_split_among_the_parts_of_a_snapshot() {
     assert!(small.iter().all(|part| part.len() < 70_000));
     assert_eq!(small.concat(), parts(&first, usize::MAX).concat());
     let mut second = taken_in(&small).expect("a snapshot");
+    // The next entry begins by setting the clock.
+    first.set_time(1_000_001);
+    second.set_time(1_000_001);
     // The trees now have different shapes, on which no result may depend.
     for line in [
         "spop e 100",
