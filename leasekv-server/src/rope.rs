@@ -13,6 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// The maximum number of elements in a leaf, and of children in a branch.
 const MAX_WIDTH: usize = 32;
 
+/// The memory for a typical element without its texts, in bytes.
+pub const ELEMENT_BYTES: usize = 32;
+
 /// An element of a rope. Cloning it must be cheap.
 pub trait Element: Clone + Send + Sync + 'static {
     /// The length of the texts in the element, in bytes.
@@ -93,7 +96,7 @@ impl<T: Element> Rope<T> {
 
     /// The approximate memory that the rope takes, in bytes.
     pub fn memory(&self) -> usize {
-        self.bytes() + self.len() * size_of::<T>()
+        self.bytes() + self.len() * ELEMENT_BYTES
     }
 
     /// The element at a position; `None` beyond the end.

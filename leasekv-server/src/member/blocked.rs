@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::replies::Connection;
+use super::replies::{Connection, Replies};
 use super::requests::{Packed, Request};
 use crate::redis::keyspace::waiting::{KeyMark, Wait};
 use crate::redis::{Keyspace, unpack};
@@ -109,8 +109,9 @@ impl Blocked {
     }
 
     /// Takes out as many requests as may now find something, in the order of their turns.
-    pub(super) fn take_ready(&mut self, keyspace: &Keyspace) -> Vec<Packed> {
-        let mut ready = BTreeSet::new();
+    /// Those that can never find anything get an error.
+    pub(super) fn take_ready(&mut self, keyspace: &Keyspace, replies: &mut Replies) -> Vec<Packed> {
+        let (mut ready, mut failed) = (BTreeSet::new(), BTreeMap::new());
         for key in std::mem::take(&mut self.changed) {
             let (mut woken, mut unserved) = (0, None);
             for (_, turn) in self.by_key.range((key, 0)..=(key, Turn::MAX)) {
@@ -120,14 +121,21 @@ impl Blocked {
                     continue;
                 }
                 let (args, _) = unpack(&wait.request).expect("it was packed here");
-                match keyspace.supply(request.spec, &args) > woken {
-                    true => {
+                match keyspace.supply(request.spec, &args) {
+                    Ok(supply) if supply > woken => {
                         woken += usize::from(request.writes());
                         ready.insert(*turn);
                     }
-                    false => unserved = Some(&wait.request),
+                    Ok(_) => unserved = Some(&wait.request),
+                    Err(error) => drop(failed.insert(*turn, (*request, error))),
                 }
             }
+        }
+        for (turn, (request, error)) in failed {
+            self.remove(turn);
+            replies.add(request.connection, request.protocol, |reply| {
+                reply.error(&error)
+            });
         }
         ready
             .into_iter()

@@ -449,7 +449,10 @@ impl Member {
         self.store.install_snapshot(&mut self.consensus);
         self.follow_leadership();
         self.apply();
-        let ready = self.requests.blocked.take_ready(&self.store.keyspace);
+        let ready = self
+            .requests
+            .blocked
+            .take_ready(&self.store.keyspace, &mut self.requests.replies);
         self.wake(ready);
         self.requests.give_up(self.consensus.now(), &self.options);
         self.tend_configuration();

@@ -212,6 +212,18 @@ fn list(filter: &[&[u8]], reply: &mut Reply) {
         {
             Box::new(|spec| matches(&pattern.to_ascii_lowercase(), spec.name.as_bytes()))
         }
+        [filter, by, name]
+            if filter.eq_ignore_ascii_case(b"filterby") && by.eq_ignore_ascii_case(b"aclcat") =>
+        {
+            Box::new(|spec| {
+                words(spec.categories).any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+            })
+        }
+        [filter, by, _]
+            if filter.eq_ignore_ascii_case(b"filterby") && by.eq_ignore_ascii_case(b"module") =>
+        {
+            Box::new(|_| false)
+        }
         _ => return reply.error(&Error::SYNTAX),
     };
     reply.array(SPECS.iter().filter(&is_wanted).count());

@@ -185,7 +185,9 @@ pub struct Spec {
 /// # Panics
 /// If `args` is empty.
 pub fn look_up(args: &[&[u8]]) -> Result<&'static Spec, Error> {
-    let spec = find(args[0]).ok_or_else(|| Error::unknown_command(args))?;
+    let spec = find(args[0])
+        .filter(|spec| !spec.is_subcommand())
+        .ok_or_else(|| Error::unknown_command(args))?;
     let spec = match args.get(1) {
         Some(second) if spec.has_subcommands() => (spec
             .subcommands()
@@ -418,6 +420,7 @@ mod tests {
         };
         assert_eq!(name("Get a"), Ok("get"));
         assert_eq!(name("CLIENT SetName a"), Ok("client|setname"));
+        assert!(name("client|id x").is_err());
         assert_eq!(name("command"), Ok("command"));
         let error = |text: &str| Err(text.to_owned());
         assert_eq!(

@@ -249,7 +249,7 @@ pub(crate) fn compare_the_table() {
     let redis = Redis::start();
     let typed = table::all()
         .iter()
-        .filter(|it| it.is_typed() && !["xadd", "xgroup", "xinfo"].contains(&it.name));
+        .filter(|it| it.is_typed() && !["memory", "xadd", "xgroup", "xinfo"].contains(&it.name));
     let commands: Vec<_> = typed
         .flat_map(|it| lines(&[&format!("command info {}", it.name)]))
         .collect();

@@ -111,7 +111,7 @@ fn an_entry_reaches_each_reader_and_one_consumer_of_each_group() {
     }
     await_blocked(&cluster, 1);
     ask(&mut client, "FLUSHALL");
-    assert!(matches!(reply(&mut left), Value::Error(_)));
+    assert!(reply(&mut left).text().starts_with("UNBLOCKED "));
 }
 
 #[test]

@@ -54,7 +54,7 @@ fn keys_of_any_size_survive_snapshots_transfers_and_restarts() {
     let elements = write_list(&cluster);
     lengths().into_iter().for_each(|it| write(&cluster, it));
     // These writes make the log long enough for a snapshot to be stored.
-    for _ in 0..14 {
+    for _ in 0..16 {
         write(&cluster, MOST_BYTES);
     }
     cluster.restart(late);

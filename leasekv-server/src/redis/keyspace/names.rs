@@ -1,6 +1,6 @@
 //! The commands that find, delete and rename keys of any type.
 
-use super::arguments::is;
+use super::arguments::{integer, is};
 use super::items::Items;
 use super::limits::Outcome;
 use crate::redis::errors::Error;
@@ -49,5 +49,19 @@ pub(crate) fn type_of(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outco
             .get(args[1])
             .map_or("none", |item| item.value().type_name()),
     );
+    Ok(())
+}
+
+/// MEMORY USAGE. It needs no samples, because each collection knows its size.
+pub(crate) fn usage(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    match args[3..] {
+        [] => {}
+        [word, count] if is(word, "samples") && integer(count)? >= 0 => {}
+        _ => return Err(Error::SYNTAX),
+    }
+    match items.get(args[2]) {
+        Some(item) => reply.count(item.bytes()),
+        None => reply.null(),
+    }
     Ok(())
 }

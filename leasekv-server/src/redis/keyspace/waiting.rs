@@ -9,6 +9,7 @@ use super::Keyspace;
 use super::arguments::timeout;
 use super::streams::reading::Reading;
 use crate::redis::database::split;
+use crate::redis::errors::Error;
 use crate::redis::packed::pack;
 use crate::redis::table::{Kind, Spec};
 use crate::redis::types::{List, SortedSet};
@@ -67,18 +68,21 @@ impl Keyspace {
     }
 
     /// The highest number of requests like this waiting one that would now find something.
-    pub fn supply(&self, spec: &Spec, args: &[&[u8]]) -> usize {
+    ///
+    /// # Errors
+    /// The reply to a request whose consumer group is gone.
+    pub fn supply(&self, spec: &Spec, args: &[&[u8]]) -> Result<usize, Error> {
         let (database, args) = split(args);
         let items = self.databases.get(database);
-        match spec.group {
-            "stream" => Reading::read(args).map_or(0, |reading| reading.supply(items)),
+        Ok(match spec.group {
+            "stream" => Reading::read(args)?.supply(items)?,
             "list" => sources(spec, args)
                 .map(|key| items.view::<List>(key).map_or(0, |it| it.len()))
                 .sum(),
             _ => sources(spec, args)
                 .map(|key| items.view::<SortedSet>(key).map_or(0, |it| it.len()))
                 .sum(),
-        }
+        })
     }
 
     /// The collections that have changed since the log's clock was last set. `None` stands for all keys.

@@ -14,7 +14,7 @@ pub(super) mod stream;
 mod table;
 mod text;
 
-use crate::rope::Rope;
+use crate::rope::{ELEMENT_BYTES, Rope};
 pub(super) use stream::Stream;
 pub(super) use table::{Field, Hash, Scored, Set, Slot, SortedSet, Table};
 pub(super) use text::Text;
@@ -87,7 +87,8 @@ impl Collection {
         }
     }
 
-    /// The approximate memory that the collection takes, in bytes.
+    /// The approximate memory that the collection takes, in bytes. Scripts can read it with MEMORY USAGE, so it must
+    /// be the same in all builds.
     pub(super) fn memory(&self) -> usize {
         /// The memory for the roots of the ropes.
         const ROOT_BYTES: usize = 160;
@@ -97,7 +98,7 @@ impl Collection {
                 Collection::Hash(hash) => hash.fields.slots().memory(),
                 Collection::Set(set) => set.slots().memory(),
                 Collection::SortedSet(set) => {
-                    set.scores().slots().memory() + set.len() * size_of::<Scored>()
+                    set.scores().slots().memory() + set.len() * ELEMENT_BYTES
                 }
                 Collection::Stream(stream) => stream.memory(),
             }

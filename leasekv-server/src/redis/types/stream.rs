@@ -153,8 +153,7 @@ impl Stream {
     }
 
     pub(super) fn memory(&self) -> usize {
-        size_of::<Stream>()
-            + self.entries.memory()
+        self.entries.memory()
             + self.groups.memory()
             + self.consumers.memory()
             + 2 * self.pending.memory()

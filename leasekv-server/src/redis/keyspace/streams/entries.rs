@@ -90,7 +90,10 @@ impl Options {
         };
         if self.is_approximate {
             count = count.min(self.limit.map_or(100 * BLOCK, or_all));
-            count -= if count < len { count % BLOCK } else { 0 };
+            if count < len {
+                let removed = (stream.past.added as usize).saturating_sub(len);
+                count = count.saturating_sub((removed + count) % BLOCK);
+            }
         }
         stream.entries.remove_range(0..count);
         count

@@ -96,10 +96,17 @@ impl<'a> Reading<'a> {
     }
 
     /// The number of requests like this one that would now get a reply other than null.
-    pub(crate) fn supply(&self, items: &Items) -> usize {
+    /// A reader of a group gets an error if the group is gone. Other readers wait for a new stream.
+    pub(crate) fn supply(&self, items: &Items) -> Result<usize, Error> {
         let Ok(starts) = self.starts(items) else {
-            // A reader of a group is told that the group is gone. Other readers wait for a new stream.
-            return if self.reader.is_some() { usize::MAX } else { 0 };
+            let is_stream = |key: &&[u8]| matches!(items.find::<Stream>(key), Ok(Some(_)));
+            return match self.reader {
+                None => Ok(0),
+                Some(_) if self.keys.iter().all(is_stream) => Err(Error::constant(
+                    "NOGROUP the consumer group this client was blocked on no longer exists",
+                )),
+                Some(_) => Err(Error::constant("UNBLOCKED the stream key no longer exists")),
+            };
         };
         let new = self.keys.iter().zip(starts).map(|(key, start)| {
             items
@@ -107,8 +114,8 @@ impl<'a> Reading<'a> {
                 .map_or(0, |it| it.after(start).len())
         });
         match new.max().unwrap_or(0) {
-            1.. if self.reader.is_none() => usize::MAX,
-            new => new.div_ceil(self.count),
+            1.. if self.reader.is_none() => Ok(usize::MAX),
+            new => Ok(new.div_ceil(self.count)),
         }
     }
 }
