@@ -348,17 +348,78 @@ fn has_no_line(ours: &[u8], theirs: &[u8]) -> bool {
     })
 }
 
+/// Scripts for `cmsgpack` and `struct`: each type at the limits of its sizes, and invalid input.
+fn packing_scripts() -> Vec<String> {
+    let mut values = Vec::from(
+        [
+            "nil, true, false, type, cjson.null",
+            "0.5, 0.1, 1/0, -1/0, 1e100",
+            "{}, {1, nil, 3}, {[0] = 1}, {[1.5] = 1}, {a = {b = {}}, c = 2, [true] = 3, 4}",
+            "(function() local t = {} t[1] = t return t end)()",
+            "",
+        ]
+        .map(str::to_owned),
+    );
+    for bits in 0..=64 {
+        values.push(format!("2^{bits} - 1, 2^{bits}, -2^{bits}, -2^{bits} - 1"));
+    }
+    for len in [0, 15, 16, 31, 32, 255, 256, 65_535, 65_536] {
+        values.push(format!("('x'):rep({len})"));
+    }
+    for (len, key) in [(15, "i"), (16, "i"), (15, "'k' .. i"), (16, "'k' .. i")] {
+        let fill = format!("for i = 1, {len} do t[{key}] = i end");
+        values.push(format!("(function() local t = {{}} {fill} return t end)()"));
+    }
+    let mut calls = Vec::new();
+    for values in values {
+        calls.push(format!("cmsgpack.pack({values})"));
+        calls.push(format!("cmsgpack.unpack(cmsgpack.pack({values}))"));
+    }
+    for marker in 0..=255 {
+        for rest in ["''", r"'\0\0\0\1ab'", r"'\192\1'", r"('\224'):rep(40)"] {
+            calls.push(format!(r"cmsgpack.unpack('\{marker}' .. {rest})"));
+        }
+    }
+    calls.push(r"cmsgpack.unpack('\129' .. cmsgpack.pack(0/0, 1))".to_owned());
+    for offset in -1..6 {
+        calls.push(format!("cmsgpack.unpack_one('abcd', {offset})"));
+        calls.push(format!("struct.unpack('!h', 'abcd', {offset})"));
+        calls.extend(
+            (-1..3).map(|limit| format!("cmsgpack.unpack_limit('abcd', {limit}, {offset})")),
+        );
+    }
+    for mode in ["", ">", "< !", ">!2", "!3"] {
+        for field in "b B h H l L T i I i3 I7 I16 i33 f d x c c0 c3 s c9999999999 ?".split(' ') {
+            let format = format!("'{mode}B{field}h'");
+            calls.push(format!("struct.size({format})"));
+            calls.push(format!("struct.unpack({format}, 'ab')"));
+            for value in ["0", "-2", "200.7", "2^40 + 1", "2^63", "'text'"] {
+                let packed = format!("struct.pack({format}, 2, {value}, 3)");
+                calls.push(format!("struct.unpack({format}, {packed})"));
+                calls.push(packed);
+            }
+        }
+    }
+    // Packing the results shows fractions and maps, which a reply would drop.
+    let script = |call| format!("return {{cmsgpack.pack(0, {call})}}");
+    calls.into_iter().map(script).collect()
+}
+
 pub(crate) fn compare_chosen() {
     let redis = Redis::start();
     let mut both = Both::new(&redis, Protocol::Resp2);
     let mut keyspace = Keyspace::new(0);
-    for text in CHOSEN {
+    let packing = packing_scripts();
+    for text in CHOSEN
+        .iter()
+        .copied()
+        .chain(packing.iter().map(String::as_str))
+    {
         let words = ["eval", text, "0", "a", "b", "c", "d", "e"];
         let command: Vec<Vec<u8>> = words.map(|word| word.as_bytes().to_vec()).to_vec();
         let ours = both.ours(&mut keyspace, &command);
         let theirs = both.theirs(&[command]);
-        let [ours, theirs] =
-            [ours, theirs].map(|reply| String::from_utf8_lossy(&reply).into_owned());
+        let [ours, theirs] = [ours, theirs].map(|reply| reply.escape_ascii().to_string());
         assert_eq!(ours, theirs, "{text}");
     }
 }

@@ -17,7 +17,7 @@ use super::numbers::{self, Random};
 use super::operators::rewrite;
 use super::replies::error_table;
 use super::thrown::{LIBRARY, SCRIPT, Thrown, of_error, script_line, thrown};
-use super::{json, strings, tables};
+use super::{json, msgpack, strings, structs, tables};
 use crate::redis::reply::Protocol;
 
 /// The part of the library that is written in Lua.
@@ -323,6 +323,8 @@ impl Machine {
         ];
         add_library("math", numbers::MATH, &exact)?;
         add_library("bit", numbers::BIT, &[])?;
+        add_library("cmsgpack", msgpack::FUNCTIONS, &[])?;
+        add_library("struct", structs::FUNCTIONS, &[])?;
         let json = add_library("cjson", json::FUNCTIONS, &[])?;
         json.raw_set("null", Value::NULL)?;
         let redis = add_library("redis", commands::FUNCTIONS, &[])?;

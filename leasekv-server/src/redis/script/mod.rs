@@ -15,6 +15,7 @@
 //! | `commands`, `replies` | the functions of `redis`, and the conversion of replies |
 //! | `strings`, `pattern`, `format` | the functions of `string` |
 //! | `tables`, `numbers`, `json` | the functions of `table`, `math`, `bit` and `cjson` |
+//! | `msgpack`, `structs` | the functions of `cmsgpack` and `struct` |
 //! | `arguments`, `thrown` | the arguments and the errors of these functions |
 
 mod arguments;
@@ -24,11 +25,13 @@ pub(super) mod format;
 mod header;
 mod json;
 mod library;
+mod msgpack;
 mod numbers;
 mod operators;
 mod pattern;
 mod replies;
 mod strings;
+mod structs;
 mod tables;
 #[cfg(test)]
 mod tests;

@@ -44,6 +44,14 @@ impl Random {
     }
 }
 
+/// Replaces each NaN by the one that `0/0` gives on x86, because the bits of a NaN differ between processors.
+pub(super) fn canonical(number: f64) -> f64 {
+    match number.is_nan() {
+        true => f64::from_bits(0xfff8 << 48),
+        false => number,
+    }
+}
+
 macro_rules! of_one {
     ($function:path) => {
         |args, _| $function(args.number(1)?).into_lua_multi(args.lua)

@@ -62,6 +62,10 @@ fn strings_are_counted_before_they_are_made() {
         "t = table.concat({ s, s })",
         "t = string.format('%s', s)",
         "t = cjson.encode(s)",
+        "t = cmsgpack.pack(s)",
+        "t = t or cmsgpack.pack(s) cmsgpack.unpack(t)",
+        "t = struct.pack('s', s)",
+        "t = struct.unpack('c1000000', s)",
         "redis.call('get', s)",
     ] {
         let text = format!("local s, t = ('x'):rep(1e6) for i = 1, 160 do {text} end");
@@ -78,6 +82,9 @@ fn work_inside_a_call_costs_steps() {
         "for i = 1, 400 do local u = { unpack(numbers) } end",
         "local function f(...) for i = 1, 400 do local u = { ... } end end f(unpack(numbers))",
         "for i = 1, 400 do table.concat(numbers) end",
+        "local t = {} for i = 1, 9 do t[i] = t end cmsgpack.pack(t)",
+        "local s = cmsgpack.pack(numbers) for i = 1, 400 do cmsgpack.unpack(s) end",
+        "local s = ('b'):rep(6000) for i = 1, 400 do struct.size(s) end",
     ] {
         let text = format!("local numbers = {{}} for i = 1, 6000 do numbers[i] = i end {text}");
         assert!(is_stopped(&text), "{text}: {}", eval(&text));
@@ -97,6 +104,7 @@ fn scripts_see_no_addresses() {
     for text in [
         "for k in pairs({ [{}] = 1 }) do end",
         "return next({ [type] = 1 })",
+        "return cmsgpack.pack({ [{}] = 1 })",
         "return { map = { [{}] = 1 } }",
     ] {
         assert!(eval(text).starts_with("-ERR"), "{text}: {}", eval(text));
@@ -204,4 +212,34 @@ fn tables_can_be_deep() {
     assert!(eval(&format!("{} {encode}", deep(1001))).contains("excessive depth"));
     assert!(eval(&format!("{} return t", deep(100))).starts_with("*1\r\n*1"));
     assert!(eval("local t = {} t[1] = t return t").contains("more than 100 levels"));
+}
+
+#[test]
+fn every_nan_is_packed_as_the_same_bytes() {
+    for pack in ["cmsgpack.pack(", "struct.pack('d',", "struct.pack('f',"] {
+        let text = format!("local nan = 0/0 return {pack} nan) == {pack} -nan)");
+        assert_eq!(eval(&text), ":1", "{text}");
+    }
+}
+
+#[test]
+fn unpacking_has_limits() {
+    for (call, reply) in [
+        (r"cmsgpack.unpack(('\145'):rep(1000) .. '\1')", ":1"),
+        (r"cmsgpack.unpack(('\145'):rep(1001) .. '\1')", "nested"),
+        (r"cmsgpack.unpack(('\160'):rep(7900))", ":7900"),
+        (r"cmsgpack.unpack(('\160'):rep(7901))", "too many"),
+        (
+            r"cmsgpack.unpack(('\160'):rep(7899) .. ('\129\160'):rep(1001))",
+            "nested",
+        ),
+        (r"cmsgpack.unpack('\221\255\255\255\255')", "Missing bytes"),
+        (
+            "struct.unpack(('c'):rep(9000), ('x'):rep(9000))",
+            "too many",
+        ),
+    ] {
+        let found = eval(&format!("return select('#', {call})"));
+        assert!(found.contains(reply), "{call}: {found}");
+    }
 }
