@@ -3,12 +3,14 @@
 use mlua::{IntoLuaMulti, MultiValue, Result, Table, Value};
 
 use super::arguments::{Arguments, Text, number, text, truncated};
+use super::budget::BYTES_PER_STEP;
 use super::format;
 use super::library::{Function, Host};
 use super::replies::{error_table, status_table, to_lua};
 use super::sha1;
 use super::thrown::Thrown;
 use crate::redis::errors::Error;
+use crate::redis::keyspace::clock::TYPES_VERSION;
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::table::{Command, Kind, Spec, find, look_up};
 
@@ -211,8 +213,12 @@ impl Commands<'_> {
                 return error_table(args.lua, problem.as_bytes())?.into_lua_multi(args.lua);
             }
         };
-        host.budget
-            .make(words.iter().map(|word| word.len()).sum())?;
+        let bytes: usize = words.iter().map(|word| word.len()).sum();
+        match host.version >= TYPES_VERSION {
+            true => host.budget.spend(bytes / BYTES_PER_STEP)?,
+            // Earlier versions count the words as one string, which raises the cost of all later instructions.
+            false => host.budget.make(bytes)?,
+        }
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
         let mut reply = Vec::new();
         self.answer(

@@ -6,8 +6,8 @@ use std::rc::Rc;
 
 use mlua::chunk::ChunkMode;
 use mlua::{
-    Error, HookTriggers, IntoLuaMulti, Lua, LuaOptions, MultiValue, Result, StdLib, Table, Value,
-    VmState,
+    Error, HookTriggers, IntoLuaMulti, Lua, LuaOptions, MultiValue, RegistryKey, Result, StdLib,
+    Table, Value, VmState,
 };
 
 use super::arguments::{self, Arguments};
@@ -18,6 +18,7 @@ use super::operators::rewrite;
 use super::replies::error_table;
 use super::thrown::{LIBRARY, SCRIPT, Thrown, of_error, script_line, thrown};
 use super::{json, msgpack, strings, structs, tables};
+use crate::redis::keyspace::clock::TYPES_VERSION;
 use crate::redis::reply::Protocol;
 
 /// The part of the library that is written in Lua.
@@ -63,6 +64,8 @@ pub(super) type Function = fn(&Arguments<'_>, &Host) -> Result<MultiValue>;
 /// The state that the functions of the library share.
 #[derive(Default)]
 pub(super) struct Host {
+    /// The version of the log's contents.
+    pub(super) version: u32,
     pub(super) budget: Budget,
     pub(super) random: Random,
     /// The protocol that the script has selected for the replies of commands.
@@ -93,8 +96,9 @@ pub(super) struct Machine {
     globals: Table,
     /// The functions of `redis`.
     redis: Table,
-    /// The scripts that were compiled in this state, by their texts.
-    scripts: RefCell<HashMap<Vec<u8>, mlua::Function>>,
+    /// The scripts that were compiled in this state, by their texts. They are in Lua's registry, because Rust can hold
+    /// only about 8,000 values directly, and the number that is left for a script must not depend on earlier scripts.
+    scripts: RefCell<HashMap<Vec<u8>, RegistryKey>>,
 }
 
 /// The functions that `library.lua` calls.
@@ -271,11 +275,14 @@ fn copy(names: &[&str], from: &Table, to: &Table) -> Result<()> {
 impl Machine {
     /// Creates a state. It never collects garbage, because members might do so at different times, and scripts could
     /// notice that.
-    pub(super) fn new() -> Result<Machine> {
+    pub(super) fn new(version: u32) -> Result<Machine> {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         lua.gc_stop();
-        let host = Rc::new(Host::default());
+        let host = Rc::new(Host {
+            version,
+            ..Host::default()
+        });
         let native = lua.globals();
 
         let parts = functions(&lua, &host, PARTS)?;
@@ -323,8 +330,10 @@ impl Machine {
         ];
         add_library("math", numbers::MATH, &exact)?;
         add_library("bit", numbers::BIT, &[])?;
-        add_library("cmsgpack", msgpack::FUNCTIONS, &[])?;
-        add_library("struct", structs::FUNCTIONS, &[])?;
+        if version >= TYPES_VERSION {
+            add_library("cmsgpack", msgpack::FUNCTIONS, &[])?;
+            add_library("struct", structs::FUNCTIONS, &[])?;
+        }
         let json = add_library("cjson", json::FUNCTIONS, &[])?;
         json.raw_set("null", Value::NULL)?;
         let redis = add_library("redis", commands::FUNCTIONS, &[])?;
@@ -340,6 +349,10 @@ impl Machine {
             redis,
             scripts: RefCell::default(),
         })
+    }
+
+    pub(super) fn version(&self) -> u32 {
+        self.host.version
     }
 
     /// Runs a script, and passes its result to `finish`.
@@ -417,16 +430,19 @@ impl Machine {
     /// Lua's description of the problem if the script cannot be compiled.
     pub(super) fn compiled(&self, text: &[u8]) -> std::result::Result<mlua::Function, Thrown> {
         if let Some(script) = self.scripts.borrow().get(text) {
-            return Ok(script.clone());
+            return self
+                .lua
+                .registry_value(script)
+                .map_err(|error| of_error(&error));
         }
         let script = compile(&self.lua, text, SCRIPT, self.lua.globals());
         let script = script.map_err(|problem| {
             let text = format!("ERR Error compiling script (new function): {problem}");
             Thrown::Reply(text.into_bytes())
         })?;
-        self.scripts
-            .borrow_mut()
-            .insert(text.to_vec(), script.clone());
+        let key = self.lua.create_registry_value(&script);
+        let key = key.map_err(|error| of_error(&error))?;
+        self.scripts.borrow_mut().insert(text.to_vec(), key);
         Ok(script)
     }
 

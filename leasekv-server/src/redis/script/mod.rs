@@ -43,6 +43,7 @@ use std::cell::{Cell, RefCell};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use super::errors::Error;
+use super::keyspace::clock::LATEST_VERSION;
 use super::number::integer;
 use super::reply::Reply;
 use commands::Commands;
@@ -67,18 +68,20 @@ pub fn sha1(text: &[u8]) -> String {
 /// If its first line is invalid, or it cannot be compiled.
 pub fn check(text: &[u8]) -> Result<(), Error> {
     let (_, body) = header::read(text)?;
-    let compiled = with_machine(|machine| machine.compiled(&body).map(|_| ()));
+    let compiled = with_machine(LATEST_VERSION, |machine| {
+        machine.compiled(&body).map(|_| ())
+    });
     compiled.map_err(|thrown| Error::new(thrown.text()))
 }
 
 /// Calls a function with a state of Lua in which nothing of earlier scripts is visible.
-fn with_machine<R>(run: impl FnOnce(&Machine) -> R) -> R {
+fn with_machine<R>(version: u32, run: impl FnOnce(&Machine) -> R) -> R {
     thread_local! {
         /// The state of the last script, if another one can use it.
         static LAST: Cell<Option<Machine>> = const { Cell::new(None) };
     }
-    let machine = LAST.take();
-    let machine = machine.unwrap_or_else(|| Machine::new().expect("a state of Lua"));
+    let machine = LAST.take().filter(|machine| machine.version() == version);
+    let machine = machine.unwrap_or_else(|| Machine::new(version).expect("a state of Lua"));
     let result = run(&machine);
     if machine.is_like_new() {
         LAST.set(Some(machine));
@@ -92,6 +95,21 @@ fn with_machine<R>(run: impl FnOnce(&Machine) -> R) -> R {
 /// # Errors
 /// If the arguments are invalid, or an error has ended the script. What the script has written before stays.
 pub fn eval(
+    args: &[&[u8]],
+    is_readonly: bool,
+    day_ms: u64,
+    run: &mut Run<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), Error> {
+    eval_in(LATEST_VERSION, args, is_readonly, day_ms, run, reply)
+}
+
+/// Like [`eval`], with the library and the costs of a version of the log's contents.
+///
+/// # Errors
+/// Those of [`eval`].
+pub fn eval_in(
+    version: u32,
     args: &[&[u8]],
     is_readonly: bool,
     day_ms: u64,
@@ -119,7 +137,9 @@ pub fn eval(
         };
         writer.write(result)
     };
-    let result = with_machine(|machine| machine.run(&body, (keys, arguments), &commands, finish));
+    let result = with_machine(version, |machine| {
+        machine.run(&body, (keys, arguments), &commands, finish)
+    });
     result.map_err(|failure| {
         let mut text = first_part(&failure.error.text()).to_vec();
         if let Some(line) = failure.line {

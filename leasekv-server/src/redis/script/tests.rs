@@ -1,6 +1,7 @@
 //! Scenarios of scripts. Random scripts are compared with a real Redis in `tests/redis`.
 
 use super::*;
+use crate::redis::keyspace::clock::TYPES_VERSION;
 use crate::redis::reply::Protocol;
 
 /// Runs a script, and returns its reply. The commands in the script only return their own words, such as `get key`.
@@ -194,6 +195,10 @@ fn a_script_can_have_many_values() {
     let many = "local t, key = {}, KEYS[1] for i = 1, 10000 do t[i] = key end";
     assert!(eval(&format!("{many} return t")).starts_with("*10000\r\n$3\r\nkey"));
     let many = many.replace("10000", "7900");
+    // The compiled scripts that the state keeps must leave the same room.
+    for number in 0..200 {
+        eval(&format!("return {number}"));
+    }
     let called = eval(&format!("{many} return #redis.call('del', unpack(t))"));
     assert_eq!(called, format!(":{}", 3 + 7_900 * 4));
     let keys = vec![&b"key"[..]; 50_000];
@@ -231,7 +236,7 @@ fn unpacking_has_limits() {
         (r"cmsgpack.unpack(('\160'):rep(7901))", "too many"),
         (
             r"cmsgpack.unpack(('\160'):rep(7899) .. ('\129\160'):rep(1001))",
-            "nested",
+            "out of Lua stack",
         ),
         (r"cmsgpack.unpack('\221\255\255\255\255')", "Missing bytes"),
         (
@@ -241,5 +246,27 @@ fn unpacking_has_limits() {
     ] {
         let found = eval(&format!("return select('#', {call})"));
         assert!(found.contains(reply), "{call}: {found}");
+    }
+}
+
+/// A member that replays its log must get the results that the entries had at first.
+#[test]
+fn earlier_versions_keep_their_library_and_costs() {
+    // Job queues remove a thousand IDs with one command, and then handle each of them.
+    let many_words = "local ids = {} for i = 1, 1000 do ids[i] = ('x'):rep(100) end \
+        redis.call('del', unpack(ids)) for i = 1, 1e5 do end";
+    for text in ["cmsgpack.pack(1)", "struct.size('b')", many_words] {
+        let succeeds = |version| {
+            let mut bytes = Vec::new();
+            let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
+            let mut run = |_: &super::super::Spec, _: &[&[u8]], reply: &mut Reply<'_>| {
+                reply.simple("OK");
+                0
+            };
+            let args = [b"eval", text.as_bytes(), b"0"];
+            eval_in(version, &args, false, 0, &mut run, &mut reply).is_ok()
+        };
+        assert!(succeeds(TYPES_VERSION), "{text}");
+        assert!(!succeeds(TYPES_VERSION - 1), "{text}");
     }
 }
