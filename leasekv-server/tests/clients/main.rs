@@ -8,7 +8,8 @@
 //! it may take effect twice. If another worker's put took effect in between, the history would not be linearizable.
 //!
 //! Other tests make typical calls with default settings while a follower is down, or freeze the leader. `libraries.py`
-//! and `libraries.js` use libraries that are built on these clients, before and after the leader is killed.
+//! and `libraries.js` use libraries that are built on these clients, before and after the leader is killed. `queues`
+//! tests job queues.
 //!
 //! If a client is not installed, its test is ignored. The Debian package for redis-cli is `redis-tools`. The other
 //! clients are found by `PYTHONPATH` and `NODE_PATH`: `pip install --target DIR redis`, `npm install --prefix DIR
@@ -25,6 +26,7 @@ mod cluster;
 
 mod embedded;
 mod log;
+mod queues;
 mod script;
 
 use std::io::{BufRead, BufReader};
@@ -92,6 +94,8 @@ fn main() {
         interrupted("python3", "libraries.py", has_python, Cluster::kill),
         interrupted("node", "libraries.js", has_node_redis, Cluster::kill),
     ]);
+    // The queues come first, because they may wait for the libraries' timeouts.
+    let trials = queues::trials().into_iter().chain(trials);
     libtest_mimic::run(&arguments, trials.collect()).exit();
 }
 

@@ -14,7 +14,11 @@ stores = [
 
 def use() -> None:
     for store in stores:
-        for strategy in [strategies.FixedWindowRateLimiter, strategies.SlidingWindowCounterRateLimiter]:
+        for strategy in [
+            strategies.FixedWindowRateLimiter,
+            strategies.MovingWindowRateLimiter,
+            strategies.SlidingWindowCounterRateLimiter,
+        ]:
             limiter, user = strategy(store), uuid4().hex
             limit = parse("2/minute")
             assert limiter.hit(limit, "test_namespace", user) and limiter.hit(limit, "test_namespace", user)

@@ -1,8 +1,9 @@
-// redis-semaphore: its mutex, which refreshes itself.
+// redis-semaphore: its mutex and its semaphores, which refresh themselves.
 
 const assert = require("node:assert");
+const { randomUUID } = require("node:crypto");
 const { Redis } = require("ioredis");
-const { Mutex } = require("redis-semaphore");
+const { MultiSemaphore, Mutex, Semaphore } = require("redis-semaphore");
 const { viaSentinel } = require("../members");
 
 const client = new Redis(viaSentinel);
@@ -13,4 +14,13 @@ exports.use = async () => {
   await mutex.acquire();
   assert.equal(await new Mutex(client, "lockingResource", { acquireAttemptsLimit: 1 }).tryAcquire(), false);
   await mutex.release();
+
+  const [key, permits] = [randomUUID(), 3];
+  const holders = [new Semaphore(client, key, permits), new MultiSemaphore(client, key, permits, 2)];
+  const late = new Semaphore(client, key, permits, { acquireAttemptsLimit: 1 });
+  for (const holder of holders) await holder.acquire();
+  assert.equal(await late.tryAcquire(), false);
+  for (const holder of holders) await holder.release();
+  assert.equal(await late.tryAcquire(), true);
+  await late.release();
 };

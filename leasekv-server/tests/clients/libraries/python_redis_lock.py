@@ -1,0 +1,19 @@
+"""python-redis-lock, which waits for a lock with BLPOP."""
+
+from threading import Timer
+from uuid import uuid4
+
+from members import sentinel
+from redis_lock import Lock
+
+client = sentinel.master_for("mymaster")
+
+
+def use() -> None:
+    name = uuid4().hex
+    first, second = Lock(client, name), Lock(client, name)
+    assert first.acquire()
+    assert not second.acquire(blocking=False)
+    Timer(0.05, first.release).start()
+    assert second.acquire(timeout=20)
+    second.release()

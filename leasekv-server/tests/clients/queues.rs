@@ -1,0 +1,337 @@
+//! Runs job queues with their own workers while leaders are killed.
+//!
+//! Each file in `queues` is a program that gets the members' ports. With `ROLE=producer` it reads numbers from stdin,
+//! adds a job for each, and prints `added N` or `failed N`. With `ROLE=worker` it prints `ran N` for each job.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::env;
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+
+use libtest_mimic::Trial;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use tempfile::TempDir;
+
+use crate::cluster::{Cluster, wait_until};
+use crate::{path_of, runs};
+
+/// The number of jobs in a step of the scenario.
+const JOBS: usize = 10;
+
+/// A library, and its behaviour when a worker that runs one job at a time loses its connection. `docs/server.md` gives
+/// the causes.
+#[derive(Clone, Copy)]
+struct Library {
+    package: &'static str,
+    example: &'static str,
+    /// The key that exists while an interrupted job waits for another run.
+    pending: &'static str,
+    /// The maximum number of acknowledged jobs that do not run.
+    max_lost: usize,
+    /// The maximum number of additional runs.
+    max_repeated: usize,
+    restart: Restart,
+}
+
+/// A worker's need for a restart after a change of the leader.
+#[derive(Clone, Copy, PartialEq)]
+enum Restart {
+    Never,
+    /// The worker may end by itself.
+    IfEnded,
+    /// The worker continues, but may hold some jobs until it ends.
+    ToFreeJobs,
+}
+
+const LIBRARIES: [Library; 8] = [
+    Library {
+        max_repeated: 1,
+        restart: Restart::IfEnded,
+        ..exact("arq", "arq_jobs.py", "arq:queue")
+    },
+    exact("bullmq", "bullmq.js", "bull:example:active"),
+    exact("bull", "bull.js", "bull:example:active"),
+    exact("bee-queue", "bee_queue.js", "bq:example:active"),
+    Library {
+        max_lost: 1,
+        max_repeated: 1,
+        ..exact("celery", "celery_jobs.py", "celery")
+    },
+    Library {
+        restart: Restart::ToFreeJobs,
+        ..exact("dramatiq", "dramatiq_jobs.py", "dramatiq:default.msgs")
+    },
+    Library {
+        max_lost: 1,
+        restart: Restart::IfEnded,
+        ..exact("rq", "rq_jobs.py", "rq:queue:default")
+    },
+    Library {
+        max_lost: 1,
+        ..exact("huey", "huey_jobs.py", "huey.redis.example")
+    },
+];
+
+/// A library that runs each job exactly once.
+const fn exact(package: &'static str, example: &'static str, pending: &'static str) -> Library {
+    Library {
+        package,
+        example,
+        pending,
+        max_lost: 0,
+        max_repeated: 0,
+        restart: Restart::Never,
+    }
+}
+
+pub(crate) fn trials() -> [Trial; LIBRARIES.len()] {
+    LIBRARIES.map(|library| {
+        let is_there = library.is_installed();
+        let name = match is_there {
+            true => format!("queues/{}", library.example),
+            false => format!("queues/{} (ignored: it is not installed)", library.example),
+        };
+        let test = move || {
+            jobs_outlive_leaders(library);
+            Ok(())
+        };
+        Trial::test(name, test).with_ignored_flag(!is_there)
+    })
+}
+
+fn jobs_outlive_leaders(library: Library) {
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.leader();
+    let mut queue = Queue::new(library, &cluster);
+
+    // The leader fails while jobs wait for a worker. Every library must run each of them once.
+    queue.add(JOBS);
+    let leader = cluster.leader();
+    cluster.kill(leader);
+    cluster.restart(leader);
+    queue.add(JOBS);
+    queue.start_worker();
+    let before = queue.wait("the waiting jobs have run", |jobs| {
+        jobs.missing().is_empty()
+    });
+    assert_eq!(before.repeats(), 0);
+
+    // The leader fails while jobs are added and run.
+    let leader = cluster.leader();
+    queue.request(6 * JOBS);
+    queue.wait("jobs flow", |jobs| {
+        jobs.runs.len() >= before.runs.len() + JOBS / 2
+    });
+    cluster.kill(leader);
+    let last = queue.add(JOBS);
+    queue.wait("the last job has run", |jobs| jobs.runs.contains_key(&last));
+    if library.restart == Restart::ToFreeJobs {
+        queue.stop_worker();
+        queue.start_worker();
+    }
+    queue.wait("no interrupted job is left", |_| {
+        let mut client = cluster.client(cluster.leader());
+        client.ask(&["TYPE", library.pending]).text() == "none"
+    });
+
+    // Jobs that have returned to the queue run before these.
+    let last = queue.add(JOBS);
+    let jobs = queue.wait("the acknowledged jobs have run", |jobs| {
+        jobs.runs.contains_key(&last) && jobs.missing().len() <= library.max_lost
+    });
+    let (example, lost, repeats) = (library.example, jobs.missing().len(), jobs.repeats());
+    eprintln!("{example}: {lost} lost, {repeats} repeated");
+    assert!(repeats <= library.max_repeated);
+}
+
+impl Library {
+    fn is_python(&self) -> bool {
+        self.example.ends_with(".py")
+    }
+
+    /// The directories for Python's imports. A library that needs other versions of packages than the rest is installed
+    /// in a subdirectory `for-NAME` of `PYTHONPATH`.
+    fn python_path(&self) -> OsString {
+        let shared = env::var_os("PYTHONPATH").unwrap_or_default();
+        let paths = env::split_paths(&shared)
+            .flat_map(|path| [path.join(format!("for-{}", self.package)), path]);
+        env::join_paths(paths.chain([path_of("")])).expect("paths without colons")
+    }
+
+    fn interpreter(&self) -> Command {
+        let mut command = Command::new(if self.is_python() { "python3" } else { "node" });
+        command.env("PYTHONPATH", self.python_path());
+        command
+    }
+
+    fn is_installed(&self) -> bool {
+        let package = self.package;
+        if !self.is_python() {
+            return runs("node", &["-e", &format!("require.resolve('{package}')")]);
+        }
+        let find = format!("from importlib.util import find_spec; assert find_spec('{package}')");
+        let output = self.interpreter().args(["-c", &find]).output();
+        output.is_ok_and(|output| output.status.success())
+    }
+}
+
+/// The reports of a producer and its workers.
+#[derive(Debug, Default)]
+struct Jobs {
+    added: BTreeSet<usize>,
+    /// The jobs for which the producer got an error. They may run nevertheless.
+    failed: BTreeSet<usize>,
+    /// The number of runs of each job.
+    runs: BTreeMap<usize, usize>,
+}
+
+impl Jobs {
+    fn parse(output: &str) -> Jobs {
+        let mut jobs = Jobs::default();
+        let (whole_lines, _) = output.rsplit_once('\n').unwrap_or_default();
+        for (event, number) in whole_lines.lines().filter_map(|line| line.split_once(' ')) {
+            match (event, number.parse()) {
+                ("added", Ok(number)) => _ = jobs.added.insert(number),
+                ("failed", Ok(number)) => _ = jobs.failed.insert(number),
+                ("ran", Ok(number)) => *jobs.runs.entry(number).or_default() += 1,
+                _ => {}
+            }
+        }
+        jobs
+    }
+
+    /// The acknowledged jobs that have not run.
+    fn missing(&self) -> Vec<usize> {
+        let added = self.added.iter().copied();
+        added.filter(|job| !self.runs.contains_key(job)).collect()
+    }
+
+    fn repeats(&self) -> usize {
+        self.runs.values().map(|runs| runs - 1).sum()
+    }
+}
+
+/// A process in a group of its own. Dropping it also kills the processes that it has forked.
+struct Process(Child);
+
+impl Process {
+    fn has_ended(&mut self) -> bool {
+        self.0.try_wait().expect("a child").is_some()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = kill_process_group(Pid::from_child(&self.0), Signal::KILL);
+        let _ = self.0.wait();
+    }
+}
+
+/// The processes of an example.
+struct Queue {
+    library: Library,
+    command: Command,
+    producer: Process,
+    worker: Option<Process>,
+    /// The number of the last job that was sent to the producer.
+    requested: usize,
+    /// The directory with the files `stdout` and `stderr`, which the processes share.
+    output: TempDir,
+}
+
+impl Queue {
+    /// Starts the producer.
+    fn new(library: Library, cluster: &Cluster) -> Queue {
+        let output = TempDir::new().expect("a directory");
+        let [stdout, stderr] = ["stdout", "stderr"].map(|name| {
+            let path = output.path().join(name);
+            File::options()
+                .create(true)
+                .append(true)
+                .open(path)
+                .expect("a file")
+        });
+        let mut command = library.interpreter();
+        command.arg(path_of("queues").join(library.example));
+        command.args((0..3).map(|place| cluster.address(place).port().to_string()));
+        command.stdin(Stdio::piped()).stdout(stdout).stderr(stderr);
+        let producer = command.process_group(0).env("ROLE", "producer").spawn();
+        let producer = Process(producer.expect("it is installed"));
+        Queue {
+            library,
+            command,
+            producer,
+            worker: None,
+            requested: 0,
+            output,
+        }
+    }
+
+    fn start_worker(&mut self) {
+        let worker = self.command.env("ROLE", "worker").spawn();
+        self.worker = Some(Process(worker.expect("it is installed")));
+    }
+
+    fn stop_worker(&mut self) {
+        let mut worker = self.worker.take().expect("a worker");
+        kill_process(Pid::from_child(&worker.0), Signal::TERM).expect("a process");
+        wait_until("the worker ends", || worker.has_ended().then_some(()));
+    }
+
+    /// Asks the producer for more jobs, and does not wait.
+    fn request(&mut self, count: usize) {
+        let stdin = self.producer.0.stdin.as_mut().expect("a pipe");
+        for _ in 0..count {
+            self.requested += 1;
+            writeln!(stdin, "{}", self.requested).expect("a running producer");
+        }
+    }
+
+    /// Adds jobs until `count` in a row are acknowledged, and returns the number of the last one.
+    fn add(&mut self, count: usize) -> usize {
+        wait_until("jobs are acknowledged", || {
+            let first = self.requested + 1;
+            self.request(count);
+            let last = self.requested;
+            let jobs = self.wait("the producer answers", |jobs| {
+                jobs.added.len() + jobs.failed.len() == last
+            });
+            (jobs.added.range(first..).count() == count).then_some(last)
+        })
+    }
+
+    /// Waits for a condition. Meanwhile it restarts the worker like a supervisor, if the library needs one.
+    fn wait(&mut self, what: &str, holds: impl Fn(&Jobs) -> bool) -> Jobs {
+        wait_until(what, || {
+            assert!(!self.producer.has_ended(), "the producer has ended");
+            if self.worker.as_mut().is_some_and(Process::has_ended) {
+                assert!(
+                    self.library.restart == Restart::IfEnded,
+                    "the worker has ended"
+                );
+                self.start_worker();
+            }
+            Some(Jobs::parse(&self.read("stdout"))).filter(&holds)
+        })
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.output.path().join(name)).unwrap_or_default()
+    }
+}
+
+impl Drop for Queue {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let (example, jobs) = (self.library.example, Jobs::parse(&self.read("stdout")));
+            eprintln!(
+                "--- {example}: {:?} are missing in {jobs:?}",
+                jobs.missing()
+            );
+            eprintln!("{}", self.read("stderr"));
+        }
+    }
+}

@@ -1,0 +1,26 @@
+// Bee-Queue. Its own client does not support Sentinel, so it gets one of ioredis.
+
+const Queue = require("bee-queue");
+const { buildCache } = require("bee-queue/lib/lua");
+const ioredis = require("ioredis");
+const jobs = require("../jobs");
+const { viaSentinel } = require("../members");
+
+// Bee-Queue recognises a client only by this name of its class.
+class Redis extends ioredis.Redis {}
+const redis = new Redis(viaSentinel);
+// Bee-Queue loads its scripts only at its start, and a new leader may lack some.
+redis.on("ready", () => buildCache(redis).catch(console.error));
+
+const queue = new Queue("example", { redis, isWorker: jobs.isWorker });
+queue.on("error", console.error);
+
+jobs.main(
+  // ioredis repeats unanswered requests. Without an ID, that could add a job twice.
+  (number) => queue.createJob({ number }).setId(`job-${number}`).save(),
+  () => {
+    queue.process((job) => jobs.run(job.data.number));
+    // Without this, a job whose reply was lost would stay active.
+    queue.checkStalledJobs(1000);
+  },
+);

@@ -1,0 +1,24 @@
+"""Celery, with the members as its broker and as its backend for results."""
+
+import jobs
+from celery import Celery
+from members import MEMBERS
+
+url = ";".join(f"sentinel://{host}:{port}" for host, port in MEMBERS)
+app = Celery("example", broker=url, backend=url)
+app.conf.update(
+    broker_transport_options={"master_name": "mymaster"},
+    result_backend_transport_options={"master_name": "mymaster"},
+    # A repeated push could add a job twice.
+    task_publish_retry=False,
+    worker_prefetch_multiplier=1,
+)
+
+
+@app.task
+def task(number: int) -> int:
+    jobs.run(number)
+    return number
+
+
+jobs.main(task.delay, lambda: app.worker_main(["--quiet", "worker", "--concurrency=1"]))

@@ -1,0 +1,29 @@
+"""Dramatiq. Jobs that a worker has fetched but not received return to the queue only after that worker has ended."""
+
+import signal
+
+import dramatiq
+import jobs
+from dramatiq.brokers.redis import RedisBroker
+from members import sentinel
+
+# The test does not wait for the defaults: a minute without a heartbeat, and a check in one of 1,000 requests.
+recovery = {"heartbeat_timeout": 100, "maintenance_chance": 1_000_000} if jobs.IS_WORKER else {}
+broker = RedisBroker(client=sentinel.master_for("mymaster"), **recovery)
+dramatiq.set_broker(broker)
+
+
+@dramatiq.actor
+def task(number: int) -> None:
+    jobs.run(number)
+
+
+def work() -> None:
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+    worker = dramatiq.Worker(broker, worker_threads=1, worker_timeout=20)
+    worker.start()
+    signal.sigwait([signal.SIGTERM])
+    worker.stop()
+
+
+jobs.main(task.send, work)
