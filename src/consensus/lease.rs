@@ -11,8 +11,8 @@
 //!
 //! A configuration can change Δ. A leader uses a shorter Δ as soon as it has appended the change, and a longer one only
 //! once the change is committed. A new leader then needs only the Δ of the latest configuration K in its log:
-//! - If K is not after e, K was the deposed leader's committed configuration, so its Δ was no longer than that of K.
-//! - If the deposed leader appended K after e, its Δ has been no longer than that of K since then.
+//! - If K is not after e, K was the deposed leader's committed configuration, so its Δ was at most that of K.
+//! - If the deposed leader appended K after e, its Δ has been at most that of K since then.
 //! - If a later leader appended K, it had committed an entry before, so the deposed leader's lease had already ended.
 
 use std::hash::{Hash, Hasher};

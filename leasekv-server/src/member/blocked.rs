@@ -59,9 +59,9 @@ impl Blocked {
 
     /// Notes that a blocking request has run, and keeps it if it has found nothing. Returns whether it is kept.
     pub(super) fn note_run(&mut self, request: Request, wait: Wait, is_empty: bool) -> bool {
+        // The request may have been woken for an element that it has not taken.
+        self.note_changes(wait.keys.iter().copied().map(Some));
         let Some(&(turn, since)) = self.turns.get(&request.connection).filter(|_| is_empty) else {
-            // The request may have been woken for an element that it has not taken.
-            self.note_changes(wait.keys.into_iter().map(Some));
             return false;
         };
         let until = if wait.timeout.is_zero() {
@@ -112,18 +112,21 @@ impl Blocked {
     /// Those that can never find anything get an error.
     pub(super) fn take_ready(&mut self, keyspace: &Keyspace, replies: &mut Replies) -> Vec<Packed> {
         let (mut ready, mut failed) = (BTreeSet::new(), BTreeMap::new());
+        let mut examined = BTreeSet::new();
         for key in std::mem::take(&mut self.changed) {
-            let (mut woken, mut unserved) = (0, None);
+            let (mut woken_by_group, mut unserved) = (BTreeMap::new(), None);
             for (_, turn) in self.by_key.range((key, 0)..=(key, Turn::MAX)) {
                 let Waiter { request, wait, .. } = &self.waiters[turn];
-                // The workers of a queue send equal requests, which need not be examined one by one.
-                if unserved == Some(&wait.request) {
+                // A request with several keys is examined once. So are the equal requests of a queue's idle workers.
+                if wait.keys.len() > 1 && !examined.insert(*turn) || unserved == Some(&wait.request)
+                {
                     continue;
                 }
                 let (args, _) = unpack(&wait.request).expect("it was packed here");
+                let woken = woken_by_group.entry(&wait.group).or_insert(0);
                 match keyspace.supply(request.spec, &args) {
-                    Ok(supply) if supply > woken => {
-                        woken += usize::from(request.writes());
+                    Ok(supply) if supply > *woken => {
+                        *woken += usize::from(request.writes());
                         ready.insert(*turn);
                     }
                     Ok(_) => unserved = Some(&wait.request),

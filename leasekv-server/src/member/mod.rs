@@ -446,7 +446,11 @@ impl Member {
             .keep(&self.consensus, self.store.applied, clock, wall_ms);
         self.store
             .compact(&mut self.consensus, self.options.log_bytes);
+        let applied = self.store.applied;
         self.store.install_snapshot(&mut self.consensus);
+        if self.store.applied != applied {
+            self.requests.blocked.note_changes([None].into_iter());
+        }
         self.follow_leadership();
         self.apply();
         let ready = self

@@ -181,7 +181,7 @@ impl Requests {
         group
     }
 
-    /// Takes back the last reply, which begins at `start`, if it is that to a blocking request that has to wait.
+    /// Takes back the last reply, which begins at `start`, if its request is a blocking one that has found nothing.
     pub(super) fn block_if_empty(
         &mut self,
         request: &Request,

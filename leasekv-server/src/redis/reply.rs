@@ -3,6 +3,9 @@
 use super::errors::Error;
 use super::number::integer;
 
+/// The approximate number of bytes around a bulk string.
+const FRAME_BYTES: usize = 8;
+
 /// The protocol version of a connection. It is RESP2 until the client sends `HELLO 3`.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Protocol {
@@ -19,6 +22,8 @@ pub struct Reply<'a> {
     protocol: Protocol,
     /// Whether the reply is [stored](Self::stored).
     is_stored: bool,
+    /// The sum that [`weight`](Self::weight) returns.
+    weight: usize,
     to: &'a mut Vec<u8>,
 }
 
@@ -28,6 +33,7 @@ impl<'a> Reply<'a> {
         Reply {
             protocol,
             is_stored: false,
+            weight: 0,
             to,
         }
     }
@@ -38,6 +44,7 @@ impl<'a> Reply<'a> {
         Reply {
             protocol: Protocol::Resp3,
             is_stored: true,
+            weight: 0,
             to,
         }
     }
@@ -74,7 +81,10 @@ impl<'a> Reply<'a> {
     pub(super) fn double(&mut self, text: &[u8]) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text),
-            Protocol::Resp3 => self.line(b',', text),
+            Protocol::Resp3 => {
+                self.weight += text.len() + FRAME_BYTES;
+                self.line(b',', text);
+            }
         }
     }
 
@@ -103,6 +113,7 @@ impl<'a> Reply<'a> {
 
     /// Writes a bulk string, which may have any bytes.
     pub fn bulk(&mut self, bytes: &[u8]) {
+        self.weight += bytes.len() + FRAME_BYTES;
         self.to.reserve(bytes.len() + 16);
         self.header(b'$', bytes.len());
         self.to.extend_from_slice(bytes);
@@ -236,6 +247,12 @@ impl<'a> Reply<'a> {
     /// The length of the buffer, including what it contained before this encoder was created.
     pub(super) fn end(&self) -> usize {
         self.to.len()
+    }
+
+    /// The approximate length of the strings and scores that this encoder has written. Unlike the exact length, it is the
+    /// same in both protocol versions. So a write may depend on it, although only the leader knows the client's version.
+    pub(super) fn weight(&self) -> usize {
+        self.weight
     }
 
     /// Removes everything after position `end` of the buffer, so that another reply can replace it.

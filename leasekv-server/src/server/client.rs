@@ -191,6 +191,14 @@ impl Client {
         *following += self.later.len() - before;
     }
 
+    /// Writes a message for a subscriber. It follows the replies that are ready, but waits for no others.
+    pub fn message(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
+        match self.later.len() == self.taken {
+            true => write(&mut Reply::new(self.protocol, output.end())),
+            false => self.reply(output, write),
+        }
+    }
+
     /// Writes the member's reply to the oldest request to the output, followed by the replies that had to wait for it.
     /// Returns the request, or `None` if no request is without a reply.
     pub fn answer(&mut self, reply: &[u8], output: &mut Output) -> Option<Asked> {

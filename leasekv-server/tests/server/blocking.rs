@@ -172,3 +172,12 @@ fn a_subscriber_that_does_not_read_is_disconnected() {
     });
     assert!((32..100).contains(&received.count()));
 }
+
+#[test]
+fn a_blocked_subscriber_gets_its_messages() {
+    let (cluster, mut client) = start(1);
+    let [mut subscriber] = block(&cluster, ["HELLO 3\r\nSUBSCRIBE news\r\nBLPOP a 0"]);
+    ask(&mut client, "PUBLISH news 1");
+    let [_, _, message] = [(); 3].map(|()| reply(&mut subscriber));
+    assert_eq!(message, list(&["message", "news", "1"]));
+}

@@ -20,7 +20,12 @@ pub(super) type Outcome = Result<(), Error>;
 
 /// Returns an error if the reply that began at `start` is too long.
 pub(super) fn check_reply(start: usize, reply: &Reply) -> Outcome {
-    match reply.end() - start > MAX_REPLY_BYTES {
+    check_length(reply.end() - start)
+}
+
+/// Returns an error if a reply of this length is too long.
+pub(super) fn check_length(bytes: usize) -> Outcome {
+    match bytes > MAX_REPLY_BYTES {
         true => Err(Error::new(format!(
             "ERR the reply would have more than {MAX_REPLY_BYTES} bytes"
         ))),
@@ -34,9 +39,9 @@ pub(super) fn each<T>(
     reply: &mut Reply,
     mut write: impl FnMut(T, &mut Reply),
 ) -> Outcome {
-    let start = reply.end();
+    let start = reply.weight();
     all.into_iter().try_for_each(|value| {
         write(value, reply);
-        check_reply(start, reply)
+        check_length(reply.weight() - start)
     })
 }

@@ -80,7 +80,8 @@ const REMOVED_WITH_WRITE: usize = 2;
 /// The function of a command that reads keys. It gets the selected database and the request, whose number of words is
 /// checked.
 pub(super) type Reader = fn(&Items, &[&[u8]], &mut Reply) -> Outcome;
-/// The function of a command that changes keys. Its result must depend on nothing but its arguments.
+/// The function of a command that changes keys. Its changes must depend only on the database and the request, not on
+/// the reply's protocol version.
 pub(super) type Writer = fn(&mut Items, &[&[u8]], &mut Reply) -> Outcome;
 
 /// The keys of all databases, with their values.

@@ -758,3 +758,31 @@ fn a_script_creates_no_hash_in_a_log_that_older_members_read() {
     assert!(run(&mut of_version(2), script).contains("needs an upgrade"));
     assert_eq!(run(&mut of_version(3), script), ":1");
 }
+
+#[test]
+fn a_token_keeps_no_reply_that_is_too_long_for_a_snapshot() {
+    let mut keyspace = of_version(3);
+    let push = format!("rpush l {}", "x".repeat(12 << 20));
+    (0..3).for_each(|_| drop(run(&mut keyspace, &push)));
+    assert!(run(&mut keyspace, "once t lpop l 3").len() > 36 << 20);
+    assert!(run(&mut keyspace, "once t lpop l 3").contains("was run, but"));
+    assert!(parts(&keyspace, 1).concat().len() < 1_000);
+}
+
+#[test]
+fn the_length_at_which_a_write_fails_is_the_same_in_both_protocols() {
+    for line in [
+        "zpopmin z 3",
+        "xreadgroup group g u streams x 0",
+        "spop e 3",
+    ] {
+        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        let [second, third] = [Protocol::Resp2, Protocol::Resp3].map(|protocol| {
+            let mut bytes = Vec::new();
+            let mut reply = Reply::new(protocol, &mut bytes);
+            with_collections(5).write(look_up(&args).expect("a command"), &args, &mut reply);
+            reply.weight()
+        });
+        assert!(second > 0 && second == third, "{line}");
+    }
+}

@@ -8,6 +8,11 @@ const MAX_TOKENS: usize = 65_536;
 /// The maximum memory for tokens and replies, in bytes. Beyond it, the oldest ones are removed, but never the latest
 /// one.
 const MAX_BYTES: usize = 16 * 1024 * 1024;
+/// The longest reply that is stored, in bytes. Each reply is one item of a snapshot, which must fit into a frame.
+const MAX_REPLY_BYTES: usize = 32 << 20;
+/// The reply that is stored in place of a longer one.
+const TOO_LONG: &[u8] =
+    b"-ERR the command with this token was run, but its reply was too long to keep\r\n";
 /// The approximate memory for a token in addition to its bytes and those of the reply.
 const OVERHEAD_BYTES: usize = 128;
 
@@ -54,7 +59,12 @@ impl Tokens {
     pub(super) fn add(&mut self, token: &[u8], reply: &[u8]) {
         let answered = Answered {
             token: token.into(),
-            reply: reply.into(),
+            reply: if reply.len() > MAX_REPLY_BYTES {
+                TOO_LONG
+            } else {
+                reply
+            }
+            .into(),
         };
         self.bytes += answered.bytes();
         let number = self.first + self.all.len() as u64;

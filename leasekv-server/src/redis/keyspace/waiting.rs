@@ -24,6 +24,8 @@ pub struct Wait {
     pub timeout: Duration,
     /// The keys whose changes may end the wait.
     pub keys: Vec<KeyMark>,
+    /// The name of the consumer group; empty for other requests. Only requests of one group compete for elements.
+    pub group: Vec<u8>,
     /// The packed request that is to be run again.
     pub request: Vec<u8>,
 }
@@ -40,7 +42,7 @@ impl Keyspace {
     pub fn wait(&self, spec: &Spec, addressed: &[&[u8]]) -> Option<Wait> {
         let (database, args) = split(addressed);
         let items = self.databases.get(database);
-        let mut ids = Vec::new();
+        let (mut ids, mut group) = (Vec::new(), Vec::new());
         let timeout = match spec.group {
             "stream" => {
                 let reading = Reading::read(args).ok()?;
@@ -48,6 +50,7 @@ impl Keyspace {
                 if spec.kind == Kind::Read {
                     ids.extend(reading.starts(items).ok()?.iter().map(ToString::to_string));
                 }
+                group.extend(reading.reader.unwrap_or_default().0);
                 reading.timeout?
             }
             _ if spec.counts_keys() => timeout(args[1]).ok()?,
@@ -63,6 +66,7 @@ impl Keyspace {
         Some(Wait {
             timeout,
             keys,
+            group,
             request,
         })
     }

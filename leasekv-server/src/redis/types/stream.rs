@@ -96,15 +96,16 @@ impl Element for Group {
     }
 }
 
+// The names in consumers and pending entries are shared in memory. They count each time, because snapshots repeat them.
 impl Element for Consumer {
     fn bytes(&self) -> usize {
-        self.name.len()
+        self.group.len() + self.name.len()
     }
 }
 
 impl Element for Pending {
     fn bytes(&self) -> usize {
-        0
+        self.group.len() + self.consumer.len()
     }
 }
 

@@ -222,7 +222,7 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
                 continue;
             }
             used += bytes;
-            client.reply(&mut connection.output, |reply| {
+            client.message(&mut connection.output, |reply| {
                 reply.push(3 + usize::from(pattern.is_some()));
                 reply.bulk(pattern.map_or(b"message", |_| b"pmessage"));
                 pattern

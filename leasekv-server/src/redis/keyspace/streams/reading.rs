@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use super::{edit_groups, find_group, id, write_all, write_entry, write_id};
 use crate::redis::keyspace::arguments::{integer, integer_or, is, or_all, require, value};
-use crate::redis::keyspace::limits::{Outcome, check_reply};
+use crate::redis::keyspace::limits::{Outcome, check_length};
 use crate::redis::types::Stream;
 use crate::redis::types::stream::{EntryId, Group, Pending};
 
 /// The arguments of XREAD or XREADGROUP.
 pub(crate) struct Reading<'a> {
     /// The names of the group and the consumer; `None` for XREAD.
-    reader: Option<(&'a [u8], &'a [u8])>,
+    pub reader: Option<(&'a [u8], &'a [u8])>,
     count: usize,
     needs_acknowledgement: bool,
     /// The value of the option BLOCK.
@@ -96,11 +96,13 @@ impl<'a> Reading<'a> {
     }
 
     /// The number of requests like this one that would now get a reply other than null.
-    /// A reader of a group gets an error if the group is gone. Other readers wait for a new stream.
+    /// A reader of a group gets an error if the group is gone. Other readers wait for a new stream, unless a key of
+    /// another type keeps them from reading the remaining ones.
     pub(crate) fn supply(&self, items: &Items) -> Result<usize, Error> {
         let Ok(starts) = self.starts(items) else {
             let is_stream = |key: &&[u8]| matches!(items.find::<Stream>(key), Ok(Some(_)));
             return match self.reader {
+                None if self.keys.iter().any(is_stream) => Err(Error::WRONG_TYPE),
                 None => Ok(0),
                 Some(_) if self.keys.iter().all(is_stream) => Err(Error::constant(
                     "NOGROUP the consumer group this client was blocked on no longer exists",
@@ -127,7 +129,7 @@ fn write_streams(
     reply: &mut Reply,
     mut write: impl FnMut(usize, &mut Reply) -> Result<bool, Error>,
 ) -> Outcome {
-    let (start, mut count) = (reply.end(), 0);
+    let (start, weight, mut count) = (reply.end(), reply.weight(), 0);
     for (number, key) in keys.iter().enumerate() {
         let before = reply.end();
         reply.named(key);
@@ -135,7 +137,7 @@ fn write_streams(
             true => count += 1,
             false => reply.take_back(before),
         }
-        check_reply(start, reply)?;
+        check_length(reply.weight() - weight)?;
     }
     reply.insert(start, |reply| match count {
         0 => reply.null_array(),
