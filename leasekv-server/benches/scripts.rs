@@ -75,7 +75,7 @@ fn run(keyspace: &mut Keyspace, text: &str) -> bool {
 }
 
 fn main() {
-    let mut keyspace = Keyspace::new(1);
+    let mut keyspace = Keyspace::latest(1);
     for (name, text) in TYPICAL {
         let begun = Instant::now();
         for _ in 0..RUNS {

@@ -13,7 +13,7 @@ use super::replies::{Connection, Replies};
 use super::requests::{Packed, Request};
 use crate::redis::keyspace::waiting::{KeyMark, Wait};
 use crate::redis::{Keyspace, unpack};
-use leasekv::consensus::Time;
+use leasekv::consensus::{Index, Time};
 
 /// A request's place among the waiting ones. Earlier requests have lower numbers.
 type Turn = u64;
@@ -37,6 +37,8 @@ pub(super) struct Blocked {
     by_timeout: BTreeSet<(Time, Turn)>,
     /// The keys whose waiters may now find something.
     changed: BTreeSet<KeyMark>,
+    /// The keys of woken writes, each with the index of the entry that is expected to have the write.
+    pub popping: BTreeMap<KeyMark, Index>,
 }
 
 impl Blocked {

@@ -340,6 +340,14 @@ impl Member {
     fn wake(&mut self, blocked: Vec<Packed>) {
         for (request, args) in blocked {
             let (args, _) = unpack(&args).expect("it was packed here");
+            if request.writes() {
+                let next = self.consensus.log().last_index().next();
+                let keys = self.store.keyspace.marks(request.spec, &args);
+                self.requests
+                    .blocked
+                    .popping
+                    .extend(keys.map(|key| (key, next)));
+            }
             self.serve(
                 Request {
                     arrived_at: self.consensus.now(),
@@ -354,7 +362,9 @@ impl Member {
     /// The leadership decides which.
     fn serve(&mut self, request: Request, args: &[&[u8]]) {
         // A read must not be answered before earlier requests of its connection.
-        let may_read = !request.writes() && !self.requests.has_any_of(request.connection);
+        let may_read = !request.writes()
+            && !self.requests.has_any_of(request.connection)
+            && !self.is_popped(&request, args);
         match self.leadership {
             Leadership::Leading(_) | Leadership::Doubting(_) if may_read && self.is_leased() => {
                 let keyspace = &self.store.keyspace;
@@ -384,6 +394,19 @@ impl Member {
                 self.consensus.hurry_election();
             }
         }
+    }
+
+    /// Whether a pop for a blocked client is under way for one of a read's keys. The read then waits for the pop, so
+    /// that the pushed element is never seen, as in Redis.
+    fn is_popped(&self, read: &Request, args: &[&[u8]]) -> bool {
+        let popping = &self.requests.blocked.popping;
+        !popping.is_empty()
+            && self.requests.for_log() > 0
+            && self
+                .store
+                .keyspace
+                .marks(read.spec, args)
+                .any(|key| popping.contains_key(&key))
     }
 
     /// Returns the redirect to the leader for a command of a transaction. So the command can be refused immediately,
@@ -453,6 +476,10 @@ impl Member {
         }
         self.follow_leadership();
         self.apply();
+        self.requests
+            .blocked
+            .popping
+            .retain(|_, index| *index > self.store.applied);
         let ready = self
             .requests
             .blocked

@@ -408,7 +408,7 @@ fn packing_scripts() -> Vec<String> {
 pub(crate) fn compare_chosen() {
     let redis = Redis::start();
     let mut both = Both::new(&redis, Protocol::Resp2);
-    let mut keyspace = Keyspace::new(0);
+    let mut keyspace = Keyspace::latest(0);
     let packing = packing_scripts();
     for text in CHOSEN
         .iter()
@@ -430,7 +430,7 @@ pub(crate) fn compare(protocol: Protocol) {
     let (mut errors, mut differences) = (0, Vec::new());
     for seed in 0..SEQUENCES {
         let mut chance = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let mut keyspace = Keyspace::new(seed);
+        let mut keyspace = Keyspace::latest(seed);
         both.theirs(&[vec![b"flushall".to_vec()]]);
         for _ in 0..SCRIPTS {
             let text = script(&mut chance);

@@ -1,6 +1,5 @@
 //! Runs random commands for lists, hashes, sets, sorted sets and streams here and on a real Redis.
 
-use leasekv_server::redis::keyspace::clock::LATEST_VERSION;
 use leasekv_server::redis::{Keyspace, Kind, Protocol, look_up, table};
 use leasekv_server::server::dump::requests::Export;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -211,11 +210,8 @@ pub(crate) fn compare(protocol: Protocol) {
             .map(|_| command(FORMS[seed as usize % FORMS.len()], &mut chance))
             .collect();
         let mut tokens = (0..).map(|token| chance.random_ratio(1, 4).then_some(token));
-        let mut keyspaces = [Keyspace::new(seed), Keyspace::new(0)];
-        let mut clock = keyspaces[0].clock();
-        clock.switch(LATEST_VERSION);
-        clock.go_on(now_ms());
-        keyspaces[0].set_clock(clock);
+        let mut keyspaces = [Keyspace::latest(seed), Keyspace::new(0)];
+        keyspaces[0].set_time(now_ms());
         both.theirs(&lines(&["flushall"]));
         let (first, second) = commands.split_at(COMMANDS / 2);
         assert_same(&mut both, &mut keyspaces[..1], first, &mut tokens);

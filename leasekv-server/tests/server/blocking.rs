@@ -181,3 +181,13 @@ fn a_blocked_subscriber_gets_its_messages() {
     let [_, _, message] = [(); 3].map(|()| reply(&mut subscriber));
     assert_eq!(message, list(&["message", "news", "1"]));
 }
+
+#[test]
+fn a_read_after_a_push_sees_that_a_blocked_client_has_taken_the_element() {
+    let (cluster, mut client) = start(3);
+    for _ in 0..20 {
+        let _worker = block(&cluster, ["BLPOP a 0"]);
+        ask(&mut client, "RPUSH a 1");
+        assert_eq!(ask(&mut client, "LLEN a"), Value::Integer(0));
+    }
+}

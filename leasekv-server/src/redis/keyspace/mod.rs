@@ -118,6 +118,17 @@ impl Keyspace {
         }
     }
 
+    /// Like [`new`](Self::new), for a keyspace without a log. It has all commands from the start.
+    pub fn latest(seed: u64) -> Keyspace {
+        let mut keyspace = Keyspace::new(seed);
+        keyspace
+            .databases
+            .get_mut(0)
+            .clock
+            .switch(clock::LATEST_VERSION);
+        keyspace
+    }
+
     /// The seed for the hashes of keys.
     pub fn seed(&self) -> u64 {
         self.databases.seed()

@@ -22,6 +22,7 @@ impl Keyspace {
     /// Runs EVAL.
     pub(super) fn eval(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         self.texts().add(args[1]);
+        let version = self.clock().version();
         let day_ms = self.clock().day_ms();
         let mut run = |spec: &Spec, args: &[&[u8]], reply: &mut Reply| {
             let steps = self.steps(database, spec, args);
@@ -30,7 +31,7 @@ impl Keyspace {
             self.hide_receivers(spec, start, reply);
             steps + self.visits(database).wrapping_sub(visits)
         };
-        script::eval(args, false, day_ms, &mut run, reply)
+        script::eval(version, args, false, day_ms, &mut run, reply)
     }
 
     /// Runs EVAL_RO. `now_ms` is the log's present time.
@@ -42,13 +43,14 @@ impl Keyspace {
         reply: &mut Reply,
     ) -> Outcome {
         self.texts().add(args[1]);
+        let version = self.clock().version();
         let day_ms = self.clock().since_1970(now_ms);
         let mut run = |spec: &Spec, args: &[&[u8]], reply: &mut Reply| {
             let visits = self.visits(database);
             self.read(spec, &address(database, args), now_ms, reply);
             self.steps(database, spec, args) + self.visits(database).wrapping_sub(visits)
         };
-        script::eval(args, true, day_ms, &mut run, reply)
+        script::eval(version, args, true, day_ms, &mut run, reply)
     }
 
     fn visits(&self, database: usize) -> usize {

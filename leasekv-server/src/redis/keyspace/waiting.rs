@@ -61,7 +61,7 @@ impl Keyspace {
         let mut request = Vec::new();
         pack(&words, &mut request);
         let keys = sources(spec, args)
-            .map(|key| (database, items.hash(key)))
+            .map(|key| (database, self.databases.get(0).hash(key)))
             .collect();
         Some(Wait {
             timeout,
@@ -69,6 +69,13 @@ impl Keyspace {
             group,
             request,
         })
+    }
+
+    /// The keys of a request.
+    pub fn marks<'a>(&'a self, spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = KeyMark> {
+        let (database, args) = split(args);
+        spec.keys(args)
+            .map(move |key| (database, self.databases.get(0).hash(key)))
     }
 
     /// The highest number of requests like this waiting one that would now find something.

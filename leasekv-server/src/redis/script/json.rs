@@ -554,6 +554,7 @@ fn escaped(text: &[u8]) -> Option<(char, usize)> {
 
 #[cfg(test)]
 mod tests {
+    use crate::redis::keyspace::clock::LATEST_VERSION;
     use crate::redis::reply::{Protocol, Reply};
     use crate::redis::script::eval;
 
@@ -564,7 +565,14 @@ mod tests {
             let mut bytes = Vec::new();
             let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
             let args: [&[u8]; 3] = [b"eval", text.as_bytes(), b"0"];
-            let result = eval(&args, false, 0, &mut |_, _, _| 0, &mut reply);
+            let result = eval(
+                LATEST_VERSION,
+                &args,
+                false,
+                0,
+                &mut |_, _, _| 0,
+                &mut reply,
+            );
             result.expect("no error");
             String::from_utf8(bytes).expect("a text")
         };

@@ -90,25 +90,12 @@ fn with_machine<R>(version: u32, run: impl FnOnce(&Machine) -> R) -> R {
 }
 
 /// Runs `EVAL script numkeys [key ...] [arg ...]`, or `EVAL_RO` if `is_readonly` is set. `run` runs the script's commands.
-/// `day_ms` is the time of day by the log's clock, in milliseconds since 1970.
+/// `day_ms` is the time of day by the log's clock, in milliseconds since 1970. `version` is that of the log's contents,
+/// which determines the library and the costs.
 ///
 /// # Errors
 /// If the arguments are invalid, or an error has ended the script. What the script has written before stays.
 pub fn eval(
-    args: &[&[u8]],
-    is_readonly: bool,
-    day_ms: u64,
-    run: &mut Run<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), Error> {
-    eval_in(LATEST_VERSION, args, is_readonly, day_ms, run, reply)
-}
-
-/// Like [`eval`], with the library and the costs of a version of the log's contents.
-///
-/// # Errors
-/// Those of [`eval`].
-pub fn eval_in(
     version: u32,
     args: &[&[u8]],
     is_readonly: bool,

@@ -13,7 +13,14 @@ fn eval(text: &str) -> String {
         0
     };
     let args: [&[u8]; 5] = [b"eval", text.as_bytes(), b"1", b"key", b"arg"];
-    if let Err(error) = super::eval(&args, false, 1_234_567, &mut run, &mut reply) {
+    if let Err(error) = super::eval(
+        LATEST_VERSION,
+        &args,
+        false,
+        1_234_567,
+        &mut run,
+        &mut reply,
+    ) {
         reply.error(&error);
     }
     String::from_utf8_lossy(&bytes).trim_end().to_owned()
@@ -205,7 +212,7 @@ fn a_script_can_have_many_values() {
     let args = [&[&b"eval"[..], b"return #KEYS", b"50000"], &keys[..]].concat();
     let mut bytes = Vec::new();
     let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
-    super::eval(&args, true, 0, &mut |_, _, _| 0, &mut reply).expect("a result");
+    super::eval(LATEST_VERSION, &args, true, 0, &mut |_, _, _| 0, &mut reply).expect("a result");
     assert_eq!(bytes, b":50000\r\n");
 }
 
@@ -264,7 +271,7 @@ fn earlier_versions_keep_their_library_and_costs() {
                 0
             };
             let args = [b"eval", text.as_bytes(), b"0"];
-            eval_in(version, &args, false, 0, &mut run, &mut reply).is_ok()
+            super::eval(version, &args, false, 0, &mut run, &mut reply).is_ok()
         };
         assert!(succeeds(TYPES_VERSION), "{text}");
         assert!(!succeeds(TYPES_VERSION - 1), "{text}");
