@@ -164,6 +164,10 @@ const STATEMENTS: &[&str] = &[
 
 /// Scripts that random ones do not replace.
 const CHOSEN: &[&str] = &[
+    // BLOCK is refused as an option, but not as a name.
+    "return redis.pcall('xRead', 'count', 1, 'BLOCK', 0, 'streams', 's', '$')",
+    "return redis.call('xreadgroup', 'group', 'g', 'c', 'noack', 'block', 0, 'streams', 's', '>')",
+    "return redis.pcall('xreadgroup', 'group', 'block', 'block', 'streams', 'block', '>')",
     // Sorting must not take many steps.
     "local t = {} for i = 1, 4000 do t[i] = i * 7919 % 4001 - 0.5 end table.sort(t) return {t[1], t[2000], t[4000]}",
     "local t = {} for i = 1, 2000 do t[i] = i .. '' end table.sort(t) return {t[1], t[2], t[2000]}",

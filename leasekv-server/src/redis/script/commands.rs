@@ -181,6 +181,24 @@ fn refusal(args: &[&[u8]], is_readonly: bool) -> std::result::Result<&'static Sp
     }
 }
 
+/// Whether a command is XREAD or XREADGROUP with the option BLOCK.
+fn has_block_option(spec: &Spec, words: &[&[u8]]) -> bool {
+    if !matches!(spec.name, "xread" | "xreadgroup") {
+        return false;
+    }
+    let mut at = 1;
+    while let Some([option, _, ..]) = words.get(at..) {
+        at += match &option.to_ascii_lowercase()[..] {
+            b"block" => return true,
+            b"noack" => 1,
+            b"count" => 2,
+            b"group" => 3,
+            _ => break,
+        };
+    }
+    false
+}
+
 /// The words of a command.
 fn words(args: &Arguments) -> std::result::Result<Vec<Text>, &'static str> {
     if args.count() == 0 {
@@ -238,6 +256,10 @@ impl Commands<'_> {
     fn answer(&mut self, words: &[&[u8]], host: &Host, reply: &mut Reply<'_>) -> Result<()> {
         match refusal(words, self.is_readonly) {
             Err(problem) => reply.error(&Error::constant(problem)),
+            Ok(spec) if has_block_option(spec, words) => {
+                let problem = b" command is not allowed with BLOCK option from scripts";
+                reply.error(&Error::new([b"ERR ", words[0], problem].concat()));
+            }
             Ok(spec) => match (spec.command, words) {
                 (Command::Ping, [_]) => reply.simple("PONG"),
                 (Command::Ping | Command::Echo, [_, text]) => reply.bulk(text),
