@@ -212,12 +212,15 @@ fn matches(
     from_right: bool,
     most: usize,
 ) -> impl Iterator<Item = usize> {
-    let seen = list
-        .iter()
-        .directed(from_right)
-        .take(most)
-        .inspect(|it| items.note_visit(it));
-    let found = seen.enumerate().filter(move |(_, it)| ***it == *wanted);
+    /// The number of comparisons that take about as long as one search in a set.
+    const PER_VISIT: usize = 16;
+    let seen = list.iter().directed(from_right).take(most).enumerate();
+    let found = seen.filter(move |(at, it)| {
+        if at % PER_VISIT == 0 {
+            items.note_visit(wanted);
+        }
+        ***it == *wanted
+    });
     found.map(move |(at, _)| if from_right { list.len() - 1 - at } else { at })
 }
 

@@ -11,6 +11,7 @@ use super::sha1;
 use super::thrown::Thrown;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::clock::TYPES_VERSION;
+use crate::redis::keyspace::streams::reading::Reading;
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::table::{Command, Kind, Spec, find, look_up};
 
@@ -183,20 +184,7 @@ fn refusal(args: &[&[u8]], is_readonly: bool) -> std::result::Result<&'static Sp
 
 /// Whether a command is XREAD or XREADGROUP with the option BLOCK.
 fn has_block_option(spec: &Spec, words: &[&[u8]]) -> bool {
-    if !matches!(spec.name, "xread" | "xreadgroup") {
-        return false;
-    }
-    let mut at = 1;
-    while let Some([option, _, ..]) = words.get(at..) {
-        at += match &option.to_ascii_lowercase()[..] {
-            b"block" => return true,
-            b"noack" => 1,
-            b"count" => 2,
-            b"group" => 3,
-            _ => break,
-        };
-    }
-    false
+    spec.may_block() && Reading::read(words).is_ok_and(|reading| reading.timeout.is_some())
 }
 
 /// The words of a command.
@@ -233,7 +221,10 @@ impl Commands<'_> {
         };
         let bytes: usize = words.iter().map(|word| word.len()).sum();
         match host.version >= TYPES_VERSION {
-            true => host.budget.spend(bytes / BYTES_PER_STEP)?,
+            true => {
+                host.budget.earn();
+                host.budget.spend(bytes / BYTES_PER_STEP)?;
+            }
             // Earlier versions count the words as one string, which raises the cost of all later instructions.
             false => host.budget.make(bytes)?,
         }

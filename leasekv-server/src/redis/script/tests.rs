@@ -262,7 +262,13 @@ fn earlier_versions_keep_their_library_and_costs() {
     // Job queues remove a thousand IDs with one command, and then handle each of them.
     let many_words = "local ids = {} for i = 1, 1000 do ids[i] = ('x'):rep(100) end \
         redis.call('del', unpack(ids)) for i = 1, 1e5 do end";
-    for text in ["cmsgpack.pack(1)", "struct.size('b')", many_words] {
+    let many_jobs = "for i = 1, 2000 do redis.call('del', i) for j = 1, 400 do end end";
+    for text in [
+        "cmsgpack.pack(1)",
+        "struct.size('b')",
+        many_words,
+        many_jobs,
+    ] {
         let succeeds = |version| {
             let mut bytes = Vec::new();
             let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
@@ -276,4 +282,11 @@ fn earlier_versions_keep_their_library_and_costs() {
         assert!(succeeds(TYPES_VERSION), "{text}");
         assert!(!succeeds(TYPES_VERSION - 1), "{text}");
     }
+}
+
+#[test]
+fn commands_earn_a_limited_number_of_instructions() {
+    assert!(is_stopped(
+        "for i = 1, 5000 do redis.call('del', i) for j = 1, 400 do end end"
+    ));
 }
