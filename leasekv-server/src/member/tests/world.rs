@@ -365,8 +365,13 @@ impl World {
                 notice,
             } if self.reaches(from, to, connected) => {
                 let node = &mut self.nodes[to];
-                node.peers
-                    .hear(node.clock.shows(self.now), id(from), notice);
+                match node.peers.knows(id(from)) {
+                    true => node
+                        .peers
+                        .hear(node.clock.shows(self.now), id(from), notice),
+                    // The server's loop also closes the connection of a member that was removed after its greeting.
+                    false => self.connect_members(from, to),
+                }
                 self.act(to, |_, _| {});
             }
             Event::Lost { at, life, peer } if self.nodes[at].life == life => {
