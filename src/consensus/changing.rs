@@ -3,7 +3,8 @@
 //! Three rules keep the quorums of all possible leaders overlapping:
 //! - The previous change must be committed.
 //! - The leader must have committed an entry of its own term. Otherwise an uncommitted change of an earlier leader
-//!   could still win, and differ from the new one in two voters (Ongaro's correction of 2015).
+//!   could still be committed later, and the two configurations could differ in two voters (Ongaro's correction of
+//!   2015).
 //! - A leader does not remove itself. It hands the leadership over, and its successor removes it.
 
 use super::configuration::Configuration;
@@ -29,7 +30,7 @@ impl<C: Command> Consensus<C> {
     /// # Panics
     ///
     /// If [`may_configure`](Self::may_configure) is `false`, the configuration is invalid, it differs from the present
-    /// one in more than one voter, or this replica is no voter in it.
+    /// one in more than one voter, or this replica is not one of its voters.
     pub fn configure(&mut self, next: Configuration) -> LogId {
         assert!(self.may_configure(), "no change is allowed now");
         assert_eq!(next.check(), Ok(()));

@@ -4,8 +4,8 @@
 //! the latest configuration in its log, committed or not (thesis §4.1). Until the log has one, a replica uses the
 //! members and the lease with which it was started.
 //!
-//! A [`Change`] adds or removes at most one voter, so each quorum before it overlaps each quorum after it.
-//! `changing.rs` has the rules for when a leader may make a change.
+//! A [`Change`] adds or removes at most one voter, so every old quorum overlaps every new quorum. `changing.rs` has the
+//! rules for when a leader may make a change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,8 +19,8 @@ use crate::id::Id;
 
 /// The maximum length of an address in bytes: a host name, a colon and a port.
 pub const MAX_ADDRESS_BYTES: usize = 260;
-/// The maximum number of present and removed members together. With it, a configuration fits into the description
-/// of a snapshot on the disk.
+/// The maximum number of present and removed members together. The limit ensures that a configuration fits into the
+/// metadata of a snapshot file.
 const MAX_IDS: usize = 10_000;
 
 /// The members of a cluster, and the duration of its leader's lease.
@@ -41,8 +41,8 @@ pub struct Seat {
     pub address: String,
     /// Whether the member counts for quorums. A member that only receives the log is a *learner*.
     pub is_voter: bool,
-    /// The random number in the member's request to join, by which a repeated request is recognized; `None` for
-    /// the cluster's first members.
+    /// The random number from the member's join request, used to recognize a retry of that request; `None` for the
+    /// cluster's initial members.
     pub ticket: Option<u64>,
 }
 
@@ -93,7 +93,7 @@ impl Configuration {
     ///
     /// # Errors
     ///
-    /// The reason why the change is impossible, for the operator.
+    /// A message for the operator that explains why the change is impossible.
     pub fn after(&self, change: &Change) -> Result<Configuration, String> {
         let mut next = self.clone();
         match change {

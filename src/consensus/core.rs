@@ -47,7 +47,7 @@ struct Peer {
 /// State that a replica has in every role.
 #[derive(Clone, Debug)]
 pub(super) struct Core<C> {
-    /// The members by the latest configuration in the log, or else `founders`.
+    /// The members according to the latest configuration in the log; `founders` if the log has none.
     pub members: Members,
     /// The members with which this replica was started.
     founders: Members,
@@ -69,7 +69,7 @@ pub(super) struct Core<C> {
     /// The leader's latest known commit index, and the time on the leader's clock at which it sent that index.
     leader_commit: (Time, Index),
     incarnation: Incarnation,
-    /// What is known about each peer. If members change, this includes senders that are not in `members`.
+    /// The recorded state of each peer. With `members_change`, this can include senders that are not in `members`.
     peers: BTreeMap<Id, Peer>,
     /// The number of incarnations that were recorded. When it grows, the hard state must be stored.
     identified: usize,
@@ -106,7 +106,8 @@ impl<C: Command> Core<C> {
             .iter()
             .map(|id| (*id, Peer::default()))
             .collect();
-        // A replica that joins a cluster has an ID that was never used, so it cannot have lost any votes.
+        // A replica that joins an existing cluster starts as a non-voter with a fresh ID. It cannot have forgotten any
+        // votes, so the restrictions on newcomers do not apply.
         let is_newcomer = members.is_voter(members.own());
         let log = match options.storage {
             Storage::Memory => Log::default(),
@@ -199,15 +200,16 @@ impl<C: Command> Core<C> {
         }
     }
 
-    /// Whether to accept messages from `id`. If members change, the sender may be a member by an entry that this
-    /// replica lacks. The number of such senders is limited; messages of further ones are ignored.
+    /// Whether to accept messages from `id`. With `members_change`, a limited number of unknown senders is accepted,
+    /// because a configuration that this replica has not received yet may have added them.
     pub(super) fn listens_to(&self, id: Id) -> bool {
         let may_be_member = || id != self.own() && !id.is_unknown() && !self.log.has_removed(id);
         let has_room = || self.peers.contains_key(&id) || self.peers.len() < 4 * MAX_MEMBERS;
         self.members.is_peer(id) || self.options.members_change && may_be_member() && has_room()
     }
 
-    /// Whether this replica may stand for election. With an empty log, it may do so only to create a new cluster.
+    /// Whether this replica may stand for election. It must be a voter. With an empty log, it may stand only to create
+    /// a new cluster.
     pub(super) fn may_stand(&self) -> bool {
         self.members.is_voter(self.own()) && (self.may_found || self.log.last() != LogId::default())
     }

@@ -84,7 +84,8 @@ impl<C> Restored<C> {
 }
 
 impl<C: Command> Restored<C> {
-    /// Checks that this state names only `members`, and has no configuration that would replace them.
+    /// Checks the stored state for a cluster with fixed members: the hard state must name only `members`, and neither
+    /// the snapshot nor the log may contain a configuration.
     ///
     /// # Errors
     ///
@@ -110,7 +111,7 @@ impl<C: Command> Restored<C> {
         }
     }
 
-    /// Checks that a correct replica can have stored these entries.
+    /// Checks that a correct replica could have stored these entries.
     ///
     /// # Errors
     ///

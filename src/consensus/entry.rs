@@ -41,7 +41,7 @@ pub enum Payload<C> {
     Noop,
     /// A command.
     Command(C),
-    /// The configuration from this entry on.
+    /// A new configuration, in force from this entry on.
     Configuration(Box<Configuration>),
 }
 

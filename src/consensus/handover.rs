@@ -8,8 +8,8 @@ use super::role::transition::Transition;
 use crate::id::Id;
 
 impl<C: Command> Consensus<C> {
-    /// Hands the leadership over to a follower that holds the whole log, if this replica leads and all its entries
-    /// are committed. From then on this replica has no lease. Returns whether a follower was asked to take over; that
+    /// Hands the leadership over to a voter that holds the whole log, if this replica leads and all its entries are
+    /// committed. From then on this replica has no lease. Returns whether a follower was asked to take over; that
     /// follower may still fail to be elected.
     pub fn hand_over(&mut self) -> bool {
         match &mut self.role {
@@ -18,8 +18,8 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Stops leading without a successor, so that an ordinary election follows. This ends a failed handover, after
-    /// which the leader would have no lease for the rest of its term.
+    /// Stops leading without a successor, so that an ordinary election follows. Call this after a failed handover: the
+    /// leader has given up its lease, and cannot get another one in this term.
     pub fn step_down(&mut self) {
         if self.leads() {
             self.core.leader = None;

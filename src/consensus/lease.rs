@@ -10,10 +10,10 @@
 //! so the lease has ended by then. The clocks need not agree on the time, only on its rate.
 //!
 //! A configuration can change Δ. A leader uses a shorter Δ as soon as it has appended the change, and a longer one only
-//! once the change is committed. A new leader then needs only the Δ of the latest configuration K in its log:
-//! - If K is not after e, K was the deposed leader's committed configuration, so its Δ was at most that of K.
-//! - If the deposed leader appended K after e, its Δ has been at most that of K since then.
-//! - If a later leader appended K, it had committed an entry before, so the deposed leader's lease had already ended.
+//! once the change is committed. So a new leader can compute W from the latest configuration K in its log:
+//! - If K is at or before e, K was the deposed leader's committed configuration, so that leader used at most K's Δ.
+//! - If the deposed leader appended K after e, it has used at most K's Δ since then.
+//! - If a later leader appended K, that leader had already committed an entry, so the old lease had already ended.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -70,7 +70,7 @@ impl Lease {
     }
 }
 
-/// The Δ that a leader may use now.
+/// The lease duration Δ that a leader may use now: the minimum over the committed and the latest configuration.
 pub(super) fn duration<C: Command>(core: &Core<C>) -> Duration {
     let committed = duration_at(core, core.log.commit());
     let latest = duration_at(core, core.log.last_index());

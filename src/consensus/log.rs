@@ -32,7 +32,7 @@ pub struct Log<C> {
     /// Entries that a received snapshot has replaced. They are freed a few at a time.
     replaced: Vec<Queue<Held<C>>>,
     commit: Index,
-    /// The configuration at the base, if there is one, and those of all later entries, each with its index.
+    /// The configuration in force at the base, if any, followed by those in later entries, each with its index.
     configurations: Vec<(Index, Configuration)>,
     /// The lowest index after which entries were removed since the last call of [`Log::take_truncation`].
     truncated_after: Option<Index>,
@@ -162,7 +162,7 @@ impl<C> Log<C> {
             .map_or(Index::ZERO, |(at, _)| *at)
     }
 
-    /// Whether the removal of a member is committed.
+    /// Whether the removal of the member `id` is committed.
     pub fn has_removed(&self, id: Id) -> bool {
         self.configuration_at(self.commit)
             .is_some_and(|it| it.removed.contains(&id))

@@ -37,12 +37,12 @@ impl Members {
         Members::of(own, sorted, voters)
     }
 
-    /// The view of a replica that knows no members until it receives a configuration from a leader.
+    /// An empty membership, which a joining replica uses until it receives a configuration from the leader.
     pub fn unknown(own: Id) -> Members {
         Members::of(own, [], [])
     }
 
-    /// `all` members and the `voters` among them, both in ascending order.
+    /// Creates a membership from `all` members and the `voters` among them. Both must be in ascending order.
     pub(super) fn of(
         own: Id,
         all: impl IntoIterator<Item = Id>,

@@ -125,8 +125,8 @@ pub struct SnapshotPart {
     /// Only in the last part: the first entry of each term that the snapshot covers; see
     /// [`Spans`](super::spans::Spans).
     pub whole: Option<Vec<LogId>>,
-    /// Only in the last part: the snapshot's configuration, if it has one. The driver transmits it after the message,
-    /// so that programs without configurations can read the message itself.
+    /// Only in the last part: the snapshot's configuration, if it has one. The driver encodes this field separately,
+    /// after the message, so that programs that do not support configurations can still decode the message.
     #[serde(skip)]
     pub configuration: Option<Box<Configuration>>,
     /// Whether the leader doubts that it can reach a quorum, as in [`Append`].

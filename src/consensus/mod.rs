@@ -25,7 +25,7 @@
 //! | `lease` | the leader's lease, which committing an entry renews |
 //! | `handover` | leadership transfer when a leader shuts down or is removed |
 //! | [`members`] | the members of the cluster, and the size of a quorum |
-//! | [`configuration`], `changing` | members and lease as entries of the log, and when a leader may change them |
+//! | [`configuration`], `changing` | log entries that set the members and the lease, and the rules for changes |
 //! | [`options`] | all constants, with their units, reasons and constraints |
 //! | `mistakes` | classic mistakes that tests can switch on, to test the checks |
 //! | [`fingerprint`] | hashes of the state for the model checker |

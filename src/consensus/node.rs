@@ -25,8 +25,8 @@ use crate::id::Id;
 /// The driver calls [`receive`](Self::receive) for each message that has arrived, and then [`advance`](Self::advance)
 /// once, so that entries which arrived together are sent together. It also calls `advance` when the
 /// [`deadline`](Self::deadline) is reached. If the replica leads, the driver may then [propose](Self::propose)
-/// commands. At last it calls [`flush`](Self::flush) and sends the messages in the [`outbox`](Self::outbox).
-/// Committed commands are in the [`log`](Self::log).
+/// commands. Finally it calls [`flush`](Self::flush) and sends the messages in the [`outbox`](Self::outbox). Committed
+/// commands are in the [`log`](Self::log).
 #[derive(Clone, Debug)]
 pub struct Consensus<C> {
     pub(super) core: Core<C>,
@@ -51,8 +51,8 @@ impl<C: Command> Consensus<C> {
         Consensus::among(Members::new(id, peers), options, seed, now)
     }
 
-    /// Like [`new`](Self::new). `founders` are the members until the log has a configuration. For a replica that joins
-    /// an existing cluster, they are [unknown](Members::unknown).
+    /// Like [`new`](Self::new), with `founders` as the members until the log has a configuration. A replica that joins
+    /// an existing cluster passes [`Members::unknown`].
     ///
     /// # Panics
     ///
@@ -190,8 +190,8 @@ impl<C: Command> Consensus<C> {
         self.core.log.take_truncation()
     }
 
-    /// Whether to accept a message: it must come from a peer, with the known incarnation of that peer, and from a
-    /// plausible term.
+    /// Whether to accept a message: it must come from a possible member, carry that sender's known incarnation, and
+    /// have a plausible term.
     fn welcomes(&mut self, from: Id, message: &Message<C>) -> bool {
         let core = &mut self.core;
         if !core.listens_to(from) {

@@ -18,7 +18,7 @@ pub struct Options {
     /// The place where a replica keeps its state.
     pub storage: Storage,
     /// Whether the log may contain [configurations](super::configuration). Messages from unknown replicas are then
-    /// accepted, because they may be members by an entry that has not arrived yet.
+    /// accepted, because a configuration that has not arrived yet may have added them.
     pub members_change: bool,
     /// A classic implementation mistake that the replica makes deliberately, to test that the checks find it; `None`
     /// outside of tests.

@@ -88,7 +88,7 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// The duration of the lease that this replica has after a commit, if it leads.
+    /// The duration of the lease that a commit would give this replica as the leader.
     pub fn lease(&self) -> Duration {
         super::lease::duration(&self.core)
     }

@@ -29,7 +29,7 @@ pub(crate) enum State {
 /// One follower's state from the leader's point of view.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
-    /// How entries are sent.
+    /// The mode in which entries are sent.
     pub state: State,
     /// The index through which the follower's log is known to equal the leader's.
     pub matched: Index,
@@ -106,8 +106,8 @@ impl Progress {
     }
 
     /// The time of the next heartbeat or the next part of a snapshot, unless something else is sent before. With
-    /// `resends`, or while the follower is far behind, entries are sent again as soon as their response is late. That
-    /// is after twice the `patience` at first, and after twice as long with each further attempt.
+    /// `resends`, or while the follower is far behind, entries are sent again as soon as their response is late. The
+    /// timeout starts at twice `patience` and doubles with each attempt, up to `interval`.
     pub(crate) fn heartbeat_at(
         &self,
         interval: Duration,

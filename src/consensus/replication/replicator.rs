@@ -139,9 +139,8 @@ impl Replicator {
         late.min(timing.overdue()).max(timing.retry_min)
     }
 
-    /// The time from which the leader doubts that it can reach a quorum. By then, so many followers have owed a
-    /// response for `quorum_doubt` that the others are too few for a quorum. `None` if enough followers owe no
-    /// response.
+    /// The time from which the leader doubts that it can reach a quorum: `quorum_doubt` after the voters without an
+    /// outstanding response ceased to be a quorum. `None` while they are still a quorum.
     pub(in crate::consensus) fn doubts_from<C: Command>(&self, core: &Core<C>) -> Option<Time> {
         let due = self.voters(core);
         let due = due.map(|progress| progress.awaiting.unwrap_or(Time::NEVER));
@@ -182,7 +181,8 @@ impl Replicator {
             let due = self
                 .followers()
                 .filter(|(_, progress)| core.now >= self.heartbeat_at(core, progress, resends));
-            // A receipt can be lost although the follower has responded since: it also responds while it stores entries.
+            // A follower also responds while it is still storing entries, and its later receipt may be lost. So keep
+            // requesting responses until all sent entries are acknowledged.
             let wanted = |progress: &Progress| {
                 let lacks_receipt = resends && progress.sent_through > progress.matched;
                 lacks_receipt || progress.owes_response() || is_far_behind(core, progress)

@@ -213,7 +213,7 @@ fn commit_on_route<C: Command>(
     receipts: &[Receipt],
     matched: Index,
 ) {
-    // If members change, only the leader knows the present quorum.
+    // With `members_change`, a follower's configuration may be outdated, so only the leader counts quorums.
     if core.options.members_change && !core.options.makes(Mistake::RouteIsNoQuorum) {
         return;
     }

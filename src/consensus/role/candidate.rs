@@ -202,7 +202,7 @@ impl PreCandidate {
         from: Id,
         response: VoteResponse,
     ) -> Option<Transition> {
-        // An entry of this term shows that another replica has won, and may have changed the quorum since.
+        // An entry of this term shows that another replica has won, and may have changed the voters since.
         let is_decided = core.log.last().term == core.term;
         if is_decided || self.votes.is_empty() || !response.granted || self.votes.contains(&from) {
             return None;
