@@ -17,8 +17,7 @@ use leasekv::replica::{Input, Options, Output, Replica};
 
 const REPLICAS: u16 = 5;
 const CLIENT: Id = Id(0x20);
-/// One of this many requests is a get, and the others are puts. The tests of the university course have similar shares
-/// of gets.
+/// Every Nth request is a get, and the others are puts. The tests of the university course have similar shares of gets.
 const GET_EVERY: u64 = 4;
 
 /// The number of requests before the measurement. The numbering of requests continues in the measurement, because the

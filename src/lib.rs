@@ -8,7 +8,7 @@
 //! | module | what it is for | I/O |
 //! | --- | --- | --- |
 //! | [`id`] | the four-digit names of replicas and clients | no |
-//! | [`text`] | text files as people save them: encodings and line ends | no |
+//! | [`text`] | reading text files: encodings and line endings | no |
 //! | [`consensus`] | Raft on opaque commands | no |
 //! | [`routes`] | how the course's replica sends entries with few messages | no |
 //! | [`kv`] | the course's store and its clients: what commands mean, and which replica answers | no |
@@ -17,9 +17,9 @@
 //! | [`disk`] | a log, a hard state and snapshots in a directory | yes |
 //! | [`stored`] | a replica's state in such a directory | no |
 //! | [`course`] | a replica behind a UDP socket, as the course's simulator starts it | yes |
-//! | [`linearizability`] | whether one copy of the data explains a history of gets and puts | no |
+//! | [`linearizability`] | checking that a history of gets and puts is linearizable | no |
 //! | [`machine`] | a clock and a disk in virtual time, for tests | no |
-//! | [`promises`] | what a cluster promises, checked after each step of a test | no |
+//! | [`promises`] | the cluster's invariants, checked after each step of a test | no |
 //!
 //! `docs/architecture.md` follows a put and an election through the code.
 

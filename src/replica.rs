@@ -264,8 +264,7 @@ impl Replica {
             routes,
             service,
         } = self;
-        // The service waits no longer than this for a silent replica that has to answer puts, and treats all greater
-        // ages alike.
+        // The longest time that the service waits for a silent answerer. All greater ages are equivalent.
         let horizon = service.options().timing.answerer_return;
         let measure = Measure::new(now, step, horizon);
         consensus.fingerprint(measure, hasher);

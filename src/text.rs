@@ -1,4 +1,4 @@
-//! Text files as people save them: with or without a byte order mark, with line ends of any system, with empty lines.
+//! Reads text files, tolerating a byte order mark, Unix and Windows line endings, and blank lines.
 //!
 //! UTF-16 is refused with a message that names it, because a message about an invalid first character would be
 //! misleading.

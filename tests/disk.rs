@@ -52,8 +52,8 @@ impl Contents {
     }
 }
 
-/// Opens a directory. If it is in use, tries again for three seconds: a process that another test has just started has
-/// copies of all open files, and so of their locks, until its program begins.
+/// Opens a directory. If it is in use, tries again for three seconds: a child process of another test shares all open
+/// files, and their locks, between fork and exec.
 fn open(path: &Path) -> Result<(Directory<RealFiles>, Contents), OpenError> {
     let end = Instant::now() + Duration::from_secs(3);
     loop {

@@ -21,8 +21,7 @@ use crate::replica::{Input, Options, Output, Replica, Restored};
 /// has arrived in the meantime before it answers a client.
 const MAX_RECEIVED_AT_ONCE: usize = 512;
 
-/// Runs a replica until the simulator has ended. `open` opens the replica's storage, and returns the stored state in
-/// it.
+/// Runs a replica until the simulator has ended. `open` opens the replica's storage, and returns the state found there.
 ///
 /// # Errors
 ///

@@ -18,10 +18,9 @@ const MAX_UNSENT_BYTES: usize = 16 << 20;
 /// The time for which the simulator's port must have been closed before the replica ends.
 const GONE_AFTER: Duration = Duration::from_secs(1);
 
-/// The maximum time between two reports of the operating system that the simulator's port is closed. After a longer
-/// pause, [`GONE_AFTER`] is counted from the second report. There are reports only while the replica sends messages, so
-/// this limit is far longer than a replica can be silent. Depending on the options, a leader sends a heartbeat about
-/// every two seconds, and a follower asks for pre-votes after six seconds at the latest.
+/// The maximum gap between two "connection refused" errors that still counts as one outage of the simulator. After a
+/// longer gap, [`GONE_AFTER`] starts again. These errors occur only when the replica sends, so the limit is far above
+/// the longest time without sending: depending on the options, about two seconds for a leader and six for a follower.
 const GONE_WITHIN: Duration = Duration::from_secs(60);
 
 /// A socket connected to the simulator's port. It exchanges datagrams only with the simulator.
@@ -35,13 +34,12 @@ pub(super) struct Mailbox {
     /// Answers that are waiting for room in the socket's buffer, in order.
     unsent: VecDeque<Vec<u8>>,
     unsent_bytes: usize,
-    /// The times of the first and the latest report that the simulator's port is closed. `None` if there was no report
-    /// since the last received datagram.
+    /// The times of the first and the latest "connection refused" error since the last received datagram, if any.
     refused: Option<(Instant, Instant)>,
     gone: bool,
 }
 
-/// What to do with a datagram when the socket's buffer is full.
+/// The policy for a datagram that does not fit into the socket's buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Care {
     /// Drop the datagram. The protocol sends lost messages again.

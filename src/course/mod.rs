@@ -9,7 +9,7 @@
 //! | [`program`] | the program's main function |
 //! | [`arguments`] | the course's command line |
 //! | [`event_loop`] | waiting for datagrams, and driving the replica |
-//! | `mailbox` | the socket, with full buffers and the end of the simulator |
+//! | `mailbox` | the socket: handling a full buffer, and detecting that the simulator has exited |
 //! | [`memory`], `directory` | stable storage |
 //! | [`decode`], [`encode`] | converting datagrams to inputs, and outputs to datagrams |
 //! | `incoming` | the content of datagrams to a replica |

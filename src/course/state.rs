@@ -72,9 +72,9 @@ pub struct LogChange {
     pub covered: Option<u64>,
 }
 
-/// A summary of a log entry, written as `[term, kind, ID, MID]`. The kind is `noop`, `put`, or `take_over` if a replica
-/// answers earlier puts in place of another one. The ID is that of the put's client or of the replica that takes over,
-/// or [`Id::UNKNOWN`]. The MID is the client's ID for its put, or `""`.
+/// A summary of a log entry, written as `[term, kind, ID, MID]`. The kind is `noop`, `put` or `take_over`. The ID is
+/// the client for a put, the new answerer for a take-over, and otherwise [`Id::UNKNOWN`]. The MID is the put's request
+/// ID, and otherwise `""`.
 pub type EntryNote = (u64, String, Id, String);
 
 /// Finds the changes of a replica's state since the last report.

@@ -27,8 +27,7 @@ use super::snapshot::{self, Unfinished};
 /// longer segment cannot belong to a new directory.
 const MAX_NEW_LOG_BYTES: usize = 64;
 
-/// The state that was recovered when a directory was opened, besides the entries and snapshots that were
-/// [found](Found).
+/// The state recovered when a directory is opened. Entries and snapshots are delivered separately, as [`Found`] items.
 #[derive(Debug, Default)]
 pub struct Recovered {
     /// The last hard state that was written, if any.
@@ -45,7 +44,7 @@ pub enum Beside {
     /// Only the entries after the snapshot stay valid, because the snapshot was made from this log.
     EntriesBehind,
     /// No entry that was written before stays valid: the snapshot came from another replica, and this log does not
-    /// lead up to it.
+    /// contain its last entry.
     Nothing,
 }
 
@@ -231,7 +230,7 @@ impl<F: Files> Directory<F> {
         Ok(())
     }
 
-    /// Gives the directory another cluster ID, and raises it to the latest format.
+    /// Changes the directory's cluster ID, and raises the directory to the latest format.
     ///
     /// # Errors
     ///

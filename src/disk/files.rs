@@ -7,9 +7,9 @@ use std::io;
 
 /// A directory with files in it.
 ///
-/// Written data is durable only after [`Files::sync`]. A file that was created, renamed or removed is durably so only
-/// after [`Files::sync_directory`]. This module never repeats a call that has failed: after a failed sync the state of
-/// the disk is unknown, and a second sync may succeed without having written anything.
+/// Written data is durable only after [`Files::sync`]. Creating, renaming or removing a file is durable only after
+/// [`Files::sync_directory`]. This module never repeats a call that has failed: after a failed sync the state of the
+/// disk is unknown, and a second sync may succeed without having written anything.
 pub trait Files {
     /// An open file that can be written to.
     type File;

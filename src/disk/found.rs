@@ -1,4 +1,4 @@
-//! What is read when a directory is opened, in the order in which it was written: the newest snapshot, then the log.
+//! The data read when a directory is opened, in order: the newest snapshot, then the log.
 //!
 //! The data is handed on immediately and not kept here, so opening a directory needs little memory of its own.
 

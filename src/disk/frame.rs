@@ -19,10 +19,9 @@
 //! writes a sector completely or not at all. A sector that was never written reads as zeros, or lies after the end of
 //! the file.
 //!
-//! This is how a torn frame is distinguished from a damaged one. A crash leaves blank sectors that were not blank when
-//! the frame was made, or it breaks off the write, so that `E`, or everything from `R` on, is still zero. A flipped bit
-//! does neither. `F`, `R` and `E` also ensure that a sector which contains only a part of the frame is never blank by
-//! chance.
+//! Torn and damaged frames can be told apart. A crash either leaves more blank sectors than the header records, or cuts
+//! the write short, so that `E`, or everything from `R` on, is still zero. A flipped bit does neither. `F`, `R` and `E`
+//! also ensure that a sector which contains only a part of the frame is never blank by chance.
 //!
 //! This module must never interpret a body.
 
@@ -99,8 +98,8 @@ pub(super) fn seal(buffer: &mut Vec<u8>, owner: Owner, offset: u64, number: u64)
     buffer[21..25].copy_from_slice(&sum.to_le_bytes());
 }
 
-/// Counts the blank sectors among `bytes`, which stand at `offset` in their file. Of a sector that is only partly in
-/// `bytes`, only that part is looked at.
+/// Counts the blank sectors in `bytes`, which start at `offset` in their file. For a sector that is only partly in
+/// `bytes`, only that part is checked.
 fn blank_sectors(bytes: &[u8], offset: usize) -> u32 {
     let first = (SECTOR_BYTES - offset % SECTOR_BYTES).min(bytes.len());
     let (first, others) = bytes.split_at(first);
@@ -118,7 +117,7 @@ struct Header {
 }
 
 impl Header {
-    /// Decodes the header at the beginning of `rest`, which stands at `offset` in its file. Returns `None` if the
+    /// Decodes the header at the beginning of `rest`, which starts at `offset` in its file. Returns `None` if the
     /// header is not intact.
     fn read(rest: &[u8], owner: Owner, offset: usize) -> Option<Header> {
         let header = rest.get(..HEADER_BYTES)?;
@@ -167,7 +166,7 @@ pub(super) struct Fault {
     pub(super) is_torn: bool,
 }
 
-/// The length of the frame at the beginning of `rest`, which stands at `offset` in its file. Returns `None` if no frame
+/// The length of the frame at the beginning of `rest`, which starts at `offset` in its file. Returns `None` if no frame
 /// begins there.
 pub(super) fn length(rest: &[u8], owner: Owner, offset: usize) -> Option<usize> {
     let header = Header::read(rest, owner, offset)?;
@@ -179,7 +178,7 @@ pub(super) fn length(rest: &[u8], owner: Owner, offset: usize) -> Option<usize> 
 ///
 /// # Errors
 ///
-/// If something else is there.
+/// If the bytes at the offset are neither zeros nor the expected intact frame.
 pub(super) fn read(
     bytes: &[u8],
     owner: Owner,
@@ -189,7 +188,7 @@ pub(super) fn read(
     read_first(&bytes[offset..], owner, offset, number)
 }
 
-/// Like [`read`], but for the frame at the beginning of `rest`, which stands at `offset` in its file.
+/// Like [`read`], but for the frame at the beginning of `rest`, which starts at `offset` in its file.
 pub(super) fn read_first(
     rest: &[u8],
     owner: Owner,
@@ -267,7 +266,7 @@ fn no_header(rest: &[u8], offset: usize) -> Fault {
     let (found, is_torn) = if rest.len() < HEADER_BYTES {
         ("the file ends within the beginning of a frame", true)
     } else if is_blank(&rest[..HEADER_BYTES])
-        // All bytes are zero from the header's last byte on, which is never zero: the write was interrupted.
+        // A complete header ends with `R`. Only zeros from that position on mean that the write was interrupted.
         || is_blank(&rest[HEADER_BYTES - 1..])
         || blank_sectors(its_sectors, offset) > 0
     {
@@ -294,8 +293,7 @@ pub(super) fn later(
         .filter(|&at| bytes[at] == BEGIN)
         .find_map(|at| {
             let header = Header::read(&bytes[at..], owner, at)?;
-            // The number of the frame at `at` can be higher than `number` by no more than the frames that fit in
-            // between.
+            // Upper bound for a plausible frame number: `number` plus the frames that fit between `offset` and `at`.
             let most = number + ((at - offset) / OVERHEAD_BYTES) as u64;
             let is_plausible = number < header.number && header.number <= most;
             is_plausible.then_some((at, header.number))

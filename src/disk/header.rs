@@ -35,8 +35,8 @@ pub struct Whose {
     pub cluster: u128,
     /// The replica's ID in the cluster.
     pub replica: Id,
-    /// A number that the layer above needs before it reads the log: servers hash their keys with it. It is stored
-    /// from format 4 on.
+    /// The seed with which a server hashes its keys. It is in the header because it is needed before the log is read.
+    /// Only format 4 and later store it.
     pub seed: Option<u64>,
 }
 
@@ -72,7 +72,7 @@ pub(super) fn write<F: Files>(
     access.rename(&temporary, names::HEADER)
 }
 
-/// Reads the owner of a directory, and changes nothing.
+/// Reads a directory's owner from its header, without modifying the directory.
 ///
 /// # Errors
 ///
@@ -92,8 +92,8 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(Whose, u32), OpenErr
     let known = (FIRST_FORMAT..=LATEST_FORMAT).map(|format| (format, format!("{TITLE}{format}\n")));
     let found = { known }.find(|(_, title)| bytes.starts_with(title.as_bytes()));
     let (format, title) = found.ok_or_else(|| no_title(place.clone(), &bytes))?;
-    // Report the place of the format's digits. Either they or the frame after them may be damaged, because the frame's
-    // number depends on the format.
+    // Report the offset of the format version. The frame's number depends on the version, so the damage may be in
+    // either of them.
     let damage = |found: String| {
         OpenError::Damaged(Damage {
             place: place.clone(),

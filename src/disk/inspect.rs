@@ -37,7 +37,7 @@ pub struct Contents {
     pub snapshots: Vec<SnapshotFound>,
     /// The unfinished end that a crash has left in the log, after the last intact frame. It does not count as damage.
     pub torn: Option<TornTail>,
-    /// One sentence for each damage. A directory with any damage cannot be opened.
+    /// A description of each damaged place. A directory with any damage cannot be opened.
     pub damage: Vec<String>,
     /// Unfinished files. They are removed when the directory is opened.
     pub temporary: Vec<String>,

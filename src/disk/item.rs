@@ -18,7 +18,7 @@ pub struct HardState {
 /// An item in the body of a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Item<'a> {
-    /// The owner of the directory. This is the only item in the directory's header file.
+    /// The owner of the directory. This is the first item in the directory's header file.
     Owner {
         /// The cluster's ID.
         cluster: u128,

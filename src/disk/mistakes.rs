@@ -1,5 +1,5 @@
 //! Classic mistakes that tests can build in deliberately, to check that the disk's tests find each of them. They exist
-//! only in this crate's own tests; in all other builds the compiler removes them.
+//! only in builds with the `mistakes` feature; in all other builds the compiler removes them.
 
 /// A typical mistake of storage engines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -215,7 +215,7 @@ impl SimulatedDisk {
         disk.begin_again();
     }
 
-    /// Simulates a killed process and its successor. All written data can still be read, durable or not. All planned
+    /// Simulates killing and restarting the process. All written data can still be read, durable or not. All planned
     /// faults are cleared.
     pub fn kill(&self) {
         self.disk().begin_again();
@@ -428,8 +428,7 @@ impl Files for SimulatedDisk {
         let it = files.get_mut(&file.0).expect("an open file is there");
         match carried {
             Carried::Wholly => it.settle(it.seen.len(), || true),
-            // The machine has stopped during the sync, so the sectors stay dirty until the power loss decides about
-            // them.
+            // The machine stopped during the sync. The sectors stay dirty, and may or may not survive a power loss.
             Carried::InPart(_) if *is_stopped => {}
             Carried::InPart(_) => {
                 // Skip the sector at the durable end of the file: only a part of it would be stored, which would be

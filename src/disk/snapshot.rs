@@ -228,8 +228,8 @@ impl<F: Files> Part<'_, F> {
         Ok(())
     }
 
-    /// Reads the only item of the next frame, which must have this number. The inner error describes what is there
-    /// instead.
+    /// Reads the only item of the next frame, which must have this number. The outer error is an I/O failure; the inner
+    /// error describes invalid contents.
     fn next_item(&mut self, index: u64, number: u64) -> Result<Result<Item<'_>, String>, Failure> {
         let (owner, offset) = (Owner::Snapshot(index), self.offset);
         self.fill(frame::OVERHEAD_BYTES)?;

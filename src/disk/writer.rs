@@ -24,8 +24,8 @@ const MAX_TOGETHER_BYTES: usize = 16 << 20;
 /// The number of snapshot bytes that are written between two syncs of the log. Writing them takes about as long as a
 /// sync.
 const SHARE_BYTES: usize = 512 << 10;
-/// The minimum number of snapshot bytes that are written after a sync of the log, for each byte that was synced. So
-/// while a snapshot is written, the log grows by at most a third of the snapshot's length.
+/// The minimum ratio of snapshot bytes to log bytes written while a snapshot is in progress. The log therefore grows by
+/// at most a third of the snapshot's length in that time.
 const SHARE_OF_LOG: usize = 3;
 
 /// The pieces of a snapshot. Each one is produced only when it is written.

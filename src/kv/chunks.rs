@@ -169,8 +169,7 @@ impl Chunks {
                 let left = group.chunks.len() - DISMANTLED_AT_ONCE;
                 group.chunks.truncate(left);
             }
-            // Remove the whole group from this map. Either the group is short, or another copy of the map still uses
-            // it, so that no memory is freed.
+            // Dropping the whole group is cheap: it is either short, or still shared with another copy of the map.
             _ => {
                 self.groups.pop();
             }

@@ -1,5 +1,5 @@
-//! Classic mistakes in replicated stores that tests can switch on, to prove that the checks detect them. A sweep must
-//! find each of them. They can be switched on only in this crate's own tests.
+//! Classic mistakes in replicated stores that tests can switch on, to prove that the checks detect them. Simulated runs
+//! with many seeds must find each mistake. The mistakes can be switched on only in builds with the `mistakes` feature.
 
 /// A mistake in serving clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

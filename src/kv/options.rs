@@ -25,20 +25,19 @@ pub struct Timing {
     /// The maximum time for which a request waits for a leader. A request always waits this long at a replica that
     /// receives messages from a quorum, because that replica can expect a leader soon.
     pub client_hold_max: Duration,
-    /// The time after a redirect within which the leader is suspected to have failed if the client returns with the
-    /// same request.
+    /// The time window for detecting a failed leader: if a redirected client returns with the same request within this
+    /// time, the leader is suspected.
     pub suspicion_window: Duration,
-    /// The minimum time without a response after which the leader replaces the replica that answers a put. It applies
-    /// if few messages are being lost. Then the leader would almost certainly know if the put had been answered,
-    /// unless the replica failed just after answering.
+    /// The minimum time that a put's answerer (the replica assigned to answer the client) must be silent before the
+    /// leader answers instead, when few messages are being lost. In such a network the leader almost certainly learns
+    /// of every answer, unless the answerer fails just after sending it.
     pub answerer_patience: Duration,
-    /// The minimum time without a response after which the leader replaces the replica that answers a put, if many
-    /// messages are being lost. That replica may have answered the put although its report to the leader was lost,
-    /// above all with a high `message_price`, because the leader then asks less often. So the time is longer than many
-    /// partitions last. Until it ends, the clients of these puts wait, and so do gets of the same keys.
+    /// Like `answerer_patience`, but when many messages are being lost. The answerer may then have answered without its
+    /// report reaching the leader, especially with a high `message_price`, which makes the leader ask less often. So
+    /// this time is longer than many partitions last. Meanwhile the affected puts wait, and so do gets of their keys.
     pub answerer_doubt: Duration,
-    /// The minimum time without a response after which the leader replaces the replica that answers a put from before
-    /// the leader's term. It is long because such puts have probably been answered.
+    /// Like `answerer_patience`, but for puts from before the leader's term. It is long because such puts have probably
+    /// been answered.
     pub answerer_return: Duration,
 }
 

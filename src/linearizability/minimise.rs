@@ -146,8 +146,8 @@ impl Minimiser<'_> {
             latest = latest.max(*begun);
             *begun = latest;
         }
-        // For each value, the gets that return it. Each is stored as the times between which a put must have been
-        // active to be read by that get.
+        // For each value, one time interval for each get that returns it. The get can only have read a put that was
+        // active in its interval.
         let mut gets: HashMap<u32, Vec<(u64, u64)>> = HashMap::new();
         for get in kept_operations().filter(|operation| !operation.is_put) {
             let ended = overwritten.partition_point(|&(ended, _)| ended < get.invoked_ns);

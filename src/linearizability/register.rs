@@ -10,17 +10,17 @@
 //! If there is a choice, a state is replaced by several states. A state that cannot be continued is dropped. If no
 //! state is left, the history is not linearizable.
 //!
-//! This is the search of Wing & Gong with Lowe's just-in-time linearization: an operation is placed only when one
-//! returns that needs it. The following rules keep the number of states small. They rely on the fact that a put which
-//! no get reads has no effect if it is placed immediately before another put.
+//! This is the search of Wing & Gong with Lowe's just-in-time linearization: an operation is placed only when a
+//! returning operation requires it. The following rules keep the number of states small. They rely on the fact that a
+//! put which no get reads has no effect if it is placed immediately before another put.
 //!
 //! - When a put is placed, all running puts become *settled*: each of them may count as placed immediately before
 //!   that put. A settled put need not be placed when it returns; any other put must be. A put that never returns is
 //!   settled from the start, and is dropped when the last get of its value has returned.
 //! - A running get is placed as soon as its value is the current one, because that does not restrict other
 //!   operations.
-//! - If several open puts have the same value, the one that returns first is used. After that all are settled, and
-//!   the remaining ones can be used for longer.
+//! - If several open puts have the same value, the one that returns first is used. Placing any of them settles them
+//!   all, and this choice keeps those that stay available longest.
 //! - Before the current value is replaced, other values that running gets wait for may be written and read in
 //!   between. If no later get returns such a value, this is always done: any valid order that places that put and
 //!   those gets later stays valid if they are moved here. If a later get does return it, both choices are tried.

@@ -87,8 +87,7 @@ pub struct Disk<C> {
     format: u32,
     /// The data that is certainly durable.
     sure: Image<C>,
-    /// The work that was unfinished at the last crash. The next start may find any number of these pieces, without
-    /// gaps from the first one on.
+    /// The work that was unfinished at the last crash. The next start may find any prefix of this list on the disk.
     perhaps: Vec<Work<C>>,
 }
 
@@ -311,7 +310,7 @@ impl<C: Recorded> Disk<C> {
         works
     }
 
-    /// Crashes the replica or the whole machine. Any first part of the unfinished work may have become durable.
+    /// Crashes the replica or the whole machine. Any prefix of the unfinished work may have become durable.
     pub fn crash(&mut self, rng: &mut impl Rng) {
         self.starts_at = None;
         let (_, mut works) = self.under_way.take().unwrap_or_default();
@@ -363,7 +362,8 @@ impl<C: Recorded> Disk<C> {
         } = copy;
     }
 
-    /// Starts the replica from its directory. Further crashes may interrupt some starts first. `store` must be empty.
+    /// Starts the replica from its directory. Simulated crashes may interrupt the recovery, which is then repeated.
+    /// `store` must be empty.
     pub fn start<S: Rebuilt<C>>(
         &mut self,
         now: Duration,
@@ -393,8 +393,7 @@ impl<C: Recorded> Disk<C> {
         let opened = opening::read(self.files.clone(), self.settings.clone(), starting);
         let (directory, contents) = match opened {
             Ok(opened) => opened,
-            // All reads were correct, so the directory must open: a crash alone never causes damage for which it is
-            // refused. This is an error of the program.
+            // No read error was injected, and a crash alone never damages a directory. So this refusal is a bug.
             Err(problem) if !may_be_misread => return Found::Broken(problem),
             Err(problem) => {
                 self.files.kill();
@@ -466,8 +465,8 @@ fn copy(
     directory.finish_snapshot(beside)
 }
 
-/// Whether the recovered state `found` is what a start must find if `image` is on the disk. Committed entries may have
-/// become a part of the snapshot.
+/// Whether the recovered state `found` matches the expected `image`. Recovery may have folded committed entries into
+/// the snapshot.
 fn is_same<C: Recorded>(image: &Image<C>, found: Option<&Restored<C>>) -> bool {
     let mut image = image.clone();
     if let Some(snapshot) = found.and_then(|found| found.snapshot.as_ref())

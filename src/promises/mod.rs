@@ -35,7 +35,7 @@ pub struct Step<'a> {
     pub time: Duration,
     /// The replica's state after the step.
     pub view: View<'a>,
-    /// The time on the common clock at which the replica's own clock ends its lease; `None` without a lease.
+    /// The expiry of the replica's lease, converted from its own clock to the common clock; `None` without a lease.
     pub lease_end: Option<Duration>,
     /// The outputs of the step.
     pub outputs: &'a [Output],

@@ -14,8 +14,7 @@ use crate::consensus::fingerprint::Measure;
 /// is no attempt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attempt {
-    /// The time since which entries have lacked a quorum, or a follower's report that it has applied them has been
-    /// missing.
+    /// The start of the wait for a quorum, or for a follower's report that it has applied the entries.
     pub began: Time,
     /// The time of the last transmission that required a response.
     pub sent_at: Time,

@@ -4,8 +4,8 @@
 //! All decisions about silence use this estimate, so the same rules work in every network. Without loss, two missing
 //! responses mean a failure; if a third of all messages is lost, ten mean nothing.
 
-/// The assumed probability that a replica has failed or is disconnected. If missing responses are less likely than this
-/// to be caused by lost messages alone, the replica is regarded as failed.
+/// The assumed probability that a replica has failed or is disconnected. A silent replica is regarded as failed once
+/// the probability that message loss alone explains its silence falls below this value.
 pub(crate) const DEATH: f64 = 0.003;
 
 /// The probability below which lost messages are ruled out as the cause of a missing response. It is very low, because
@@ -49,8 +49,8 @@ impl Delivery {
         }
     }
 
-    /// The probability that an attempt is acknowledged, limited to a range. With 0, no number of missing responses
-    /// could show a failure; with 1, a single one would.
+    /// The probability that an attempt is acknowledged, clamped away from 0 and 1. At 0, no number of missing responses
+    /// would indicate a failed replica; at 1, a single one would.
     pub(crate) fn success(self) -> f64 {
         (f64::from(self.rate) / f64::from(ALWAYS)).clamp(0.1, 0.985)
     }

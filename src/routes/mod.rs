@@ -264,7 +264,7 @@ impl Routes {
         })
     }
 
-    /// Whether many messages were being lost when the oldest due response of a follower became due.
+    /// Whether many messages were being lost when the follower's current silence began.
     fn was_lossy(&self, id: Id, progress: &Progress) -> bool {
         let is_it = |it: &&(Id, Time, bool)| it.0 == id && Some(it.1) == progress.awaiting;
         self.silent.iter().find(is_it).is_some_and(|it| it.2)
@@ -296,8 +296,8 @@ impl Routes {
         self.attempt.as_ref().is_some_and(is_death)
     }
 
-    /// The follower at which a route should end: the one that has to answer puts, as long as it is worth asking it how
-    /// far it has applied the log.
+    /// The follower at which a route should end: the answerer of the pending puts, as long as `is_worth_asking` holds
+    /// for it.
     fn route_end<C: Command>(&self, consensus: &Consensus<C>) -> Option<Id> {
         let (awaited, _) = self.awaited?;
         let progress = consensus.replicator()?.find(awaited)?;
@@ -524,7 +524,7 @@ impl Routes {
             route,
             failures: attempt.failures,
             copies: attempt.copies,
-            // Even if a quorum holds all entries, at least one waits for the report that its client has been answered.
+            // Count at least one entry: even if all are committed, the leader still awaits the answerer's report.
             entries: u32::try_from(uncommitted).unwrap_or(u32::MAX).max(1),
             reads: u32::try_from(self.reads).unwrap_or(u32::MAX),
             gap: self.gaps.expected(),

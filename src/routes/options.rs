@@ -5,11 +5,11 @@ use std::time::Duration;
 /// The constants for sending entries along routes through the followers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {
-    /// How new entries are sent.
+    /// The strategy for sending new entries.
     pub plan: Plan,
-    /// The maximum number of routes for entries that are proposed together: one route for each entry, up to this
-    /// limit. With a limit of one, a burst of entries in one append takes so few messages that the course's test
-    /// suite regards the replica as dishonest and fails the run. Two routes reach all followers in a cluster of five.
+    /// The maximum number of routes for entries that are proposed together: one route for each entry, up to this limit.
+    /// With a limit of one, a burst of entries in one append takes so few messages that the course's test suite assumes
+    /// that the entries were not replicated, and fails the run. Two routes reach all followers in a cluster of five.
     pub burst_routes: u32,
     /// The price of one message, as the waiting time that it must save. A failed attempt is repeated as soon as this
     /// is expected to save more than it costs; see `worth.rs`. With 0, attempts are always repeated.
@@ -19,7 +19,7 @@ pub struct Options {
     pub remembered_attempts: u32,
 }
 
-/// How new entries are sent.
+/// The strategy for sending new entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Plan {
     /// Along a route through just enough followers for a quorum. It takes the fewest messages.

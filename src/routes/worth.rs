@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use super::delivery::{DEATH, Delivery, power};
 
-/// The cost of the time in which only the leader holds an entry, relative to the cost of the same time in which a
-/// request waits. If the leader fails, the entry is lost and its request never gets an answer. The number assumes that
-/// a leader runs for about ten seconds, and counts an infinite wait as three minutes.
+/// The cost of a second in which only the leader holds an entry, relative to a second of ordinary waiting. If the
+/// leader fails in that time, the entry is lost and its request is never answered. The value assumes that a leader
+/// fails about every ten seconds, and counts an unanswered request as a wait of three minutes.
 const PERIL: f64 = 18.0;
 
 /// The weight of a waiting read compared with a waiting entry. A read weighs more because only the leader knows of it:
@@ -183,7 +183,7 @@ mod tests {
             ..silence
         };
         assert!(with_a_read.pays_from(silence.route(), Duration::from_millis(50)) <= wait);
-        // Whatever has waited for a second is expected to wait for another one.
+        // A request that has waited for a second is expected to wait for another second.
         let long = silence.wait(Duration::from_secs(1));
         assert!(silence.pays_from(silence.route(), Duration::from_millis(50)) < long);
     }

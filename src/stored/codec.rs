@@ -36,13 +36,13 @@ struct Others {
     known: Vec<(u16, u32)>,
 }
 
-/// The first bytes of an entry with a configuration. No command begins with them.
+/// The prefix that marks an entry as a configuration. No encoded command begins with these bytes.
 const CONFIGURATION: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\0";
 
 /// A configuration as it is stored.
 #[derive(Debug, Serialize, Deserialize)]
 struct StoredConfiguration {
-    /// For each member its ID, its address, whether it votes, and its ticket.
+    /// For each member its ID, its address, whether it votes, and the random number from its join request.
     seats: Vec<(Id, String, bool, Option<u64>)>,
     removed: Vec<Id>,
     lease: Duration,
@@ -169,7 +169,7 @@ pub fn write_extra(snapshot: &Snapshot) -> Vec<u8> {
     bytes
 }
 
-/// Decodes the terms of the entries that a snapshot through `last` covers, and its configuration.
+/// Decodes the output of [`write_extra`] for a snapshot whose last entry is `last`.
 ///
 /// # Errors
 ///

@@ -7,10 +7,9 @@ use crate::consensus::snapshot::{Snapshot, State};
 use crate::consensus::{HardState, Write};
 use crate::disk::{About, Batch, HardState as StoredState};
 
-/// The number under which a directory stores the peers' incarnations, and whether the replica may have lost its memory.
+/// The key (see `Batch::keep`) for the peers' incarnations and the `is_newcomer` flag.
 pub(super) const OTHERS: u8 = 1;
-/// The number under which a directory stores the data that the caller adds to each write of consensus, such as the
-/// commit index.
+/// The key (see `Batch::keep`) for the data that the caller attaches to each write, such as the commit index.
 pub(super) const BESIDE: u8 = 2;
 
 /// The maximum length of a batch, in bytes. A longer write is split into several batches, of which the last ones may be

@@ -92,7 +92,7 @@ pub trait Rebuilt<C> {
 pub struct Starting<S> {
     /// The owner of the directory.
     pub whose: Whose,
-    /// The members of the cluster until the log has a configuration.
+    /// The initial members, which apply until the log contains a configuration.
     pub members: Members,
     /// An empty store.
     pub store: S,
@@ -150,7 +150,7 @@ pub fn read<F: Files, C: Recorded, S: Rebuilt<C>>(
     Ok((directory, contents))
 }
 
-/// The owner of a replica's directory. The cluster's ID is a hash of all members' IDs.
+/// Derives a directory's owner from a list of members: the cluster's ID is a hash of their IDs.
 pub fn whose(id: Id, peers: &[Id]) -> Whose {
     const START: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
@@ -177,7 +177,7 @@ struct Reading<C, S> {
     applied: LogId,
     /// The first entry of each of the latest terms, through the last applied entry.
     firsts: Vec<LogId>,
-    /// The latest configuration through the last applied entry.
+    /// The configuration in force at the last applied entry.
     configuration: Option<Configuration>,
     /// The index through which entries are known to be committed, or `None` if all entries must stay in the log.
     commit: Option<Index>,

@@ -12,14 +12,14 @@ use serde_json::{Value, json};
 
 pub(crate) const CLIENT: &str = "0020";
 
-/// A timeout that no machine needs, however slow it is. Only a failing test waits for it.
+/// A timeout that is long enough for the slowest machine. Only a failing test reaches it.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Running replicas. Each one sends and receives through a socket of its own, as under the course's simulator.
 pub(crate) struct Net {
     pub(crate) replicas: Vec<Child>,
     pub(crate) sockets: Vec<UdpSocket>,
-    /// The longest message of each type that one replica has sent to another one, and the latest of equally long ones.
+    /// The longest message between replicas for each type. Among equally long messages, the latest is kept.
     pub(crate) longest: BTreeMap<String, Value>,
     /// The highest term in the replicas' messages.
     pub(crate) term: u64,

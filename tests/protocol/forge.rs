@@ -55,8 +55,7 @@ pub(crate) fn give_log<M: Subject>(
         previous = at;
     }
     story.cluster.lose_all();
-    // Enough time passes that the replica no longer refuses pre-votes because of messages from the leaders of these
-    // terms.
+    // Advance the clock, so that the forged appends no longer make the replica refuse pre-votes.
     story.cluster.node(id).clock.start += Duration::from_millis(2_200);
 }
 

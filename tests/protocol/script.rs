@@ -48,10 +48,10 @@
 //!
 //! | command | effect |
 //! | --- | --- |
-//! | `propose ID word...` / `propose_many ID COUNT` | proposes these commands, or as many, to that replica |
-//! | `stream ID COUNT 10ms` | proposes so many commands at this interval, and shows nothing |
+//! | `propose ID word...` / `propose_many ID COUNT` | proposes these commands, or COUNT commands, to that replica |
+//! | `stream ID COUNT 10ms` | proposes COUNT commands at this interval, and shows nothing |
 //! | `seek_lease ID` | tells that leader that a read needs a lease |
-//! | `hand_over ID` | lets that leader hand its office over to a follower |
+//! | `hand_over ID` | lets that leader transfer its leadership to a follower |
 //! | `suspect ID` / `hurry ID` | tells that replica that the leader seems to have failed / that a request waits for a leader |
 //! | `allow_founding ID true\|false` | sets whether that replica may help to elect a leader with an empty log |
 //! | `wish ID [awaited=ID:INDEX] [reads=N]` | tells that leader which follower must report an applied index, and how many reads wait |

@@ -1,7 +1,8 @@
-//! Starts a replica several times on one simulated disk. Each time from a start to a crash or another fault is called
+//! Starts a replica several times on one simulated disk. The period from a start to a crash or another fault is called
 //! a *life*. A seed determines everything that happens.
 //!
-//! Everything that was reported as durable must be there in the next life, and nothing that was never written.
+//! After each restart, the directory must contain all data that was reported as durable, and no data that was never
+//! written.
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};

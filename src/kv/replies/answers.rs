@@ -27,8 +27,8 @@
 //! **The answerer restarts**
 //!
 //! - A replica answers a put only when the put is on its own stable storage. So after a restart, its log contains every
-//!   put that it has answered, but it does not know which of the puts these are. It answers none of them, and reports
-//!   them to the others as *forgotten*.
+//!   put that it has answered, but it does not know which ones it has answered. It answers no put in that log, and
+//!   reports them all to the others as *forgotten*.
 //! - The leader takes over forgotten puts without waiting. The restarted replica applies such a put only when the put
 //!   has been taken over or is settled.
 //! - If the restarted replica itself becomes the leader, no other replica can take over its forgotten puts. It then
@@ -124,8 +124,8 @@ impl Replies {
         self.applied_by(duty.whose) >= duty.since
     }
 
-    /// Whether an uncommitted [`TakeOver`] may let another replica answer a put that the entry at `since` has assigned
-    /// to this replica.
+    /// Whether the entry at `since` made this replica the put's answerer, but an uncommitted [`TakeOver`] would
+    /// reassign the put.
     fn is_contested(&self, item: &Item, since: Index, commit: Index) -> bool {
         let decided = item.duty_as_of(commit);
         decided.whose == self.own && decided.since == since && item.duty() != decided
@@ -387,8 +387,7 @@ impl Replies {
     pub(in crate::kv) fn limbo(&self, key: &str) -> Index {
         let last = self.ledger.of_key(key).next_back();
         let last = last.map_or(Index::ZERO, |(index, _)| index);
-        // Return zero for puts that have been applied, because they delay no gets. So replicas with the same
-        // behaviour have the same fingerprint.
+        // Applied puts delay no gets. Return zero for all of them, so that equivalent states have equal fingerprints.
         match last > self.applied_by(self.own) {
             true => last,
             false => Index::ZERO,

@@ -23,7 +23,7 @@ pub(super) struct Duty {
     pub since: Index,
 }
 
-/// A put that may not have been answered yet, with the replicas that have had to answer it.
+/// A put that may not have been answered yet, with its current and previous answerers.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Item {
     pub put: Arc<Put>,

@@ -16,10 +16,9 @@ use crate::kv::queue::Held;
 use crate::routes::Routes;
 
 impl Service {
-    /// Redirects clients to other replicas if their requests have waited long enough for a leader or, at a leader that
-    /// doubts that it can reach a quorum, for a commit. A client may reach replicas that this one does not. If a
-    /// replica without a leader receives messages from a quorum, there will be a leader soon, so its clients wait for
-    /// longer.
+    /// Redirects requests that have waited too long to another replica, because the client may reach replicas that this
+    /// one cannot. This applies while there is no leader, and at a leader that doubts that it can reach a quorum. A
+    /// leaderless replica that receives messages from a quorum expects a leader soon, so it holds requests for longer.
     pub fn pass_on_overdue(&mut self, consensus: &Consensus<Command>, routes: &Routes) {
         let now = consensus.now();
         let leads = consensus.leads();

@@ -1,4 +1,4 @@
-//! Checks of configurations: how one follows from another, and whose copies of an entry count.
+//! Checks that configuration changes are valid, and that a quorum of voters holds each committed entry.
 
 use super::Raft;
 use super::broken::{Checked, broken};
@@ -53,11 +53,12 @@ impl<C: Command> Raft<C> {
     /// Checks that an entry is durable on a quorum of voters when the first replica commits it.
     pub(super) fn check_quorum(&self, replica: &Consensus<C>, at: LogId) -> Checked {
         let id = replica.members().own();
-        // A replica that has lost its stored state may have had the entry when it acknowledged it.
+        // Count a replica whose storage was wiped: the entry may have been durable there when it was acknowledged.
         let holds =
             |id: Id| !self.disks.lacks(id, at) || self.replicas[usize::from(id.0)].has_forgotten;
         let suffice = |members: &Members| members.is_quorum(holds);
-        // The leader may have appended the next configuration after the commit, in the same step.
+        // Also accept a quorum of the configuration at the entry: the leader may have committed the entry and then
+        // appended a new configuration in the same step.
         let committed = replica.log().configuration_at(at.index);
         if suffice(replica.members()) || committed.is_some_and(|it| suffice(&it.members(id))) {
             return Ok(());

@@ -86,7 +86,7 @@ impl<C: Command> Disks<C> {
         }
     }
 
-    /// Whether a replica has stable storage, and an entry is not durable there.
+    /// Whether the entry `at` is missing from a replica's stable storage. Always `false` for in-memory replicas.
     pub(super) fn lacks(&self, id: Id, at: LogId) -> bool {
         let disk = self.0.get(usize::from(id.0));
         disk.is_some_and(|disk| disk.image.id_at(at.index) != Some(at))

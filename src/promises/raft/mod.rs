@@ -39,7 +39,7 @@ pub struct Step<'a, C> {
     pub consensus: &'a Consensus<C>,
     /// The last index that the replica has applied.
     pub applied: Index,
-    /// The time on the common clock at which the replica's own clock ends its lease; `None` without a lease.
+    /// The expiry of the replica's lease, converted from its own clock to the common clock; `None` without a lease.
     pub lease_end: Option<Duration>,
 }
 
@@ -407,8 +407,8 @@ impl<C: Command> Raft<C> {
     /// Hashes the history for the model checker: everything that can still lead to a violation and does not follow
     /// from the replicas' state.
     ///
-    /// Entries that no log contains any more can be left out. Only the leader of their term could create such an
-    /// entry again. Either it still has the entry, or another check fails first.
+    /// Entries that no log contains any more can be left out. Only the leader of their term could create such an entry
+    /// again. Either that leader still has the entry, or another check fails first.
     pub fn fingerprint(&self, hasher: &mut impl Hasher) {
         let Raft {
             // `replicas` is a copy of the replicas' own state, which the model checker hashes as well.
@@ -435,8 +435,8 @@ impl<C: Command> Raft<C> {
     }
 }
 
-/// Checks that a replica grants no pre-vote while it receives messages from a leader, since pre-votes are for times
-/// without one. `before` is the time of the sender's previous step.
+/// Checks that a replica grants no pre-vote while it receives messages from a leader, because pre-votes must not depose
+/// a working leader. `before` is the time of the sender's previous step.
 fn check_loyalty<C: Command>(
     sender: &Consensus<C>,
     before: Time,

@@ -3,8 +3,8 @@
 //! and appends with a single entry.
 //!
 //! Only leaders are called without input (for retries, heartbeats and take-overs), and only leaders receive requests.
-//! One message is on its way at a time: of several messages, each one is kept in turn, and it can arrive at any later
-//! time. So an append can be delayed anywhere on its route while leaders change.
+//! One message is on its way at a time: if several are sent, the search tries each as the only survivor, which can
+//! arrive at any later time. So an append can be delayed anywhere on its route while leaders change.
 
 use leasekv::id::Id;
 

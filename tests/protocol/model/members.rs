@@ -1,7 +1,7 @@
-//! Searches changes of the configuration, on consensus without routes, as the server uses it.
+//! Model checks of configuration changes. They use consensus without routes, as the server does.
 //!
-//! A replacement takes too many messages to try each order of them. So a step is a whole exchange here: a campaign
-//! among some replicas, or the leader's appends to one follower. Writes are durable immediately.
+//! Replacing a member takes too many messages to explore every interleaving. So each step is a whole exchange: a
+//! campaign among some replicas, or the leader's appends to one follower. Writes are durable immediately.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl consensus::Command for Put {
 enum Scene {
     /// 3 → 4 → 3 voters: the learner is promoted, and then replica 0 or 1 is removed.
     AddFirst,
-    /// 3 → 2 → 3 voters: the same in the other order.
+    /// 3 → 2 → 3 voters: replica 0 or 1 is removed, and then the learner is promoted.
     RemoveFirst,
     /// The lease changes from the first duration to the second.
     Lease(Duration, Duration),
@@ -82,7 +82,7 @@ struct Budget {
 
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
-    /// A replica campaigns, and reaches only these others.
+    /// A replica campaigns, and its messages reach only the listed replicas.
     Campaign(Id, Vec<Id>),
     Replicate {
         leader: Id,
@@ -109,9 +109,9 @@ struct Cluster {
     budget: Budget,
     /// Each term that had a leader, with that leader.
     leaders: Vec<(Term, Id)>,
-    /// The entries that any replica has committed, each with the term in which that first happened.
+    /// The entries that any replica has committed, each with the term in which it was first committed.
     committed: Vec<(LogId, Term)>,
-    /// A hash of the terms, votes, logs, receipts and leases. States with the same one are searched once.
+    /// A hash of the terms, votes, logs, receipts and leases. States with equal hashes are explored only once.
     summary: u64,
 }
 
@@ -158,7 +158,8 @@ impl Cluster {
         consensus.outbox().collect()
     }
 
-    /// Lets a replica's timers end, and delivers messages until there are no more. Those that `arrives` rejects are lost.
+    /// Advances the time by one tick, fires the replica's due timers, and delivers messages until none are left.
+    /// Messages for which `arrives` returns `false` are lost.
     fn exchange(&mut self, id: Id, arrives: impl Fn(&Envelope<Put>) -> bool) {
         self.now = self.now + TICK;
         let now = self.now;
@@ -180,7 +181,7 @@ impl Cluster {
 
     fn campaign(&mut self, id: Id, voters: &[Id]) {
         self.replica(id).consensus.step_down();
-        // The first attempt may only show the candidate that there is a later term.
+        // Try twice: in the first attempt, the candidate may only learn of a later term.
         for _ in 0..2 {
             self.exchange(id, |it| {
                 !matches!(it.message.body, Body::Append(_))
@@ -196,7 +197,7 @@ impl Cluster {
             Step::Campaign(id, voters) => {
                 spend(&mut self.budget.campaigns)?;
                 self.campaign(id, &voters);
-                // Campaigns that fail are the subject of the other scenes.
+                // Skip failed campaigns. The other model checks cover them.
                 self.replica(id).consensus.leads().then_some(())?;
             }
             Step::Replicate {
@@ -346,7 +347,7 @@ impl Model for Search {
         for replica in cluster.all() {
             let (id, others) = (replica.members().own(), replica.members().other_voters());
             steps.push(Step::Crash(id));
-            // Each smallest quorum by the candidate's own configuration.
+            // Try every minimal quorum of the candidate's own configuration.
             for chosen in (0..1_u32 << others.len())
                 .filter(|it| it.count_ones() as usize + 1 == replica.members().quorum())
             {

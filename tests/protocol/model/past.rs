@@ -77,9 +77,8 @@ impl Past {
         Ok(())
     }
 
-    /// Checks that clients have received an answer to every put that a replica reports as answered (*settled*). A
-    /// missing answer would never be sent any more. Puts that one of the replicas `excused` has to answer, originally
-    /// or after a take-over, are not checked.
+    /// Checks that clients have received an answer to every put that a replica reports as answered (*settled*). No
+    /// replica would send a missing answer later. A put is skipped if its original or a later answerer is in `excused`.
     pub(crate) fn settled(&self, view: &View<'_>, excused: &[Id]) -> Result<(), Broken> {
         let settled = view.service().note().settled;
         let took_over = |entry: &Entry<Command>| match entry.command() {

@@ -22,7 +22,7 @@ pub(crate) fn led(options: &Options) -> State {
     state.begin()
 }
 
-/// The last replica on the route 0 → 1 → 2 that an append has reached when the rest of the exchange is lost.
+/// The last replica on the route 0 → 1 → 2 that receives an append. All later messages of the exchange are lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reached {
     First,

@@ -9,7 +9,8 @@ use super::State;
 use crate::model::action::Envelope;
 
 impl State {
-    /// Whether these voters could elect that candidate. The result can be true for an election that fails.
+    /// Whether these voters could elect that candidate. This is only a necessary condition: the election may still
+    /// fail.
     pub(crate) fn may_be_elected(&self, id: Id, voters: &[Id]) -> bool {
         let own = self.view(id);
         let may_vote = |voter: Id| {
