@@ -16,7 +16,7 @@
 //! | [`trace`] | a run as a file | no |
 //! | [`page`] | a run or a series of runs as an HTML page | no |
 //! | [`show`] | output for the terminal | yes |
-//! | [`drivers`] | the two ways to play a run: `real` starts processes, `virtual_time` embeds this project's replica | yes |
+//! | [`drivers`] | running replicas: as processes in real time, or Python and embedded ones in virtual time | yes |
 //! | [`app`] | the command line and its commands | yes |
 
 pub mod app;

@@ -48,8 +48,7 @@ pub struct Made {
     pub task: Task,
     /// The run's report.
     pub report: Report,
-    /// The first promise of the consensus protocol that a replica has broken, such as one of Raft's invariants. `None`
-    /// if there is none. Promises are checked only in virtual time.
+    /// The first invariant that a replica has violated, if any. Invariants are checked only for embedded replicas.
     pub broken: Option<Violation>,
     /// The run's violations, in the order of time.
     pub found: Vec<trace::Violation>,

@@ -81,7 +81,7 @@ impl Target {
     }
 }
 
-/// Returns the standard output as a file, and puts the standard error in its place.
+/// Returns the original stdout as a file, and redirects all further output on stdout to stderr.
 fn take_stdout() -> io::Result<File> {
     let stdout = io::stdout().as_fd().try_clone_to_owned()?;
     rustix::stdio::dup2_stdout(io::stderr())?;

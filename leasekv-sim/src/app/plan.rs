@@ -22,8 +22,8 @@ use crate::trace::compile::Circumstances;
 use leasekv::course::arguments::OPTIONS_VARIABLE;
 use leasekv::replica::Options;
 
-/// A run to be made, with the files for its results. If a config is run with many seeds in virtual time, one task
-/// stands for all of these runs.
+/// A run to be made, with the files for its results. If embedded replicas run a config with many seeds, one task stands
+/// for all of these runs.
 #[derive(Debug)]
 pub struct Task {
     /// The university course's test, if the config is run as a part of the course's suite.
@@ -123,7 +123,7 @@ impl Task {
 /// All runs to be made, and the settings that they share.
 #[derive(Debug)]
 pub struct Plan {
-    /// The runs in their order. If configs are run with many seeds in virtual time, there is one task for each config.
+    /// The runs in their order. With embedded replicas and many seeds, there is one task for each config.
     pub tasks: Vec<Task>,
     /// Whether to show the runs as a suite, with one line for each test and a table at the end.
     pub is_suite: bool,

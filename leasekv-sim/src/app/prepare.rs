@@ -199,7 +199,7 @@ fn refuse_same(wanted: &[(&str, PathBuf)]) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns an error if a config for real processes has simulated disks: these exist only in virtual time.
+/// Returns an error if the config has simulated disks, which only embedded replicas support.
 fn refuse_disks(config: &Config) -> Result<(), String> {
     match config.disk {
         None => Ok(()),

@@ -16,8 +16,8 @@ const OF_COURSE: [&str; 2] = ["3700kvstore", "4730kvstore"];
 const START_BYTES: u64 = 256;
 
 /// Returns the path of the program to test: `given`, or else a program in the current directory with one of the
-/// university course's names. Returns `None` if this project's replica is to be tested: if there is no such program, or
-/// if `given` is `leasekv` and no file has this name.
+/// university course's names. `None` selects this project's replica. It is returned if there is no such program, or if
+/// `given` is `leasekv` and no file has this name.
 pub fn chosen(given: Option<&Path>) -> Option<PathBuf> {
     match given {
         Some(path) if path == Path::new(OWN_REPLICA) && !path.is_file() => None,
@@ -91,7 +91,7 @@ pub fn check(program: &Path) -> Result<PathBuf, String> {
 ///
 /// # Errors
 ///
-/// If it is not.
+/// If the program is not a Python script.
 pub fn check_python(program: &Path) -> Result<(), String> {
     let start = start(program);
     let line = start.split(|&byte| byte == b'\n').next();

@@ -16,8 +16,8 @@ pub fn program() -> String {
 }
 
 /// Returns the command that repeats a run, without its seed. `called` is the config's name or path. `replica` is the
-/// program of a foreign replica, if any. `options` are those of this project's replica. `is_virtual` selects virtual
-/// time.
+/// program of a third-party replica, if any. `options` are those of this project's replica. `is_virtual` selects
+/// virtual time.
 pub fn command(called: &str, replica: Option<&str>, options: &str, is_virtual: bool) -> String {
     command_of(&program(), called, replica, options, is_virtual)
 }

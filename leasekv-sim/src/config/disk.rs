@@ -1,4 +1,4 @@
-//! The faults of the replicas' simulated disks. They exist only in virtual time.
+//! The faults of the replicas' simulated disks. They exist only for embedded replicas in virtual time.
 
 use serde_json::Value;
 

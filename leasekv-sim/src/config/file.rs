@@ -3,7 +3,7 @@
 //! Reading any file gives either a valid [`Config`], or an error in one line that names the file, the key, the value
 //! and what is allowed. So no other part of the simulation has to check a config.
 //!
-//! Refused are:
+//! These inputs are refused:
 //!
 //! - a file that cannot be read, is larger than 1 MiB or is not a JSON object
 //! - a missing required key, or an unknown key (except for one superfluous key in the university course's own files)
@@ -11,8 +11,7 @@
 //! - thresholds that decrease or are negative
 //! - more than 1,000 events, events of an unknown type, and events at a negative time
 //!
-//! Accepted are equal thresholds, any whole number as a seed, and events after the end of the run. Such events never
-//! happen.
+//! Equal thresholds, any integer seed, and events after the end of the run are accepted. Such events never happen.
 
 use std::io::Read;
 use std::path::Path;
@@ -71,8 +70,8 @@ pub struct Config {
     pub drops: f64,
     /// Permanent faults besides `drops`.
     pub faults: Faults,
-    /// The faults of the replicas' simulated disks. If this is set, replicas in virtual time have disks even if no
-    /// event restarts them.
+    /// The faults of the replicas' simulated disks. If this is set, embedded replicas have disks even if no event
+    /// restarts them.
     pub disk: Option<DiskFaults>,
     /// The number of messages between replicas at which a run ends early.
     pub max_packets: u64,

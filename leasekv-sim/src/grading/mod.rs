@@ -23,7 +23,7 @@ use crate::verdict::scoring::Tier;
 /// The largest number of failed runs that are described for each test.
 const MAX_DESCRIBED: usize = 10;
 
-/// Whether a run has passed without a violation. The simulator exits with status 0 after a single run of this kind.
+/// Whether a run has passed without a violation. For a single run, this is the condition for exit status 0.
 fn is_good(sample: &Sample) -> bool {
     sample.passed && sample.violation.is_none()
 }

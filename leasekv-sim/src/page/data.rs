@@ -128,7 +128,7 @@ pub(super) fn of(trace: &Trace, term_key: &str) -> String {
         if data.len() <= MAX_BYTES || budget.messages <= LEAST_MESSAGES {
             return data;
         }
-        // Shorten the datagrams first: readers of the page miss the end of a long datagram least.
+        // Truncate datagrams first: the end of a long datagram is the least useful data on the page.
         budget.datagrams_bytes /= 2;
         if budget.datagrams_bytes < FIRST.datagrams_bytes / 8 {
             budget.messages /= 2;

@@ -9,7 +9,7 @@ use leasekv::id::Id;
 pub struct Lateness {
     /// The number of the simulator's turns that began late or took long. A turn is a round of its main loop.
     pub turns: u64,
-    /// The longest time by which a round of the simulator's main loop began late, or that a round took.
+    /// The worst stall of the simulator's main loop: the maximum over the rounds' start delays and durations.
     pub by: Duration,
     /// The number of datagrams from replicas that were lost because the simulator's socket buffer was full.
     pub overflowed_here: u64,

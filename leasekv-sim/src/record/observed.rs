@@ -206,8 +206,8 @@ pub struct Redirects {
     pub first_to_the_dead: Option<(Duration, u32)>,
 }
 
-/// The time after a replica's death from which on redirects to it are reported. Before that, the other replicas cannot
-/// know that it is dead.
+/// The grace period after a replica's death in which redirects to it are not reported, because the other replicas
+/// cannot know yet that it is dead.
 pub const KNOWN_DEAD: Duration = Duration::from_secs(1);
 
 /// A request that was redirected repeatedly.

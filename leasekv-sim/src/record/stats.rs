@@ -25,11 +25,10 @@ pub struct Counters {
     pub messages_by_type: BTreeMap<String, u64>,
     /// The number of requests and answers that were lost between clients and replicas.
     pub client_lost: u64,
-    /// The bursts of requests: the number of rounds of the simulator's main loop, by the number of requests that it
-    /// made in the round. Rounds without requests are not counted.
+    /// A histogram of burst sizes: for each number of requests, the number of main-loop rounds that made that many.
+    /// Rounds without requests are not counted.
     pub bursts: BTreeMap<u32, u64>,
-    /// The number of rounds of the simulator's main loop, by how many requests and events (such as faults) together
-    /// happened in the round. Rounds without any are not counted.
+    /// Like `bursts`, but a burst's size includes events (such as faults) as well as requests.
     pub bursts_with_events: BTreeMap<u32, u64>,
     /// The number of gets among the requests that were drawn at random before the run.
     pub generated_get: u64,

@@ -10,8 +10,8 @@ use crate::verdict::samples::Sweep;
 
 /// The longest description of a kind of failure, in characters.
 const MAX_TEXT: usize = 90;
-/// The length from which on a word counts as random, in characters. Random words, such as keys, values and message IDs,
-/// differ from run to run.
+/// The minimum length of a word that counts as random, in characters. Random words, such as keys, values and message
+/// IDs, differ from run to run.
 const DRAWN_LETTERS: usize = 16;
 
 /// Runs of a config that failed in the same way.

@@ -264,8 +264,7 @@ pub fn outages(report: &Report) -> String {
     }
 }
 
-/// Formats the bursts of requests: the number of rounds of the simulator's main loop in which it made 1, 2, 3 and more
-/// requests.
+/// Formats the histogram of burst sizes: how many main-loop rounds made 1, 2, 3 and more requests.
 fn bursts(counters: &Counters) -> String {
     let texts: Vec<String> = (counters.bursts.iter())
         .map(|(requests, turns)| format!("{turns} with {requests}"))

@@ -16,7 +16,7 @@ use leasekv::text::Lines;
 /// The largest number of lines that are read. No run produces more.
 const MAX_LINES: usize = 10_000_000;
 
-/// Returns a number that differs between different traces, with near certainty.
+/// Returns a hash of the trace.
 pub fn digest(trace: &Trace) -> u64 {
     struct Digest(DefaultHasher);
     impl Write for Digest {
@@ -179,8 +179,7 @@ fn read_line(line: &[u8]) -> Result<Record, String> {
     }
     fn body<T: DeserializeOwned>(line: &[u8], event: &str) -> Result<T, String> {
         serde_json::from_slice(line).map_err(|error| match error.line() {
-            // An error without a line number is about a fault whose keys do not fit together. Its text needs no
-            // addition.
+            // An error without a line number comes from validating a fault's keys. Its message is already complete.
             0 => error.to_string(),
             _ => format!("`{event}`: {}", plain(&error)),
         })

@@ -115,8 +115,7 @@ impl Played {
             .strip_suffix(&format!(" --seed {seed}"))
             .unwrap_or(command);
         let way = Way {
-            // Older versions did not write this field. At that time, results of many runs were only written in virtual
-            // time.
+            // Files without this field come from versions that wrote series of runs only in virtual time.
             is_virtual: line.r#virtual.unwrap_or(true),
             at_a_time: line.jobs.max(1),
         };

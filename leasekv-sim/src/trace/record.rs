@@ -32,7 +32,7 @@ pub struct Trace {
     pub faults: Vec<Fault>,
     /// The simulator's messages to the user.
     pub notes: Vec<Note>,
-    /// The violations: errors that fail a run even if it keeps the limits of the university course.
+    /// The violations: errors that fail a run even if it stays within the limits of the university course.
     pub violations: Vec<Violation>,
     /// The end of the run.
     pub end: End,
@@ -72,7 +72,7 @@ pub enum Record {
     Fault(Fault),
     /// A message of the simulator to the user.
     Note(Note),
-    /// An error that fails the run even if it keeps the limits of the university course.
+    /// An error that fails the run even if it stays within the limits of the university course.
     Violation(Box<Violation>),
     /// The end of the run.
     End(Box<End>),
@@ -155,7 +155,7 @@ pub struct Output {
     pub text: String,
 }
 
-/// A violation: an error that fails a run even if it keeps the limits of the university course.
+/// A violation: an error that fails a run even if it stays within the limits of the university course.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
     /// The time at which the error became visible.

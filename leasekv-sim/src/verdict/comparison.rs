@@ -86,8 +86,8 @@ pub struct Comparison {
     pub too_few: Option<(Vec<String>, usize)>,
 }
 
-/// Compares runs with earlier ones of the same configs. If every run on the side with fewer runs has a partner with the
-/// same seed, the runs are compared in pairs.
+/// Compares runs with earlier ones of the same configs. If every seed of the smaller set also occurs in the larger set,
+/// the runs are compared in pairs.
 pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
     let mut result = Comparison::default();
     let mut found: Vec<Change> = Vec::new();
@@ -137,8 +137,8 @@ pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
     found.retain(|change| change.p < level);
     result.changes = found;
     let needed = noise::pairs_needed(level);
-    // If a change was found, do not list the config among those with too few runs. This can happen if only one side has
-    // few runs.
+    // A change can be significant even if one of the two sets has few runs. Do not list such a config as having too few
+    // runs.
     let has_changed = |config: &String| result.changes.iter().any(|it| it.config == *config);
     most.retain(|(config, runs)| *runs < needed && !has_changed(config));
     if !most.is_empty() {
@@ -148,8 +148,8 @@ pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
     result
 }
 
-/// Pairs the runs with the same seed. Returns `None` if some runs on both sides have no partner, or if a seed occurs
-/// twice on one side.
+/// Pairs the runs with the same seed. Returns `None` if neither set contains all seeds of the other, or if a seed
+/// occurs twice in a set.
 fn pairs<'s>(before: &'s [Sample], now: &'s [Sample]) -> Option<Vec<(&'s Sample, &'s Sample)>> {
     let by_seed: HashMap<u64, &Sample> = before.iter().map(|it| (it.seed, it)).collect();
     let pair = |it: &'s Sample| Some((*by_seed.get(&it.seed)?, it));

@@ -1,5 +1,5 @@
-//! Violations: errors that fail a run even if it keeps the limits of the university course. They are broken promises of
-//! the consensus protocol, incorrect messages or answers, and histories that are not linearizable.
+//! Violations: errors that fail a run even if it stays within the limits of the university course. They are broken
+//! promises of the consensus protocol, incorrect messages or answers, and histories that are not linearizable.
 
 use std::fmt;
 use std::time::Duration;

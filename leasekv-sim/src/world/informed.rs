@@ -1,4 +1,4 @@
-//! For each put, tracks which replicas can have stored it, as far as each replica can know this from its messages.
+//! Tracks, for each put and each replica, which copies of the put that replica could have learned of through messages.
 //!
 //! This shows whether a replica acknowledged a put before it can have known that a quorum had stored it. The tracked
 //! sets of replicas are upper limits: every message is assumed to carry everything that its sender knows, and to arrive

@@ -1,7 +1,7 @@
 //! The simulation of clients, network and faults. It has no I/O: its input is what happened, its output are actions.
 //!
-//! A driver reports what happened and when, and carries out the resulting actions. One driver runs real processes,
-//! another one runs embedded replicas in virtual time.
+//! A driver reports what happened and when, and carries out the resulting actions. There are drivers for processes in
+//! real time, and for Python and embedded replicas in virtual time.
 //!
 //! | file | contents | must never |
 //! | --- | --- | --- |

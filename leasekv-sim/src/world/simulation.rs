@@ -320,8 +320,8 @@ impl<P: Clone> Simulation<P> {
             self.output.observer.greet(from, self.output.now);
             return;
         }
-        // The simulator accepts the leader that the message names, even if it names none, or if the rest of the message
-        // is invalid.
+        // The message's `leader` field replaces the known leader, even if the field says "unknown" or the rest of the
+        // message is invalid.
         if self.network.is_on_majority_side(src) {
             self.believe_in(leader);
         }

@@ -7,7 +7,7 @@ use crate::traces::Played;
 use crate::webdriver::Browser;
 
 /// The page must draw messages whatever their type is. The types include names of built-in JavaScript properties, and
-/// so many others that their hashes have every possible remainder.
+/// enough other names to reach every hash bucket.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn any_type_of_message_is_drawn() {

@@ -42,7 +42,7 @@ fn a_passed_run_has_no_cross() {
     assert!(browser.text("#story").starts_with("! message storm"));
 }
 
-/// The button *Follow* of a request that was never answered shows the part of the timeline behind the request.
+/// The button *Follow* of a request that was never answered shows the part of the timeline after the request.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn the_silence_after_an_open_request_is_shown() {

@@ -164,8 +164,8 @@ exit"#;
     ] {
         let bench = Bench::new(json!({"lifetime": 60}));
         let replica = match own {
-            // A copy of the simulator's program is the replica. It acts as one because its name is `leasekv`. The path
-            // of the copy also lets the test find the replicas' processes.
+            // Use a copy of the simulator's binary named `leasekv`, which makes it act as a replica. The copy's path
+            // also lets the test find the replicas' processes.
             true => {
                 let copy = bench.path("leasekv");
                 fs::copy(env!("CARGO_BIN_EXE_leasekv-sim"), &copy).unwrap();

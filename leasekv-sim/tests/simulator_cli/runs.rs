@@ -168,7 +168,7 @@ fn a_history_that_cannot_be_explained_is_a_finding_beside_the_courses_verdict() 
         let at = rest.find(part);
         rest = &rest[at.unwrap_or_else(|| panic!("no {part:?} in {text}"))..];
     }
-    // The output must not praise a run whose history is not linearizable.
+    // The output must not report success for a run whose history is not linearizable.
     for praise in ["PASSED", "All correct", "Bonus!"] {
         assert!(!text.contains(praise), "{praise}: {text}");
     }

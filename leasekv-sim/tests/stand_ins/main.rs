@@ -36,11 +36,11 @@ struct StandIn {
     events: &'static str,
     /// Whether the run is expected to fail; `None` if the test accepts either result.
     fails: Option<bool>,
-    /// The time in which the run is played.
+    /// The run's clock: real or virtual.
     time: Clock,
 }
 
-/// The time in which a run is played.
+/// The choice between real and virtual time for a run.
 #[derive(Clone, Copy, PartialEq)]
 enum Clock {
     /// Virtual time, in which a run takes less than a second.
@@ -65,8 +65,8 @@ const fn stand_in(
     }
 }
 
-/// All replicas with a known mistake. The first two have the largest pages. Real time leaves the processors free for drawing
-/// them, while the next ones would need both.
+/// All replicas with a known mistake. The two with the largest pages come first, so that their pages are rendered
+/// alongside real-time runs, which need little processor time.
 const ALL: [StandIn; 13] = [
     StandIn {
         events: r#"[{"type": "kill_leader", "time": 1}]"#,

@@ -1,4 +1,4 @@
-//! The times that Python programs take, drawn from the run's seed.
+//! Simulated execution times of Python programs, drawn from the run's seed.
 //!
 //! If all programs took the same time, replicas would run in lockstep, and errors that depend on the order of events
 //! would stay hidden.
@@ -54,8 +54,8 @@ impl Pace {
         self.draw(span(40, 160), span(200, 4_000))
     }
 
-    /// The delay with which a process continues after a sleep, or after waiting in vain for a datagram. It also breaks
-    /// ties between replicas that have the same time-out.
+    /// The delay with which a process continues after a sleep, or after a receive has timed out. It also breaks ties
+    /// between replicas that have the same time-out.
     pub(super) fn waking(&mut self) -> Duration {
         self.draw(span(100, 400), span(200, 8_000))
     }

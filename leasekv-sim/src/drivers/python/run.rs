@@ -45,7 +45,7 @@ const TAIL_LINES: usize = 60;
 /// The largest number of turns in a run. In a turn, a replica runs until it waits again. This limit ends runs whose
 /// replicas wait only for very short times.
 const MAX_TURNS: u64 = 5_000_000;
-/// The real time between two looks at signals and updates of the progress bar.
+/// The interval, in real time, at which signals are checked and the progress bar is updated.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// A run to be made.

@@ -180,7 +180,7 @@ impl<'w> Children<'w> {
         }
     }
 
-    /// Checks all processes. Returns what is newly known about ended processes, each time with the replica's index.
+    /// Polls all processes. Returns the new exit events, each with the replica's index.
     pub fn look_after(&mut self, now: Instant) -> Vec<(usize, Ending)> {
         let mut endings = Vec::new();
         for (index, replica) in self.replicas.iter_mut().enumerate() {
@@ -190,16 +190,15 @@ impl<'w> Children<'w> {
         endings
     }
 
-    /// Returns the time until [`Children::look_after`] must be called again, if no signal about a child's death comes
-    /// before.
+    /// Returns the time until [`Children::look_after`] must be called again, unless SIGCHLD arrives first.
     pub fn look_again_in(&self) -> Option<Duration> {
         let mut all = self.replicas.iter();
         all.any(|replica| !(replica.life.is_running() || replica.life.is_over()))
             .then_some(LOOK_EVERY)
     }
 
-    /// Ends all replicas: sends SIGTERM, and SIGKILL after half a second at most. Returns the news about replicas that
-    /// had already died by themselves.
+    /// Ends all replicas: sends SIGTERM, and SIGKILL after half a second at most. Returns the exit events of replicas
+    /// that had already died by themselves.
     pub fn stop_all(&mut self) -> Vec<(usize, Ending)> {
         let begin = Instant::now();
         // Check before the first signal: a replica that is already dead has died by itself.

@@ -49,7 +49,7 @@ enum Phase {
     Over,
 }
 
-/// News about the end of a replica's process.
+/// An event concerning the exit of a replica's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
     /// The process has ended by itself. Contains its exit status.
@@ -149,8 +149,8 @@ impl Life {
         self.said.may_have_more()
     }
 
-    /// Checks the process, and returns the news about it. A death is reported immediately, the last output when it is
-    /// complete.
+    /// Polls the process, and returns its new exit events. The exit itself is reported immediately; the last output
+    /// follows once it has been read completely.
     pub(super) fn look_after(&mut self, now: Instant, watchdog: &Watchdog) -> Vec<Ending> {
         let mut endings = Vec::new();
         let ended = match self.phase {

@@ -35,15 +35,14 @@ use crate::verdict::report::Report;
 use crate::world::border::{Action, Input};
 use crate::world::simulation::Simulation;
 
-/// The time for which the driver does not sleep after it has sent something. Most answers arrive faster than a sleeping
-/// thread wakes up, and that delay would be a part of every latency. At some dozens of requests per second, staying
-/// awake takes about 1 % of a core.
+/// The time for which the driver busy-polls after sending. Most answers arrive faster than a sleeping thread wakes up,
+/// so sleeping would add to every latency. At a few dozen requests per second, polling takes about 1 % of a core.
 const STAY_AWAKE: Duration = Duration::from_micros(300);
 /// The longest sleep of the driver. Other threads cannot wake it, so it must regularly check what they have found out,
 /// for example that the output is not read any more.
 const LONGEST_SLEEP: Duration = Duration::from_millis(500);
-/// The time by which a sleep can last too long on an idle machine. So the driver wakes up this much too early for a
-/// delayed datagram, and then stays awake until the datagram is due.
+/// The amount by which a sleep may overrun on an idle machine. For a delayed datagram, the driver wakes up this much
+/// earlier and busy-polls until the datagram is due.
 const WAIT_MAY_BE_LATE: Duration = Duration::from_micros(200);
 /// The pause between two requests of a burst, in which the replica can process the first one. The simulator of the
 /// university course needs 0.1 to 0.4 ms to create a request (measured). With this value, runs need as many messages as
@@ -242,7 +241,7 @@ struct Driver<'s> {
     /// messages.
     delayed: Delayed<(usize, Rc<[u8]>, Number)>,
     children: Children<'s>,
-    /// News about ended processes that were not reported to the simulation yet, each with the replica's index.
+    /// Exit events that have not been reported to the simulation yet, each with the replica's index.
     endings: Vec<(usize, Ending)>,
     /// The planned restart of each replica.
     starting: Vec<Starting>,

@@ -286,7 +286,7 @@ mod tests {
         assert!(!sockets.is_readable(0));
         assert_eq!(sockets.take(1).unwrap().0, b"b");
         sockets.send(0, b"nobody hears it");
-        // When a datagram is sent, the system reports the error of the previous one.
+        // A failed delivery is only reported by the next `send`, so send twice.
         let refused = (0..2).any(|_| replicas[0].send(b"c").is_err());
         assert!(refused, "nobody is there");
     }

@@ -149,7 +149,7 @@ pub fn watch(mark: Option<&Mark>) -> io::Result<()> {
 
 #[cfg(test)]
 impl Watchdog {
-    /// Returns a watchdog without any function, and the pipe that shows what a real one would have received.
+    /// Returns a dummy watchdog, and a pipe from which a test can read the messages sent to it.
     pub(crate) fn stand_in() -> (Watchdog, OwnedFd) {
         let (told, pipe) = rustix::pipe::pipe().unwrap();
         let watchdog = Watchdog {

@@ -16,7 +16,7 @@ use leasekv::id::Id;
 
 /// The time between two checks for processes that wait for a processor.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The number of checks for waiting processes between two checks of the sockets.
+/// The sockets are checked once for this many checks of the processes.
 const SOCKETS_EVERY: u32 = 10;
 /// The shortest wait that is reported: the time for which a process has waited for a processor between two checks.
 const LONG_WAIT: Duration = Duration::from_millis(20);

@@ -12,7 +12,7 @@ use leasekv::machine::disk::Work;
 use leasekv::promises::{Broken, Promises, Step};
 use leasekv::replica::Output;
 
-/// The checks during a run that the replicas keep their promises, such as Raft's invariants.
+/// The invariant checks of one run.
 pub(super) struct Checks {
     /// Whether replicas are checked after each step, sync and restart.
     all_steps: bool,

@@ -548,9 +548,9 @@ impl Driver {
         self.recorder = recorder;
     }
 
-    /// Runs the replicas until each has received all entries that are committed now. If any replica has lost its data,
-    /// a majority is enough, because some replicas may then stay behind: the replicas that know the earlier state of
-    /// the emptied replica ignore it, while others may follow it.
+    /// Runs the replicas until each holds all entries committed so far. If a replica's disk was wiped, a majority is
+    /// enough: the wiped replica may become the leader, and replicas that knew its old incarnation ignore it and fall
+    /// behind.
     fn come_to_rest(&mut self) {
         let (through, end) = (self.checks.committed(), self.now + PATIENCE);
         while !self.checks.have_failed() && !self.enough_hold(through) {

@@ -50,8 +50,7 @@ impl Transcript {
         self.line(now, format_args!("disk of {index:04X}: {problem}"));
     }
 
-    /// Notes that the replica with this index runs without an input, because the time has come at which it wanted to
-    /// run.
+    /// Notes that the replica with this index runs because its deadline was reached.
     pub(super) fn timer(&mut self, now: Duration, index: usize) {
         self.line(now, format_args!("{index:04X} timer"));
     }

@@ -1,6 +1,6 @@
-//! Simulates that the simulator wakes up a little too late when it waits for a point in time: a real process never
-//! continues exactly then. Without this delay, two requests that are 0.1 s apart would never be made in the same round
-//! of the simulator's main loop, but in real time they sometimes are.
+//! Models the simulator's wake-up latency: a real process always resumes slightly after its timeout. Without this
+//! delay, two requests that are 0.1 s apart would never fall into the same round of the main loop, as they sometimes do
+//! in real time.
 
 use std::time::Duration;
 

@@ -45,8 +45,7 @@ pub(super) fn early(seen: &Seen<'_>) -> Option<Cause> {
         Evidence::at(it.time, Some(it.by), Some(it.request), text)
     });
     let cause = Cause::new("early_answer", text).shown_by(evidence, count);
-    // If a get returned a wrong value, the early acknowledgement explains this only if it belongs to the put whose
-    // value the get should have returned.
+    // An early acknowledgement explains a wrong get only if it was for the put that the get should have seen.
     let explains = match &seen.observed.wrong_value {
         Some(wrong) => early.first.iter().any(|it| it.request == wrong.current),
         None => seen.linearizability.known() == Some(false) || seen.has_few_messages(),

@@ -26,8 +26,8 @@ pub(super) use cause::{list, milliseconds, plural, seconds};
 pub(super) use traffic::by_count;
 
 /// Returns the causes of what is wrong with a run, the most basic one first, followed by hints, which are only likely
-/// causes. A failed run has at least one cause, and the first one explains the failure. The first one is a hint only if
-/// nothing is certain except that a rule was broken.
+/// causes. A failed run has at least one cause, and the first one explains the failure. A hint comes first only if no
+/// definite cause was found.
 pub fn causes(seen: &Seen<'_>) -> Vec<Cause> {
     type Rule = fn(&Seen<'_>) -> Option<Cause>;
     const RULES: [Rule; 22] = [
@@ -60,10 +60,10 @@ pub fn causes(seen: &Seen<'_>) -> Vec<Cause> {
     if found.iter().any(|cause| MISSING.contains(&cause.kind)) {
         found.retain(|cause| !cause.hint);
     }
-    // Certain causes come before hints.
+    // Definite causes come before hints.
     found.sort_by_key(|cause| cause.hint);
     if !seen.verdict.passed() && found.iter().all(|cause| cause.hint) {
-        // Nothing is certain except that a rule of the university course was broken. Add this rule after the hints.
+        // No definite cause was found. Report the verdict's first error after the hints.
         let errors = seen.verdict.errors.iter();
         let mut said = errors
             .filter(|text| !text.ends_with(':'))

@@ -8,10 +8,10 @@ use crate::record::journal::Fate;
 use crate::record::observed::{SeenReplica, Unanswered};
 use leasekv::id::Id;
 
-/// The number of unanswered requests from which on the cause says that the replica has stopped answering.
+/// The minimum number of unanswered requests for reporting that a replica has stopped answering.
 const MANY_WAIT: usize = 3;
-/// A time after a replica's last answer to a client. If the replica sends messages to other replicas even later, it is
-/// still running, but has stopped answering.
+/// A replica that still sends to its peers this long after its last answer to a client is reported as running but no
+/// longer answering.
 const STILL: Duration = Duration::from_secs(1);
 
 /// Reports answers that a replica sent to itself instead of to clients.

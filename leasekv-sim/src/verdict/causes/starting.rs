@@ -11,7 +11,7 @@ const NO_PROGRAM: &str = "exit status 127";
 
 /// The exit statuses of a process that ended without an error.
 const EXITS: [&str; 2] = ["exit status 0", "exit status: 0"];
-/// The longest time from a replica's start to its `hello` message for which the replica is not blamed.
+/// The startup time that a replica is allowed. A `hello` within this time is not reported as a slow start.
 const START: Duration = Duration::from_secs(1);
 
 /// Finds replicas that ended before they had sent their hello message. The first such death ends the run.

@@ -5,13 +5,13 @@ use crate::record::observed::SeenType;
 
 /// The shortest time without messages from a leader that counts as a silence, in milliseconds.
 const SILENT_MS: u128 = 50;
-/// The number of cases from which on two simultaneous leaders are reported. If the network loses messages, the number
-/// also applies to leaders that were replaced after a silence, because lost messages can cause a few such cases.
+/// The minimum number of occurrences for reporting two simultaneous leaders. In a lossy network it also applies to
+/// leaders that were replaced after a silence, because lost messages can cause a few such cases.
 const OFTEN: usize = 3;
 /// The smallest amount of a replica's output that is reported, in bytes.
 const MUCH_PRINTED_BYTES: u64 = 5_000_000;
-/// The messages in one second are a storm if they exceed both limits: a total number, and a number for each request
-/// that the clients make per second on average.
+/// The thresholds for a message storm. The messages in one second must exceed both an absolute number and a multiple of
+/// the average number of requests per second.
 const STORM_MESSAGES: u64 = 2_000;
 const STORM_MESSAGES_PER_REQUEST: f64 = 20.0;
 /// The largest number of message types that the description of a storm names.

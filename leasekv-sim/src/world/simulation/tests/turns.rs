@@ -127,8 +127,7 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
         leader_had_one_of_before,
         "that of the turn before might have been answered"
     );
-    // If another replica answers these attempts, they are not unanswered. So they do not count as `doomed`, which means
-    // that no replica could have answered them.
+    // Attempts that another replica answers do not count as `doomed` (impossible to answer).
     for (_, request) in &fired {
         stage.answer(0, request, AnswerKind::Ok);
     }
