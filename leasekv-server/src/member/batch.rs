@@ -104,7 +104,7 @@ impl Batch {
         }
     }
 
-    /// The version of the log's contents to which this batch switches, if it does.
+    /// The version of the log's contents to which this batch switches; `None` if the version stays the same.
     pub fn version(&self) -> Option<u32> {
         self.records().find_map(|record| match record {
             Record::Version(version) => Some(version),

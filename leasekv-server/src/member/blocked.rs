@@ -1,11 +1,11 @@
-//! Blocking requests that have found nothing, such as a BLPOP on an empty list.
+//! Blocking requests that wait for data, such as a `BLPOP` on an empty list.
 //!
-//! Only the member that serves a request knows that it waits. When an applied entry has changed one of its keys, the
-//! request is served again like a new one, so its pop goes through the log. Those that have waited longest come first.
-//! If another client has taken the element in between, the request waits on in its old place.
+//! Waiting requests are not replicated. When an applied entry changes a key, the requests that wait for the key are
+//! *woken*, oldest first: they are served again like new requests, so their pops go through the log. If another client
+//! has taken the element in the meantime, the request keeps its place in the queue.
 //!
-//! The driver passes no further request of a connection while a blocking one has no reply. So there is at most one
-//! for each connection.
+//! A connection has at most one blocking request, because the driver holds back the connection's later requests until
+//! the blocking request is answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::redis::keyspace::waiting::{KeyMark, Wait};
 use crate::redis::{Keyspace, unpack};
 use leasekv::consensus::{Index, Time};
 
-/// A request's place among the waiting ones. Earlier requests have lower numbers.
+/// A request's position in the queue. Earlier requests have lower numbers.
 type Turn = u64;
 
 #[derive(Debug)]
@@ -28,16 +28,16 @@ struct Waiter {
 /// The blocking requests that wait for a change of their keys.
 #[derive(Debug, Default)]
 pub(super) struct Blocked {
-    /// For each connection whose client is willing to wait, the turn of its last blocking request and the time of its
-    /// arrival. They stay while the request is served again.
+    /// The queue position and arrival time of each connection's latest blocking request. Kept while the request is
+    /// served again, and removed when the wait is cancelled.
     turns: BTreeMap<Connection, (Turn, Time)>,
     last_turn: Turn,
     waiters: BTreeMap<Turn, Waiter>,
     by_key: BTreeSet<(KeyMark, Turn)>,
     by_timeout: BTreeSet<(Time, Turn)>,
-    /// The keys whose waiters may now find something.
+    /// The keys whose waiting requests must be checked again.
     changed: BTreeSet<KeyMark>,
-    /// The keys of woken writes, each with the index of the entry that is expected to have the write.
+    /// The keys that woken requests are about to pop from, each with the expected log index of the pop.
     pub popping: BTreeMap<KeyMark, Index>,
 }
 
@@ -46,22 +46,23 @@ impl Blocked {
         self.waiters.len()
     }
 
-    /// Notes a client's new blocking request.
+    /// Assigns the next queue position to a new blocking request.
     pub(super) fn expect(&mut self, request: &Request) {
         self.last_turn += 1;
         self.turns
             .insert(request.connection, (self.last_turn, request.arrived_at));
     }
 
-    /// Notes that a client waits no longer. Returns its request if that is waiting here.
+    /// Cancels a connection's wait. Returns its waiting request, if any.
     pub(super) fn cancel(&mut self, connection: Connection) -> Option<Request> {
         let (turn, _) = self.turns.remove(&connection)?;
         Some(self.remove(turn)?.0)
     }
 
-    /// Notes that a blocking request has run, and keeps it if it has found nothing. Returns whether it is kept.
+    /// Notes that a blocking request has run, and queues the request if its result is empty and its wait was not
+    /// cancelled. Returns whether the request was queued.
     pub(super) fn note_run(&mut self, request: Request, wait: Wait, is_empty: bool) -> bool {
-        // The request may have been woken for an element that it has not taken.
+        // The request may have left behind the element that woke it, so check the other waiters again.
         self.note_changes(wait.keys.iter().copied().map(Some));
         let Some(&(turn, since)) = self.turns.get(&request.connection).filter(|_| is_empty) else {
             return false;
@@ -110,8 +111,8 @@ impl Blocked {
         }
     }
 
-    /// Takes out as many requests as may now find something, in the order of their turns.
-    /// Those that can never find anything get an error.
+    /// Removes and returns the requests for which there is data now, oldest first. Requests that can no longer succeed
+    /// are answered with an error.
     pub(super) fn take_ready(&mut self, keyspace: &Keyspace, replies: &mut Replies) -> Vec<Packed> {
         let (mut ready, mut failed) = (BTreeSet::new(), BTreeMap::new());
         let mut examined = BTreeSet::new();
@@ -119,7 +120,8 @@ impl Blocked {
             let (mut woken_by_group, mut unserved) = (BTreeMap::new(), None);
             for (_, turn) in self.by_key.range((key, 0)..=(key, Turn::MAX)) {
                 let Waiter { request, wait, .. } = &self.waiters[turn];
-                // A request with several keys is examined once. So are the equal requests of a queue's idle workers.
+                // Skip a request that was already checked for another of its keys. Also skip one that equals the last
+                // request without data, which is common among the idle workers of a job queue.
                 if wait.keys.len() > 1 && !examined.insert(*turn) || unserved == Some(&wait.request)
                 {
                     continue;
@@ -148,18 +150,18 @@ impl Blocked {
             .collect()
     }
 
-    /// Takes out all requests, in the order of their turns.
+    /// Removes and returns all requests, oldest first.
     pub(super) fn take_all(&mut self) -> Vec<Packed> {
         std::iter::from_fn(|| self.remove(*self.waiters.keys().next()?)).collect()
     }
 
-    /// Takes out a request whose timeout has passed.
+    /// Removes and returns a request that has timed out.
     pub(super) fn take_late(&mut self, now: Time) -> Option<Request> {
         let (_, turn) = self.by_timeout.first().filter(|(until, _)| *until <= now)?;
         Some(self.remove(*turn)?.0)
     }
 
-    /// The time at which the next timeout passes.
+    /// The time at which the next request times out.
     pub(super) fn next_timeout(&self) -> Option<Time> {
         self.by_timeout.first().map(|(until, _)| *until)
     }

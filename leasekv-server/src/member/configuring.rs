@@ -1,4 +1,4 @@
-//! The leader's changes of the cluster's configuration: its members, their addresses, and the lease.
+//! Configuration changes by the leader: members, their addresses, and the lease duration.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ impl Member {
                     "member {old} runs an older release, or with --hold-version: upgrade it first"
                 )));
             }
-            // A lost member never reports its version, and must not prevent its own replacement.
+            // Force the switch: a failed member never reports its version, so it could otherwise never be replaced.
             self.required_version = CONFIGURED_VERSION;
             return waiting("the cluster switches to the present data format");
         };
@@ -51,19 +51,19 @@ impl Member {
                 waiting("a majority has to store the last change")
             }
             Err(unreached) => {
-                // Followers do not respond to heartbeats, so only a new entry shows which of them work.
+                // Force a new entry to find out which followers are alive: they do not respond to heartbeats.
                 self.requests.gathered.needs_time = true;
                 Err(unreached)
             }
         }
     }
 
-    /// The time within which a working follower stores an entry.
+    /// The longest time that a healthy follower is expected to need to store an entry.
     fn patience(&self) -> Duration {
         self.consensus.options().timing.quorum_doubt + 4 * self.pace.commit_time
     }
 
-    /// The condition of a member, if this member leads.
+    /// The health of the member `id`. Only meaningful on the leader.
     pub fn health(&self, id: Id, peers: &Peers) -> Health {
         let (consensus, log) = (&self.consensus, self.consensus.log());
         let is_recent = |index| {
@@ -110,7 +110,8 @@ impl Member {
         }
     }
 
-    /// Notes the addresses that members have announced. The leader logs each new one that is known to work.
+    /// Records the addresses that members have announced. The leader writes a changed address to the configuration once
+    /// the address is known to work.
     pub(super) fn follow_addresses(&mut self, peers: &Peers) {
         for (id, address, works) in peers.announced() {
             self.addresses

@@ -1,15 +1,15 @@
-//! Goals for the cluster's members, and the next change of the configuration that each one needs.
+//! Membership goals, such as "replace A by B", and the next configuration change towards each goal.
 //!
-//! A goal is stored nowhere. The operator's program repeats it until it is reached, and each time the leader derives
-//! the next step from the present configuration. So a goal can be repeated after any failure, and at any leader.
+//! Goals are not stored. The operator's command resends its goal until the goal is reached, and each time the leader
+//! derives the next step from the present configuration. So a goal can be retried after any failure, with any leader.
 
 use leasekv::consensus::{Change, Configuration};
 use leasekv::id::Id;
 
-/// A state that the cluster's members are to reach.
+/// A requested membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Goal {
-    /// A new server is a learner.
+    /// Add a new server as a learner.
     Join {
         /// The ID that the server asks for; `None` for any unused one.
         id: Option<Id>,
@@ -18,15 +18,15 @@ pub enum Goal {
         /// A random number that identifies the request.
         ticket: u64,
     },
-    /// A learner has a vote.
+    /// Promote a learner to a voter.
     Add(Id),
-    /// A member is removed.
+    /// Remove a member.
     Remove(Id),
-    /// A learner has a vote, and another member is removed.
+    /// Promote a learner to a voter, and remove another member.
     Replace {
         /// The member to remove.
         old: Id,
-        /// The learner.
+        /// The learner to promote.
         new: Id,
     },
 }
@@ -45,7 +45,7 @@ pub enum Health {
 /// The reason why a goal is not reached, for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unreached {
-    /// The goal should be repeated in a moment.
+    /// The request should be retried shortly.
     Waiting(String),
     /// The goal is impossible or unsafe.
     Refused(String),
@@ -62,7 +62,7 @@ pub(super) enum Step {
 
 impl Goal {
     /// The next step from the committed configuration `present`. A change is only made if a quorum of the new
-    /// configuration is current, so that writes need not wait.
+    /// configuration is up to date, so that the change does not stall writes.
     pub(super) fn step(
         &self,
         present: &Configuration,
@@ -174,7 +174,7 @@ impl Goal {
             }
             Goal::Replace { old, new } => {
                 let promotion = promote(new)?;
-                // A lost member is removed first: with it, a further voter would only raise the quorum.
+                // Remove a failed member first: adding a voter before that could raise the quorum size.
                 let is_lost = present.seats.contains_key(&old) && health(old) == Health::Lost;
                 match is_lost || votes(present, new) {
                     true => Ok(Change::Remove(old)),

@@ -11,8 +11,8 @@ use leasekv::id::Id;
 /// The largest difference between two clocks that can result from rounding, because they are read in whole
 /// milliseconds.
 const ROUNDING_MS: u64 = 1;
-/// The largest deviation of the leader's wall clock from the logged time of day, in milliseconds, that can wait for the
-/// next write to be logged. If keys expire, a larger deviation gets a log entry of its own.
+/// The difference between the leader's wall clock and the logged time of day, in milliseconds, above which an extra
+/// entry corrects the log, provided that any key has an expiry time. Smaller corrections wait for the next write.
 const JUMP_MS: u64 = 1_000;
 
 /// A clock's reading, and the monotonic time at which it was taken.
@@ -47,9 +47,8 @@ pub(super) struct LogTime {
     term: Option<Term>,
     /// The ID of the last log entry that this member had at its start.
     restored: LogId,
-    /// For each other member, an index in the log. If the other member has acknowledged a later entry, it has received
-    /// the log's time since its last start. The index is that of this member's last log entry when this member began to
-    /// lead, or when the connection from the other member last broke.
+    /// For each peer, this member's last log index when it became leader or last lost the peer's connection. A peer
+    /// that acknowledges a later entry has received the log's time since it last started.
     restored_by_peers: BTreeMap<Id, Index>,
 }
 

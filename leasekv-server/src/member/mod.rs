@@ -91,8 +91,8 @@ const LOADING: Error = Error::constant("LOADING Redis is loading the dataset in 
 /// The state that a restarted member reads from its directory.
 pub type Memory = opening::Memory<Batch, Keyspace>;
 
-/// The members that count until the log has a configuration, from the point of view of the member `id`. They are
-/// unknown unless it is among `addresses`.
+/// The initial membership as seen by the member `id`, used until the log has a configuration. If `id` is not in
+/// `addresses`, the membership is unknown.
 pub fn founders(id: Id, addresses: &BTreeMap<Id, String>) -> Members {
     let peers: Vec<Id> = addresses.keys().copied().filter(|it| *it != id).collect();
     match addresses.contains_key(&id) {
@@ -116,8 +116,8 @@ pub struct Member {
     log_time: LogTime,
     freshness: Freshness,
     pace: Pace,
-    /// Addresses for members that no configuration in the log names: those of the cluster's first members, and those
-    /// that other members have announced.
+    /// Fallback addresses for members that are not in the log's configuration: the founding members' addresses, and
+    /// addresses that peers have announced.
     addresses: BTreeMap<Id, String>,
     options: Options,
     /// The maximum memory for the keyspace in bytes; `None` if there is no limit.
@@ -126,9 +126,9 @@ pub struct Member {
     lacks_disk: bool,
     /// The latest version of the log's contents that all members can read.
     allowed_version: u32,
-    /// The version to which the log switches even if lost members may be unable to read it.
+    /// The version to which the log must switch, even if unreachable members may be unable to read it.
     required_version: u32,
-    /// The latest version to which an entry switches that was stored, or passed to the driver to be stored.
+    /// The highest log version among the entries that are stored or were passed to the driver for storage.
     stored_version: u32,
     /// Whether a read was answered since the last entry was proposed.
     has_readers: bool,
@@ -177,8 +177,8 @@ pub struct Numbers {
 impl Member {
     /// Creates a member. `memory` is the state from its directory, or `None` for a new member.
     ///
-    /// `addresses` has the cluster's first members with their addresses, as "host:port". It is empty for a member that
-    /// has joined later. `keyspace_seed` is the same on all members. `seed` is the only source of randomness.
+    /// `addresses` has the cluster's founding members with their addresses, as "host:port". It is empty for a member
+    /// that has joined later. `keyspace_seed` is the same on all members. `seed` is the only source of randomness.
     ///
     /// # Errors
     ///
@@ -285,7 +285,7 @@ impl Member {
         self.requests.note_gone(connection);
     }
 
-    /// Ends the wait of a client's blocking request as its timeout would, because the client seems to be gone.
+    /// Times out a client's blocking request early, because the client seems to have disconnected.
     pub fn unblock(&mut self, connection: Connection) {
         if let Some(request) = self.requests.blocked.cancel(connection) {
             self.requests.time_out(request);
@@ -325,8 +325,8 @@ impl Member {
         (used > max_memory).then_some(MEMORY_FULL)
     }
 
-    /// Handles a client's request. After one that [may block](Spec::may_block), the driver must pass no other request
-    /// of the same connection until it has the reply.
+    /// Handles a client's request. If the request [may block](Spec::may_block), the driver must hold back the
+    /// connection's later requests until this one is answered.
     pub fn ask(&mut self, request: Request, args: &[&[u8]]) {
         self.consensus.set_clock(request.arrived_at);
         self.follow_leadership();
@@ -358,8 +358,8 @@ impl Member {
         }
     }
 
-    /// Answers a request, gathers it for the next log entry, holds it until a leader is known, or redirects the client.
-    /// The leadership decides which.
+    /// Depending on `leadership`, answers a request, gathers it for the next log entry, holds it until a leader is
+    /// known, or redirects the client.
     fn serve(&mut self, request: Request, args: &[&[u8]]) {
         // A read must not be answered before earlier requests of its connection.
         let may_read = !request.writes()
@@ -396,8 +396,8 @@ impl Member {
         }
     }
 
-    /// Whether a pop for a blocked client is under way for one of a read's keys. The read then waits for the pop, so
-    /// that the pushed element is never seen, as in Redis.
+    /// Whether a woken request is about to pop from one of the read's keys. The read must then wait for the pop: in
+    /// Redis, other clients never see an element that is pushed for a blocked client.
     fn is_popped(&self, read: &Request, args: &[&[u8]]) -> bool {
         let popping = &self.requests.blocked.popping;
         !popping.is_empty()
@@ -550,7 +550,7 @@ impl Member {
                     Some(group) => self.store.run(batch, &group, now_ms, &mut self.requests),
                     None => {
                         run_unheard(&mut self.store.keyspace, batch);
-                        // Until this member has caught up after its start, its entries may be older than its subscribers.
+                        // Drop published messages while catching up after a start: they may predate the subscriptions.
                         if self.age(self.consensus.now()).is_none() {
                             self.store.keyspace.channels().messages.clear();
                         }
@@ -723,7 +723,7 @@ impl Member {
     /// The directory format that is needed for everything that [`writes`](Self::writes) and
     /// [`snapshot_to_store`](Self::snapshot_to_store) have returned. It never decreases.
     pub fn disk_format(&self) -> u32 {
-        // Release 3f83848 has stored version 1 in format 2. Each later version has the next format.
+        // Log version 1 uses directory format 2, and each later version uses the next format.
         self.stored_version.max(self.version()) + 1
     }
 

@@ -10,8 +10,8 @@ use leasekv::consensus::{self, Storage};
 pub struct Options {
     /// The constants of consensus.
     pub consensus: consensus::Options,
-    /// The shortest lease that a leader chooses; the longest is that of `consensus`. An election takes about half of
-    /// it, and a leader with readers syncs twice in each lease.
+    /// The shortest lease that a leader chooses; `consensus` sets the longest. It is about twice the duration of an
+    /// election. Shorter leases cost more syncs: a leader with readers syncs twice per lease.
     pub shortest_lease: Duration,
     /// The maximum time that a request waits for a leader. Most clients time out after 5 seconds; they should get an
     /// error before that.
@@ -32,8 +32,8 @@ pub struct Options {
     /// The maximum size in bytes of the requests that are held until there is a leader. Beyond it, the oldest one is
     /// refused.
     pub max_held_bytes: usize,
-    /// The size in bytes that the log in memory keeps when a snapshot replaces its first entries. A follower that
-    /// lacks only the remaining entries needs no snapshot.
+    /// The bytes of log entries that stay in memory after compaction. A follower that lacks only these entries needs no
+    /// snapshot.
     pub log_bytes: usize,
 }
 

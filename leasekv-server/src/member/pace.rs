@@ -1,4 +1,4 @@
-//! The time that commits take, and the duration of the lease that suits it.
+//! Measures the commit latency, and chooses a lease duration to match.
 //!
 //! After the failure of a leader, nothing is committed until its lease has ended. So a short lease makes outages
 //! short. But a lease begins when an entry is created, and can only be used once the entry is committed. If commits
@@ -9,11 +9,11 @@ use std::time::Duration;
 use super::batch::Batch;
 use leasekv::consensus::{Consensus, Index, Time};
 
-/// The most by which one commit counts as slower than four average ones.
+/// The limit for outliers: a latency sample is capped at four times the average plus this duration.
 const LONGEST_STALL: Duration = Duration::from_millis(80);
-/// The minimum number of commits that fit into a lease.
+/// The minimum lease duration, as a multiple of the average commit latency.
 const COMMITS_PER_LEASE: u32 = 4;
-/// The number of commits over which their time is averaged.
+/// The smoothing of the moving average: a new sample has the weight `1 / SMOOTHING`.
 const SMOOTHING: u32 = 16;
 
 /// The average time from the creation of an entry until it is committed.
@@ -25,10 +25,10 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Times one entry after the other. Called at the end of each step.
+    /// Samples the commit latency, one entry at a time. Called at the end of each step.
     pub(super) fn measure(&mut self, consensus: &Consensus<Batch>) {
         let (log, now) = (consensus.log(), consensus.now());
-        // The first commit of a term also waits for the previous leader's lease.
+        // Skip the first commit of a term, which includes the wait for the previous leader's lease.
         if !consensus.leads() || !consensus.is_up_to_date() {
             self.timed = None;
             return;
@@ -44,8 +44,8 @@ impl Pace {
         }
     }
 
-    /// The lease that should follow the `present` one. It only becomes shorter if the shorter one would also suit
-    /// commits that take twice as long, so that it does not change back and forth.
+    /// The lease duration that should replace `present`. To avoid oscillation, the lease is only shortened if the new
+    /// duration would suffice for twice the commit latency.
     pub(super) fn lease(
         &self,
         present: Duration,

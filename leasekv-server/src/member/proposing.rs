@@ -65,8 +65,8 @@ impl Member {
     }
 
     /// Whether this leader must now log the switch to a later version of the log's contents. Before that, it must have
-    /// committed an entry of its own term, which proves that a quorum has accepted its log. A member without peers need
-    /// not wait for this, so it logs the switch before any request.
+    /// committed an entry of its own term, which proves that a quorum has accepted its log. A sole voter need not wait
+    /// for this, so it logs the switch before any request.
     pub(super) fn must_switch(&self) -> bool {
         matches!(self.leadership, Leadership::Leading(_))
             && self.log_time.version() < self.allowed_version

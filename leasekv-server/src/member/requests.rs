@@ -5,7 +5,7 @@
 //! - *gathered*: it waits for the next log entry.
 //! - *proposed*: it waits for a log entry to be applied.
 //! - *held*: it waits until it is known which member serves clients.
-//! - *blocked*: it has run and found nothing, and waits for a change of its keys (`blocked.rs`).
+//! - *blocked*: it is a blocking request, such as `BLPOP`, that waits for data (`blocked.rs`).
 //!
 //! A request that is not in the log has had no effect, so it can be served again or redirected to another member. A
 //! write that is in the log of a deposed leader may still be committed or not, so no reply would be right. Its
@@ -57,7 +57,8 @@ pub(super) struct Group {
     reads: Vec<u8>,
     /// The memory that the writes need in addition to their length, in bytes: see [`gap_bytes`].
     gap_bytes: usize,
-    /// Whether a read needs a log entry with a later time, because its key has expired since the last entry.
+    /// Whether a log entry is needed even without writes: to advance the log's time for a read of a key that has just
+    /// expired, or to find out which followers respond.
     pub needs_time: bool,
 }
 
@@ -181,7 +182,8 @@ impl Requests {
         group
     }
 
-    /// Takes back the last reply, which begins at `start`, if its request is a blocking one that has found nothing.
+    /// If a blocking request has found no data, removes its null reply, which begins at `start`, and blocks the
+    /// request.
     pub(super) fn block_if_empty(
         &mut self,
         request: &Request,
@@ -202,7 +204,7 @@ impl Requests {
         }
     }
 
-    /// Answers a blocking request that waits no longer.
+    /// Answers a blocking request that has timed out or was cancelled.
     pub(super) fn time_out(&mut self, request: Request) {
         self.replies
             .add(request.connection, request.protocol, |reply| {
@@ -210,9 +212,9 @@ impl Requests {
             });
     }
 
-    /// Replaces the gathered writes that `version` of the log's contents does not have. Older releases reject log
-    /// entries with commands that they do not know, so these writes are put inside `ONCE`, which all know. There, each
-    /// member answers them with an error and changes nothing.
+    /// Makes the gathered writes fail that need a later log version than `version`. Older releases reject log entries
+    /// with unknown commands, so each such write is wrapped in `ONCE`, which all releases know. Applying the wrapped
+    /// write gives an error and changes nothing.
     pub(super) fn refuse_later_writes(&mut self, version: u32) {
         let is_later = |request: &Request, args: &[&[u8]]| {
             request.writes() && request.spec.version_for(args) > version
@@ -308,8 +310,8 @@ impl Requests {
         self.waiting.remove(&connection);
     }
 
-    /// Gives up requests that have waited too long. It begins with the requests in the log, because closing their
-    /// connections also drops held requests.
+    /// Times out requests that have waited too long. Requests in the log come first, because closing their connections
+    /// also drops held requests.
     pub(super) fn give_up(&mut self, now: Time, options: &Options) {
         while let Some(request) = self.blocked.take_late(now) {
             self.time_out(request);

@@ -21,7 +21,7 @@ use leasekv::stored::opening::Rebuilt;
 /// snapshot, the first write to each part of the keyspace has to copy that part. So the more keys there are, the
 /// rarer snapshots must be.
 const SHARE_OF_KEYS: usize = 16;
-/// The number of branches of removed collections that each step frees.
+/// The number of tree branches of deleted collections that are freed per step.
 const FREED_AT_ONCE: usize = 16;
 /// The number of requests whose keys are prefetched together.
 const FETCHED_AT_ONCE: usize = 16;
@@ -210,8 +210,7 @@ impl Rebuilt<Batch> for Keyspace {
     }
 
     fn committed(beside: &[u8]) -> Result<Option<Index>, String> {
-        // Older programs did not store the commit index. Then it is unknown which entries are committed, so this
-        // returns 0.
+        // Older releases do not store the commit index, so no entry is known to be committed.
         match beside.is_empty() {
             true => Ok(Some(Index::ZERO)),
             false => codec::read_index(beside).map(Some),

@@ -28,8 +28,7 @@ pub struct Client {
     pub is_readonly: bool,
     /// Whether the client has sent a request that only the leader answers.
     pub needs_leader: bool,
-    /// The time of the first of the latest requests if all of them were redirected to the leader; `None` if the last one
-    /// was not.
+    /// The time since which all requests have been redirected to the leader; `None` if the last request was not.
     pub redirected_since: Option<Time>,
     /// The commands since `MULTI`; `None` outside a transaction.
     pub transaction: Option<Box<Transaction>>,
@@ -70,7 +69,7 @@ pub struct Asked {
     pub at: Time,
     /// Whether the request is a write.
     pub is_write: bool,
-    /// The length of the request if it may wait for a change of its keys; `None` for other requests.
+    /// The length of a blocking request; `None` for other requests.
     pub blocking_bytes: Option<usize>,
     /// The estimated length of the reply.
     pub reply_bytes: usize,
@@ -136,7 +135,7 @@ impl Client {
         self.asked.len()
     }
 
-    /// The length of the last request, if it may wait for a change of its keys and has no reply yet.
+    /// The length of the client's unanswered blocking request, if there is one.
     pub fn blocking_bytes(&self) -> Option<usize> {
         self.asked.back()?.0.blocking_bytes
     }
@@ -163,8 +162,8 @@ impl Client {
         queue + self.expected_bytes + self.later.len() - self.taken
     }
 
-    /// The bytes of memory that watched keys, the queued commands of a transaction, a blocking request and
-    /// subscriptions take.
+    /// The memory used by watched keys, a transaction's queued commands, a blocking request and subscriptions, in
+    /// bytes.
     pub fn queued_bytes(&self) -> usize {
         self.blocking_bytes().unwrap_or(0)
             + self.subscriptions.bytes
@@ -191,7 +190,8 @@ impl Client {
         *following += self.later.len() - before;
     }
 
-    /// Writes a message for a subscriber. It follows the replies that are ready, but waits for no others.
+    /// Writes a Pub/Sub message. It goes straight to the output, unless finished replies are queued in `later`; then it
+    /// is queued behind them.
     pub fn message(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
         match self.later.len() == self.taken {
             true => write(&mut Reply::new(self.protocol, output.end())),

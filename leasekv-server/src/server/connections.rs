@@ -51,7 +51,7 @@ pub struct Connection {
 /// The memory that the buffers of a client's connection use, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Held {
-    /// Received bytes that were not processed yet, and the queued commands of transactions.
+    /// Unprocessed input, plus the memory counted by [`Client::queued_bytes`].
     pub requests: usize,
     /// Replies that were not sent yet, replies that are expected, and the queue of requests without a reply.
     pub replies: usize,
@@ -90,7 +90,7 @@ impl Connection {
         }
     }
 
-    /// Whether the client's last request may wait for a change of its keys, and has no reply yet.
+    /// Whether the client has an unanswered blocking request.
     pub fn is_blocking(&self) -> bool {
         self.client().and_then(Client::blocking_bytes).is_some()
     }

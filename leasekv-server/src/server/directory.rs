@@ -13,13 +13,10 @@ use leasekv::disk::Failure;
 use leasekv::stored::opening;
 use leasekv::stored::{Keeper, codec, jobs};
 
-/// A new snapshot is stored when the last snapshot and the log after it are much longer than the keys in memory: by at
-/// least this number of bytes, and by at least three quarters of the keys' length. With a lower limit, all keys would
-/// be written more often. With a higher one, a start would have to read more.
+/// A new snapshot is stored when the data on disk (snapshot and log) exceeds the size of the keyspace by at least this
+/// many bytes, and by at least 75%. A lower threshold means more snapshot writes; a higher one, slower starts.
 const MIN_EXCESS_BYTES: usize = 64 << 20;
-/// The limit while the disk is short of space. Then a new snapshot is stored when the last snapshot and the log after
-/// it are longer than the keys in memory by at least this number of bytes, and by at least one eighth of the keys'
-/// length.
+/// Replaces [`MIN_EXCESS_BYTES`] while the disk is short of space. The relative threshold is then 12.5%.
 const SHORT_EXCESS_BYTES: usize = 4 << 20;
 
 /// A member's open data directory.

@@ -67,7 +67,7 @@ pub enum Problem {
     Failed(String),
 }
 
-/// Runs a server until a signal or the command `SHUTDOWN` stops it, or it is removed from its cluster.
+/// Runs a server until it is stopped by a signal or by `SHUTDOWN`, or is removed from its cluster.
 ///
 /// # Errors
 ///
@@ -171,8 +171,8 @@ impl Server {
             waker,
         );
         links.follow(&node);
-        // Joining and reading the directory may take seconds. A client that is refused meanwhile asks another member,
-        // but one that is connected would wait.
+        // Listen only now, because joining and reading the directory may take seconds. A client whose connection is
+        // refused tries another member, but a connected client would wait.
         let listener = listen(listener, &poll, LISTENER).map_err(unusable)?;
         info!("listening on {}", settings.listen);
         Ok(Server {
@@ -211,7 +211,7 @@ impl Server {
             let before = self.shared.node.known_leader();
             self.shared.node.step()?;
             for removed in self.links.follow(&self.shared.node) {
-                // The member connects again, and is then told that it was removed.
+                // The removed member will reconnect, and is then told of its removal.
                 self.disconnect(removed, "the member was removed");
             }
             self.shared.node.speak(&mut self.links);
@@ -512,7 +512,7 @@ impl Server {
         }
     }
 
-    /// Closes the connection from another member, without suspecting a failure.
+    /// Closes the connection from another member, without reporting that member as failed.
     fn disconnect(&mut self, member: Id, reason: &str) {
         let connections = &mut self.shared.connections;
         let is_old = |old: &&Connection| matches!(old.remote, Remote::Member(id) if id == member);

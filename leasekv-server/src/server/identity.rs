@@ -1,7 +1,7 @@
 //! The identity of a member: its ID, its cluster's ID, and the seed of its keyspace.
 //!
-//! The first members of a cluster derive it from the options. A member that joins later receives it from the leader.
-//! From then on it is in the header of the data directory.
+//! Founding members derive their identity from the options. A member that joins later receives its identity from the
+//! leader. After the first start, the identity is read from the header of the data directory.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +20,10 @@ pub struct Identity {
     pub id: Id,
     /// The cluster's ID.
     pub cluster: u128,
-    /// The seed for the hashes of keys. It is a hash of the IDs of the cluster's first members.
+    /// The seed for the hashes of keys. It is a hash of the founding members' IDs.
     pub seed: u64,
-    /// The cluster's first members and their addresses, which count until the log has a configuration. Empty if the
-    /// options name other members than these.
+    /// The founding members and their addresses, used until the log has a configuration. Empty unless the options list
+    /// exactly the founding members.
     pub founders: BTreeMap<Id, String>,
 }
 
@@ -33,8 +33,8 @@ pub fn exists(settings: &Settings) -> bool {
 }
 
 impl Identity {
-    /// Reads the identity from the data directory. What is not stored there is derived from the options. Opening the
-    /// directory fails later if `--id` or `--cluster` contradict it.
+    /// Reads the identity from the data directory, and derives missing parts from the options. If `--id` or `--cluster`
+    /// contradicts the stored identity, the error is reported later, when the directory is opened.
     ///
     /// # Errors
     ///
@@ -46,7 +46,7 @@ impl Identity {
         let mut founders = settings.peers.clone();
         founders.insert(id, settings.own_address(id, None));
         let derived = opening::whose(id, member::founders(id, &founders).peers()).cluster;
-        // A directory without a seed has no configuration either. The options must then name its members.
+        // A directory without a seed has no configuration either, so the options must list the cluster's members.
         let stored = stored.and_then(|it| Some((it.cluster, it.seed?)));
         let (cluster, seed) = stored.unwrap_or((derived, derived as u64));
         if seed != derived as u64 {

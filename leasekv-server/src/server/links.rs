@@ -4,7 +4,7 @@
 //! A broken link is opened again after a pause, which doubles with each failure. Messages are dropped if the link is
 //! not open or its buffer is full: consensus tolerates lost messages.
 //!
-//! A member may have moved before the log says so. So a link tries up to three addresses in turn: the one that the
+//! A member's address in the log may be outdated. So a link tries up to three addresses in turn: the one that the
 //! member has announced, the one in the configuration, and the one in `--peers`.
 
 use std::collections::BTreeMap;
@@ -287,7 +287,8 @@ impl Links {
     fn seek(&mut self, index: usize, now: Time, peers: &mut Peers) {
         let (to, address) = (self.links[index].to, self.links[index].address.clone());
         if address == peers.own_address() {
-            // A member may have the address of a lost one, and must not wait to be accepted by it.
+            // This member may have taken over a failed member's address. Report that member as unreachable, so that
+            // this one does not wait for its answer.
             let problem = Problem::Absent("that is this member's own address".to_owned());
             return self.links[index].give_up(now, &problem, peers);
         }

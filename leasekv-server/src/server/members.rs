@@ -2,7 +2,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | [`asking`] | the operator's side and that of a new member: repeats a request until the leader has carried it out |
+//! | [`asking`] | the client side, for operators and new members: retries a request until it is carried out |
 //! | [`answering`] | the server's side of these requests |
 //! | [`recovery`] | makes a new cluster from the directory of a stopped member |
 
@@ -12,5 +12,5 @@ pub mod recovery;
 
 /// The name of the internal command.
 const COMMAND: &str = "LEASEKV.MEMBER";
-/// The beginning of the error for a request that must be repeated.
+/// The prefix of errors after which the request should be retried.
 const TRY_AGAIN: &str = "TRYAGAIN ";

@@ -44,8 +44,8 @@ pub struct Node {
     /// The last known leader; at first this member. It is reported to clients as the master, even while there is no
     /// leader.
     last_leader: Id,
-    /// Whether clients may take this member for the leader: it has led, or has voted for itself before a restart, and
-    /// no other leader is known since then.
+    /// Whether clients may believe that this member is the leader: it has led, or has voted for itself before a
+    /// restart, and no other leader is known since then.
     has_led: bool,
     /// The last time at which a leader was known that could reach a majority.
     led_at: Option<Time>,
@@ -274,8 +274,8 @@ impl Node {
         matches!(self.problem, None | Some(Problem::Behind))
     }
 
-    /// Whether requests are refused, because the cluster has been without a leader for too long. A member
-    /// that others refuse serves none either: with an emptied directory, it may take itself for a single server.
+    /// Whether requests are refused immediately: there has been no leader for too long, or a peer refuses this member.
+    /// A refused member may have lost its directory, and must not act as an empty single server.
     pub fn is_down(&self, now: Time) -> bool {
         !self.is_led()
             && (now.since(self.led_at.unwrap_or(Time::ZERO)) >= HELD_FOR
@@ -344,7 +344,7 @@ impl Node {
     }
 }
 
-/// Checks the options about other members against the members in the directory.
+/// Checks that the membership options are consistent with the membership stored in the directory.
 fn check_options(settings: &Settings, member: &Member) -> Result<(), String> {
     let (members, configuration) = (
         member.consensus().members(),

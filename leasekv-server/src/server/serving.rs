@@ -22,8 +22,8 @@ const MAX_EXPECTED_BYTES: usize = 16 << 20;
 /// Until then, reading is suspended. Without refusals, a client that sends all its requests before it reads the first
 /// reply would wait forever.
 const REFUSED_AFTER: Duration = Duration::from_secs(1);
-/// The time after which a connection is closed if all its requests are redirected. Clients that do not know clusters ignore
-/// redirections, but look for the leader again when they have to connect.
+/// The time after which a connection is closed if all its requests are redirected. Clients without cluster support
+/// ignore redirections, but look for the leader again when they reconnect.
 const REDIRECTED_FOR: Duration = Duration::from_secs(1);
 
 /// The decision about a client's next request.
@@ -141,7 +141,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
         }
     }
     client.parser = parser;
-    // Only checked here, so that a client gets the redirections of a whole pipeline.
+    // Checked after the loop, so that a client gets the redirections for its whole pipeline.
     let since = client.redirected_since;
     is_ending |= since.is_some_and(|since| now.since(since) >= REDIRECTED_FOR);
     connection.is_ending |= is_ending;
@@ -234,8 +234,8 @@ fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Re
     asked
 }
 
-/// Runs `WATCH`: notes the watched keys in the log, and for the client's next transaction. If the client already watches
-/// all of them, nothing changes: keys that have changed since then still prevent the transaction.
+/// Runs `WATCH`: records the watched keys in the log and in the client's state. Does nothing if the client already
+/// watches all of the keys, so a change since the first `WATCH` still aborts the transaction.
 fn watch(
     caller: &mut commands::Caller<'_>,
     spec: &Spec,

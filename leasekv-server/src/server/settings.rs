@@ -28,7 +28,7 @@ pub struct Settings {
     pub id: Option<Id>,
     /// The address on which the server listens for clients and other members.
     pub listen: SocketAddr,
-    /// The members of a new cluster, with their addresses as "host:port". This member may be missing.
+    /// The members of a new cluster, with their addresses as "host:port". This member need not be listed.
     pub peers: BTreeMap<Id, String>,
     /// The addresses of members whose cluster this server joins if its directory is empty.
     pub join: Vec<String>,
@@ -74,7 +74,7 @@ pub enum Purpose {
     /// be read without a password. The password file may even be missing: systemd removes a credential when its unit
     /// has stopped.
     Dump,
-    /// Sending requests to a running server, which needs no directory.
+    /// Sending requests to a running server. No data directory is needed.
     Ask,
 }
 
@@ -243,9 +243,10 @@ impl Settings {
         })
     }
 
-    /// The address at which clients and other members reach this member, whose ID is `id`. `configured` is its address
-    /// in the configuration of a cluster with other members. That address stays, unless the options clearly name
-    /// another one.
+    /// The address at which clients and other members reach this member, whose ID is `id`. `configured` is the address
+    /// in the log's configuration, if the cluster has other members. It is overridden by `--advertise`, by a `--peers`
+    /// entry with the listening port, or, for an IP address without a `--peers` entry, by a specific `--listen`
+    /// address.
     pub fn own_address(&self, id: Id, configured: Option<&str>) -> String {
         if let Some(address) = &self.advertise {
             return address.clone();

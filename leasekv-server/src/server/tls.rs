@@ -127,8 +127,8 @@ impl Configs {
     }
 }
 
-/// Creates the client side of a TLS connection for `--dump`. The other side is the server that uses `files`, or another
-/// member of its cluster. `address` has the form "host:port".
+/// Creates the client side of a TLS connection for `--dump`, `--join` or `member`. The other side is the server that
+/// uses `files`, or another member of its cluster. `address` has the form "host:port".
 ///
 /// # Errors
 ///

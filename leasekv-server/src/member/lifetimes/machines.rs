@@ -30,7 +30,7 @@ pub(super) struct Machines {
     pub(super) members: Vec<Machine>,
     now: Duration,
     allowed_version: u32,
-    /// The number of requests so far. Each one is sent on a new connection, which gets this number.
+    /// The number of requests so far. Each request uses a new connection, numbered by this counter.
     asked: u64,
 }
 

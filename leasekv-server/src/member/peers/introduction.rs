@@ -17,7 +17,7 @@ pub struct Introduction {
     pub state: State,
     /// The end of the sender's log.
     pub log: LogEnd,
-    /// The sender's address, once its log has a configuration. It is transmitted after the other fields, if at all.
+    /// The sender's address; `None` until its log has a configuration. Encoded as an optional trailing field.
     #[serde(skip)]
     pub address: Option<String>,
 }

@@ -63,7 +63,7 @@ pub struct Peers {
     state: State,
     /// The end of this member's log.
     log: LogEnd,
-    /// The members by this member's log.
+    /// The membership according to this member's log.
     members: Members,
     /// The members whose removal is committed.
     removed: BTreeSet<Id>,
@@ -201,7 +201,7 @@ impl Peers {
         }
     }
 
-    /// Takes the members, the end of the log and the followers' receipts from consensus.
+    /// Copies the membership, the end of the log and the followers' acknowledgements from consensus.
     pub(super) fn follow(&mut self, consensus: &Consensus<Batch>) {
         let (log, members) = (consensus.log(), consensus.members());
         self.is_configured = log.configuration().is_some();
@@ -234,15 +234,15 @@ impl Peers {
         self.peers.keys().copied()
     }
 
-    /// Whether `id` is among [`ids`](Self::ids). Connections from and to all others must be closed, and their events
-    /// must not be reported.
+    /// Whether `id` is among [`ids`](Self::ids). If not, the driver must close all connections with that member, and
+    /// must not report their events.
     pub fn knows(&self, id: Id) -> bool {
         self.peers.contains_key(&id)
     }
 
-    /// Whether the sender of an introduction may be a present or removed member, and can be [greeted](Self::greet).
-    /// An unknown sender whose log has a configuration may have joined by an entry that this member lacks. The number
-    /// of such senders is limited.
+    /// Whether the sender of an introduction may be a present or removed member, and can be [greeted](Self::greet). A
+    /// limited number of unknown senders are accepted if their logs have a configuration: this member may not have
+    /// received the entries that added them yet.
     pub fn may_be_member(&self, from: Id, its: Option<&Introduction>) -> bool {
         let is_other = from != self.members.own() && !from.is_unknown();
         let has_room = self.peers.len() < 2 * MAX_MEMBERS;
@@ -270,7 +270,7 @@ impl Peers {
         others.chain([(self.members.own(), self.own_address(), true)])
     }
 
-    /// Whether this member was removed from the cluster. Its process must end then.
+    /// Whether this member was removed from the cluster. If so, the process must exit.
     pub fn is_removed(&self) -> bool {
         self.removed.contains(&self.members.own())
             || self
@@ -426,14 +426,14 @@ impl Peers {
         peer.is_some_and(|peer| peer.link == Link::Silent)
     }
 
-    /// The latest version of the log's contents that all members are known to read.
+    /// The latest version of the log's contents that all members are known to support.
     pub fn version(&self) -> u32 {
         let others = self.peers.values();
         let others = others.map(|peer| peer.version.unwrap_or(FIRST_VERSION));
         others.fold(self.version, u32::min)
     }
 
-    /// Returns a member that is known not to read `version` of the log's contents.
+    /// Returns a member that is known not to support `version` of the log's contents.
     pub(super) fn below_version(&self, version: u32) -> Option<Id> {
         let is_below = |peer: &Peer| {
             peer.version
@@ -446,8 +446,7 @@ impl Peers {
         other.or((self.version < version).then_some(self.members.own()))
     }
 
-    /// Whether members with empty logs may elect a leader: see
-    /// [`Consensus::allow_founding`].
+    /// Whether members with empty logs may elect a leader: see [`Consensus::allow_founding`].
     ///
     /// All reachable members must have reported that they have no data. Unreachable members are ignored, unless
     /// another member was ever known to have data: then all members must be reachable.

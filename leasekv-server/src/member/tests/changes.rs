@@ -1,4 +1,4 @@
-//! Tests of changes of members: single scenarios, and runs with random goals and faults.
+//! Tests of membership changes: single scenarios, and runs with random goals and faults.
 
 use super::operators::PAUSE;
 use super::scenarios::{SECOND, calm_world_of};
@@ -23,7 +23,7 @@ fn members_come_and_go_whatever_breaks() {
     assert_kept(0..4, &changing(5));
 }
 
-/// The environment variables `SEEDS=A..B` and `MEMBERS=N` select other seeds and another number of first members.
+/// The environment variables `SEEDS=A..B` and `MEMBERS=N` select other seeds and another initial cluster size.
 #[test]
 #[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
 fn thousands_of_seeds_with_changes() {
@@ -121,7 +121,7 @@ fn a_founder_that_never_started_is_replaced() {
     world.run_for(2 * SECOND);
     let new = world.join();
     world.reach(&Goal::Replace { old: id(2), new });
-    // Its late start does no harm: it learns of its removal, and ends.
+    // Starting the removed member does no harm: it learns of its removal and exits.
     world.nodes[2].is_off = false;
     world.start(2);
     world.assert_works_with(3);

@@ -22,8 +22,7 @@ const KEYS: u32 = 3;
 /// Two lists to which each transaction appends the same element. So they are always equal.
 pub(super) const PAIR: (&str, &str) = ("pair0", "pair1");
 
-/// A list to which clients append its length. They watch the list from the time at which they read its length. So each
-/// element is the number of elements before it.
+/// A list to which clients append its own length, read under `WATCH`. So each element must equal its index.
 pub(super) const COUNTED: &str = "counted";
 
 /// Returns the transaction that appends an element to both lists of the [`PAIR`].

@@ -1,4 +1,4 @@
-//! Tests of the lease that adapts to the disks, and of the outage after a leader's failure.
+//! Tests of how the lease adapts to the disks' speed, and of the outage after a leader's failure.
 
 use std::time::Duration;
 

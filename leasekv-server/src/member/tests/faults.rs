@@ -34,7 +34,7 @@ impl World {
                 let cut = self.cut;
                 self.sides.fill(true);
                 self.sides[at] = false;
-                // A partition may also separate new members from the first ones.
+                // A partition may also separate new members from the founding members.
                 for new in self.founders..self.nodes.len() {
                     self.sides[new] &= self.rng.random_bool(0.7);
                 }
@@ -119,7 +119,7 @@ impl World {
         let copy = self.nodes[at].copy.take();
         let mut others = members.peers().iter().filter(|other| **other != id(at));
         let copy = copy.filter(|(_, kept)| others.all(|it| self.node(*it).refuses(id(at), kept)));
-        // With a directory from its time as the only voter, a member needs no other member's consent to serve.
+        // Do not use a copy that may list this member as the only voter: it would serve even if the others refuse it.
         let copy = copy.filter(|_| !self.nodes[at].was_alone);
         let is_empty = copy.is_none();
         self.tell(|| format!("{at}'s directory is replaced; by an empty one: {is_empty}"));
@@ -127,7 +127,7 @@ impl World {
         nodes[at].has_forgotten = true;
         match copy {
             Some((copy, _)) => nodes[at].disk.put_back(copy),
-            // With `--join`, an empty directory gets a new ID, so this member is lost.
+            // With `--join`, an empty directory gets a new ID, so the old ID never returns.
             None if at >= self.founders || self.founders == 1 => self.switch_off(at),
             None => nodes[at].disk.wipe(rng),
         }

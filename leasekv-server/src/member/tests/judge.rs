@@ -156,7 +156,7 @@ fn lists_are_right(world: &World) -> Result<(), String> {
         match (fate, place) {
             (Fate::Done, None) => return Err(format!("{element} was acknowledged and is gone")),
             (Fate::NotDone, Some(_)) => return Err(format!("{element} was refused and is there")),
-            // Its client may have lost the lock.
+            // The client may have lost its lock before this write.
             (Fate::Unknown, None) if locks::is_guarded(list) => {}
             (Fate::Unknown, None) => {
                 ended.entry(*connection).or_insert(element);

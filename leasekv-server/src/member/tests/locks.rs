@@ -1,5 +1,5 @@
-//! Clients that take locks with fencing numbers, as `docs/locks.md` explains to users. They keep some locks longer than
-//! the locks live, and still write. Then a write must fail if another client has taken the lock in the meantime.
+//! Clients that take locks with fencing numbers, as `docs/locks.md` explains to users. Sometimes a client writes after
+//! its lock has expired. That write must fail if another client has taken the lock in the meantime.
 
 use std::time::Duration;
 

@@ -126,8 +126,7 @@ fn thousands_of_seeds() {
 }
 
 /// Prints the events of a run: `SEED=N MEMBERS=3 cargo test --lib one_seed -- --ignored --nocapture`. To repeat a run
-/// of [`assert_found`], add `LEASE_MS=1500`, for one in which clients take locks, `LOCKS=1`, and for one with changes of
-/// members, `CHANGES=1`.
+/// of [`assert_found`], add `LEASE_MS=1500`. Add `LOCKS=1` for locks, and `CHANGES=1` for membership changes.
 #[test]
 #[ignore = "for a person who looks for the reason of a failure"]
 fn one_seed() {

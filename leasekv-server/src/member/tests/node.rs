@@ -29,7 +29,7 @@ pub(super) struct Node {
     pub(super) linked: Vec<Id>,
     /// Whether the machine is out of use: it has not joined yet, was removed, or is lost.
     pub(super) is_off: bool,
-    /// The lowest number of voters among the log's committed and latest configurations, as of the last step.
+    /// The number of voters in the committed or the latest configuration, whichever is lower, as of the last step.
     pub(super) voters: usize,
     /// Whether the member has ever been the only voter.
     pub(super) was_alone: bool,
@@ -172,8 +172,8 @@ impl Node {
         answer.is_some_and(|answer| answer.refusal.is_some())
     }
 
-    /// Notes whether a log entry has arrived since the member's start. Only entries tell the member the log's time. Called
-    /// after each step of the member.
+    /// Notes whether a log entry has arrived since the member's start. Only entries carry the log's time. Called after
+    /// each step of the member.
     pub(super) fn note_time(&mut self) {
         if let Some(member) = &self.member {
             let consensus = member.consensus();

@@ -1,5 +1,5 @@
-//! Operators who change the members. Like `leasekv-server member`, each one repeats a goal until it is reached or
-//! refused.
+//! Simulated operators who change the membership. Like `leasekv-server member`, each one resends a goal until it is
+//! reached or refused.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub(super) const PAUSE: Duration = Duration::from_millis(40);
 #[derive(Default)]
 pub(super) struct Operator {
     goal: Option<Goal>,
-    /// The last reason why the goal has to wait.
+    /// The latest reason why the goal is not reached yet.
     reason: String,
 }
 
@@ -53,7 +53,7 @@ impl World {
         self.after(pause, Event::Operates { operator });
     }
 
-    /// Draws a goal. It may conflict with that of another operator, or be impossible.
+    /// Chooses a random goal, which may be impossible or conflict with another operator's goal.
     fn choose_goal(&mut self) -> Goal {
         let members = self.members();
         let (voters, all) = (members.voters(), members.peers());
@@ -76,7 +76,7 @@ impl World {
         }
     }
 
-    /// Adds a machine, and returns the goal by which it joins. Its member starts when that goal is reached.
+    /// Adds a machine, and returns its `Join` goal. The machine's member starts when the goal is reached.
     pub(super) fn new_machine(&mut self) -> Goal {
         let new = id(self.nodes.len());
         let mut node = Node::new(Members::unknown(new), &mut self.rng);
@@ -93,7 +93,7 @@ impl World {
         }
     }
 
-    /// Sends a goal to a random member, which redirects it to its leader. That may be a deposed one.
+    /// Sends a goal to the leader known to a random member. That leader may already be deposed.
     pub(super) fn attempt(&mut self, goal: &Goal) -> Result<Id, Unreached> {
         let first = self.ready_member();
         let leader = self.nodes[first]
@@ -110,7 +110,7 @@ impl World {
         let (before, commit) = (log.configured_at(), log.commit());
         let has_committed = log.id_at(commit).is_some_and(|it| it.term == term);
         let outcome = member.pursue(goal, &node.peers);
-        // An early change loses data only after several elections in a certain order, so the rules are checked here.
+        // Check the preconditions of a change directly: violating them loses data only in rare sequences of elections.
         if member.consensus().log().configured_at() != before {
             if !has_committed {
                 self.break_promise(format!(
@@ -133,8 +133,7 @@ impl World {
         outcome
     }
 
-    /// Cancels the operators' commands after the loss of a directory, which may have made them impossible. New
-    /// machines still join.
+    /// Cancels all goals except `Join`, because the loss of a directory may have made them impossible.
     pub(super) fn cancel_goals(&mut self) {
         for operator in &mut self.operators {
             operator
@@ -143,8 +142,9 @@ impl World {
         }
     }
 
-    /// Checks, some time after the last fault, that no goal waits, that reached goals still hold, and that removed
-    /// members have ended. Switches off those that know no present member, and so cannot learn of their removal.
+    /// Checks, some time after the last fault, that no goal is pending, that reached goals still hold, and that removed
+    /// members have exited. A removed member that knows no present member cannot learn of its removal, and is switched
+    /// off.
     pub(super) fn finish_changes(&mut self) {
         if let Some(Operator { goal, reason }) = self.operators.iter().find(|it| it.goal.is_some())
         {
@@ -174,7 +174,7 @@ impl World {
         }
     }
 
-    /// Ends a member that has learned of its removal. Sometimes it is started again.
+    /// Stops a member that has learned of its removal, and sometimes restarts it.
     pub(super) fn end_removed(&mut self, at: usize) {
         if !self.is_removed(id(at)) {
             self.break_promise(format!("{at} ends, but its removal is not committed"));

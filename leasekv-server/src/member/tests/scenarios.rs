@@ -1,4 +1,4 @@
-//! Single scenarios in which real servers once failed.
+//! Regression tests for single failure scenarios.
 
 use std::time::Duration;
 

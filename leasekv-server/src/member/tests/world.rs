@@ -35,7 +35,8 @@ pub(super) struct Plan {
     pub(super) lease: Option<Duration>,
     /// Whether there are random faults.
     pub(super) has_faults: bool,
-    /// Whether all members allow configurations from the beginning. With faults, operators then change the members.
+    /// Whether the log version supports membership changes from the start. If `has_faults` is also set, operators make
+    /// random changes.
     pub(super) has_changes: bool,
     /// Whether reads on `READONLY` connections are checked.
     pub(super) judges_followers: bool,
@@ -152,7 +153,7 @@ pub(super) struct World {
     numbers: u64,
     /// The machines, by the IDs of their members.
     pub(super) nodes: Vec<Node>,
-    /// The number of the cluster's first members.
+    /// The number of founding members.
     pub(super) founders: usize,
     pub(super) operators: [Operator; OPERATORS],
     /// The goals that a leader has reported as reached.
@@ -269,7 +270,7 @@ impl World {
         &self.nodes[usize::from(id.0)]
     }
 
-    /// The members by the latest committed configuration. All of them are peers in the result.
+    /// The membership in the latest committed configuration. The result lists every member as a peer.
     pub(super) fn members(&self) -> Members {
         let founders = (0..self.founders).map(|at| (id(at), String::new()));
         let first = Configuration::first(founders, Duration::ZERO);
@@ -369,7 +370,7 @@ impl World {
                     true => node
                         .peers
                         .hear(node.clock.shows(self.now), id(from), notice),
-                    // The server's loop also closes the connection of a member that was removed after its greeting.
+                    // Like the real server, close the connection of a member that was removed after it connected.
                     false => self.connect_members(from, to),
                 }
                 self.act(to, |_, _| {});

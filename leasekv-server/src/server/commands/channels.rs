@@ -1,8 +1,7 @@
 //! `SUBSCRIBE` and similar commands, and the messages to subscribed clients.
 //!
-//! The server itself also sends messages, when another member becomes the leader. They are the same as those of a
-//! Redis Sentinel. Clients for Sentinel then connect to the new leader, even if the old one has not closed their
-//! connections, because it is frozen or cut off.
+//! When the leader changes, the server publishes the same messages as a Redis Sentinel. Sentinel clients then connect
+//! to the new leader, even if the old leader is frozen or cut off and has not closed their connections.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,7 +34,7 @@ pub struct Subscriptions {
     pub channels: BTreeSet<Arc<[u8]>>,
     /// The patterns for names of channels.
     pub patterns: BTreeSet<Arc<[u8]>>,
-    /// The approximate memory for both, in bytes.
+    /// The approximate memory for `channels` and `patterns`, in bytes.
     pub bytes: usize,
 }
 
@@ -66,8 +65,8 @@ fn leave(subscribers: &mut Subscribers, name: &[u8], number: u64) {
     }
 }
 
-/// Returns the error for a command that a subscribed client cannot use. In RESP2, it could not distinguish the reply
-/// from a message.
+/// Returns the error for a command that a subscribed client cannot use. In RESP2, the client could not distinguish the
+/// reply from a message.
 pub fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
     if client.subscriptions.count() == 0 || client.protocol == Protocol::Resp3 {
         return None;
@@ -180,7 +179,7 @@ pub(super) fn describe(spec: &Spec, args: &[&[u8]], shared: &Shared, reply: &mut
     }
 }
 
-/// Informs the subscribed clients that another member leads in place of `before`.
+/// Informs the subscribed clients that a new leader has replaced `before`.
 pub fn announce(before: Id, shared: &Shared) {
     for (channel, text) in sentinel::messages(before, shared) {
         shared
@@ -192,8 +191,8 @@ pub fn announce(before: Id, shared: &Shared) {
     }
 }
 
-/// Writes the messages of this step to their subscribers, and adds the indices of these connections to `dirty`. Returns
-/// those of the subscribers that must be disconnected, because their unread messages would take too much memory.
+/// Writes the messages published in this step to their subscribers, and adds these connections' indices to `dirty`.
+/// Returns the indices of the connections that must be closed, because their unread messages take too much memory.
 pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     let (mut all, connections) = (
         shared.node.member.keyspace().channels(),

@@ -21,7 +21,7 @@ fn name_place(args: &[&[u8]]) -> usize {
 /// Returns the text of the script that an `EVALSHA` names, if it is known. Stores the text of an `EVAL`, so that later
 /// requests can name it.
 pub fn text_of(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<Arc<[u8]>> {
-    // Most other commands end here, so that they lose no time.
+    // Fast path for commands that cannot be `EVAL`, `EVALSHA` or `ONCE`.
     if !matches!(args[0].first(), Some(b'e' | b'E' | b'o' | b'O')) || args.len() < 3 {
         return None;
     }

@@ -17,8 +17,8 @@ use crate::server::client::Client;
 use crate::server::serving;
 use leasekv::consensus::Time;
 
-/// The maximum length of all queued commands of a client, in bytes. A single value can be as long, so transactions need
-/// no larger messages than other writes.
+/// The maximum length of all queued commands of a client, in bytes. It equals the limit for a single value, so
+/// transactions need no larger messages than other writes.
 const MAX_BYTES: usize = MAX_VALUE_BYTES;
 /// The maximum number of queued commands of a client. They are run in one step, during which other clients wait.
 const MAX_COMMANDS: usize = 100_000;

@@ -9,9 +9,9 @@ use crate::redis::{Frozen, Keyspace, unpack};
 
 /// The approximate size of the part of the keyspace that is converted in one step, in bytes.
 const PART_BYTES: usize = 1 << 18;
-/// The usual maximum length of a request that restores a key, in bytes. A longer string or collection is split among several
-/// requests, because a long request would delay the other clients of the server that restores the keys. For long keys
-/// the limit is higher: see [`MAX_BYTES_PER_KEY_BYTE`].
+/// The usual maximum length of a request that restores a key, in bytes. A longer string or collection is split among
+/// several requests, because a long request would delay the other clients of the target server. For long keys the limit
+/// is higher: see [`MAX_BYTES_PER_KEY_BYTE`].
 const MAX_BYTES: usize = 1 << 20;
 /// The maximum length of a request that restores a long key, as a multiple of the key's length. Each request repeats
 /// the key, so with shorter requests the output would be much longer than the value.
@@ -114,8 +114,8 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
     }
 }
 
-/// Writes the expiry time of a key, if it has one. It comes after the value: if it has already passed when the keys are
-/// restored, `PEXPIREAT` deletes the whole key, and a later request would create it again without an expiry time.
+/// Writes the expiry time of a key, if it has one. This must follow the whole value: `PEXPIREAT` with a past time
+/// deletes the key, and any later part of the value would recreate the key without an expiry time.
 fn write_end(last: Option<(Vec<u8>, Option<u64>)>, to: &mut impl Write) -> io::Result<()> {
     let Some((key, Some(end_ms))) = last else {
         return Ok(());

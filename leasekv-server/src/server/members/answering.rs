@@ -3,7 +3,7 @@
 //! | request | reply |
 //! | --- | --- |
 //! | `LIST` | a table of the members |
-//! | `JOIN address ticket id cluster`, where the last two may be empty | the new member's ID, the cluster's ID and the seed, in hexadecimal digits |
+//! | `JOIN address ticket id cluster` (the last two may be empty) | member ID, cluster ID and seed, in hexadecimal |
 //! | `ADD new`, `REMOVE old`, `REPLACE old new` | a sentence for the operator |
 
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use crate::server::node::Node;
 use crate::server::settings::{is_local, read_address, read_id};
 use leasekv::id::Id;
 
-/// Answers the request if it is about members, and returns whether it is.
+/// Answers a `LEASEKV.MEMBER` request. Returns `false` for any other command.
 pub fn answer(caller: &mut Caller<'_>, args: &[&[u8]], shared: &mut Shared) -> bool {
     if !args[0].eq_ignore_ascii_case(COMMAND.as_bytes()) {
         return false;
@@ -83,8 +83,8 @@ fn run(words: &[&str], shared: &mut Shared) -> Result<String, Unreached> {
     })
 }
 
-/// Finds the member at an address, except `old`. Unreachable voters are ignored, because the new member may be about to
-/// join at the address of a lost one.
+/// Finds the member at `address`, ignoring `old`. Unreachable voters are ignored, too, because the new member may be
+/// about to join at a failed member's address.
 fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, Unreached> {
     let seats = node
         .member

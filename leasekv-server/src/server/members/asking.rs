@@ -1,4 +1,4 @@
-//! Repeats a request about members until the leader has carried it out.
+//! Retries a membership request until the leader has carried it out.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -18,13 +18,13 @@ const PAUSE: Duration = Duration::from_millis(40);
 const PATIENCE: Duration = Duration::from_secs(3);
 /// The time for which a new member tries to join.
 const JOIN_PATIENCE: Duration = Duration::from_secs(60);
-/// The minimum interval between two reports on the reason for waiting.
+/// The minimum interval between two progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of known addresses. Beyond it, those that would be tried last are dropped.
+/// The maximum number of known addresses. Excess addresses are dropped from the end of the list.
 const MAX_ADDRESSES: usize = 64;
 
-/// Sends the operator's request to the cluster of the members `at`, and returns the text of the reply. `report` is
-/// told why the request has to wait.
+/// Sends the operator's request to the cluster at the addresses `at`, and returns the text of the reply. While the
+/// request is pending, `report` is called with the reason.
 ///
 /// # Errors
 ///
@@ -46,14 +46,14 @@ pub fn ask(
     if request == ["LIST"] {
         return Ok(list);
     }
-    // The member that has answered may fail, or be the one that is removed.
+    // Learn all members' addresses, because the member that has answered may fail or be removed.
     cluster
         .addresses
         .extend(list.split_whitespace().filter_map(read_address));
     cluster.insist(request, &report)
 }
 
-/// Joins the cluster that `--join` names as a learner, and creates the data directory.
+/// Joins the cluster given by `--join` as a learner, and creates the data directory.
 ///
 /// # Errors
 ///
@@ -119,8 +119,8 @@ struct Cluster<'s> {
     settings: &'s Settings,
     /// The time at which to give up.
     until: Instant,
-    /// Whether to go on if no member can be reached. For the operator this begins with the first reply, so that a
-    /// mistyped address is reported immediately.
+    /// Whether to keep trying while no member can be reached. For the operator's commands it is `false` until the first
+    /// reply, so that a mistyped address is reported immediately.
     is_patient: bool,
 }
 

@@ -14,7 +14,7 @@ use leasekv::disk::{self, real::RealFiles};
 use leasekv::stored::jobs::{Job, jobs};
 use leasekv::stored::opening;
 
-/// Makes the member in the data directory the only one of a new cluster. Returns a report for the operator.
+/// Makes the data directory's member the only member of a new cluster. Returns a report for the operator.
 ///
 /// # Errors
 ///
