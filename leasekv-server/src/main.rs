@@ -133,7 +133,7 @@ fn read(arguments: Vec<String>) -> Result<(Settings, bool), String> {
     Ok((settings, is_dump))
 }
 
-/// Reads the options on the command line and in the config file. Those among `own` are returned separately.
+/// Reads the options on the command line and in the config file. The options listed in `own` are returned separately.
 fn read_options(
     arguments: Vec<String>,
     own: &'static [Word],

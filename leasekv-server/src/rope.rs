@@ -1,10 +1,10 @@
-//! A sequence that can be copied in constant time: a B-tree whose nodes know the number of elements below them.
+//! A sequence that can be copied in constant time: a B-tree in which each node stores the size of its subtree.
 //!
 //! Finding, inserting and replacing an element take logarithmic time, and so does removing a range of any length. If
 //! the caller keeps the elements sorted, they can also be searched. A copy shares all nodes with the original, and a
 //! change copies only the nodes on its path.
 //!
-//! A dropped rope is freed in parts, so that no step takes long: see [`free_some`].
+//! A dropped rope is freed incrementally, to avoid long pauses: see [`free_some`].
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -13,12 +13,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// The maximum number of elements in a leaf, and of children in a branch.
 const MAX_WIDTH: usize = 32;
 
-/// The memory for a typical element without its texts, in bytes.
+/// The memory for a typical element without its payload, in bytes.
 pub const ELEMENT_BYTES: usize = 32;
 
 /// An element of a rope. Cloning it must be cheap.
 pub trait Element: Clone + Send + Sync + 'static {
-    /// The length of the texts in the element, in bytes.
+    /// The size of the element's payload, in bytes.
     fn bytes(&self) -> usize;
 }
 
@@ -42,17 +42,17 @@ enum Node<T: Element> {
     Branch(Vec<Tree<T>>),
 }
 
-/// The children of dropped branches, of all ropes in the process. Each new node frees some of them, so they cannot
+/// The process-wide list of subtrees that wait to be freed. Creating a node frees some of them, so they cannot
 /// accumulate.
 fn dropped() -> MutexGuard<'static, Vec<Box<dyn Send>>> {
     static DROPPED: Mutex<Vec<Box<dyn Send>>> = Mutex::new(Vec::new());
     DROPPED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Frees the children of up to `branches` dropped branches. Each has at most a thousand elements in its own leaves.
+/// Frees the children of up to `branches` dropped branches, at most 1,024 elements per branch.
 pub fn free_some(branches: usize) {
     for _ in 0..branches {
-        // The lock is released before the children are freed, because they may add their own children.
+        // Release the lock before dropping the children, because dropping them may add to the list.
         let children = dropped().pop();
         if children.is_none() {
             return;
@@ -89,7 +89,7 @@ impl<T: Element> Rope<T> {
         self.0.is_none()
     }
 
-    /// The length of the texts in all elements, in bytes.
+    /// The total size of the elements' payloads, in bytes.
     pub fn bytes(&self) -> usize {
         self.0.as_ref().map_or(0, |root| root.bytes)
     }
@@ -105,7 +105,7 @@ impl<T: Element> Rope<T> {
         leaf.get(at)
     }
 
-    /// The leaf that has a position, and the position in that leaf.
+    /// The leaf that contains position `at`, and the offset in that leaf.
     fn leaf(&self, mut at: usize) -> Option<(&[T], usize)> {
         let mut tree = self.0.as_ref().filter(|root| at < root.len)?;
         loop {
@@ -193,7 +193,7 @@ impl<T: Element> Rope<T> {
     ///
     /// # Panics
     ///
-    /// If there is none.
+    /// If the position is out of range.
     pub fn set(&mut self, at: usize, element: T) {
         self.0
             .as_mut()
@@ -218,7 +218,8 @@ impl<T: Element> Rope<T> {
     }
 }
 
-/// Returns the number of the child that has a position, or else of the last one. Makes `at` relative to that child.
+/// Returns the index of the child that contains position `at`, or of the last child if `at` is beyond the end. Makes
+/// `at` relative to that child.
 fn locate<T: Element>(children: &[Tree<T>], at: &mut usize) -> usize {
     let mut number = 0;
     while number + 1 < children.len() && *at >= children[number].len {
@@ -249,7 +250,7 @@ impl<T: Element> Node<T> {
         }
     }
 
-    /// The number of elements, the length of their texts, and the first one.
+    /// The number of elements, their total payload size, and the first element.
     fn summary(&self) -> (usize, usize, T) {
         match self {
             Node::Leaf(all) => (all.len(), all.iter().map(T::bytes).sum(), all[0].clone()),
@@ -338,7 +339,7 @@ impl<T: Element> Tree<T> {
     }
 }
 
-/// Joins a child with the next one if both together leave room for new elements.
+/// Merges a child with its right sibling if the result is at most three quarters full.
 fn join_if_narrow<T: Element>(children: &mut Vec<Tree<T>>, left: usize) {
     let Some([first, second]) = children.get_mut(left..left + 2) else {
         return;

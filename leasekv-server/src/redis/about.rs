@@ -89,7 +89,7 @@ fn key_spec(flags: &str, (first, range, step): (i8, i8, i8), reply: &mut Reply) 
     search(flags, ("index", first), ("range", &numbers), reply);
 }
 
-/// Writes the key specifications of a command with a varying number of keys. A destination may come before them.
+/// Writes the key specifications of a command with a varying number of keys, which may follow a destination key.
 fn counted_keys(spec: &Spec, reply: &mut Reply) {
     let mut flags = spec.key_flags;
     reply.set(flags.split('|').count());
@@ -107,7 +107,8 @@ fn counted_keys(spec: &Spec, reply: &mut Reply) {
             ),
             reply,
         ),
-        // The keys are the first half of the words after STREAMS. That keyword, a key and an ID end the shortest request.
+        // The keys are the first half of the words after STREAMS. The search for STREAMS starts at its position in the
+        // shortest request, which ends with `STREAMS key id`.
         None => search(
             flags,
             ("keyword", spec.arity.abs() - 3),
@@ -117,7 +118,7 @@ fn counted_keys(spec: &Spec, reply: &mut Reply) {
     }
 }
 
-/// Writes how the keys are used, where their part of the request begins, and how to find them there.
+/// Writes the fields `flags`, `begin_search` and `find_keys` of a key specification.
 fn search(flags: &str, (how, first): (&str, i8), find: (&str, &[(&str, i8)]), reply: &mut Reply) {
     reply.map(3);
     reply.bulk(b"flags");

@@ -1,7 +1,7 @@
-//! The subscribers of channels at one member, and the messages for them.
+//! This member's Pub/Sub subscribers, and their undelivered messages.
 //!
-//! PUBLISH is a write in the log, so each member delivers the same messages in the same order. The subscribers are no
-//! part of the state that members share.
+//! PUBLISH is a write in the log, so each member delivers the same messages in the same order. Subscriptions are not
+//! replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,12 +18,12 @@ pub struct Channels {
     pub named: Subscribers,
     /// The subscribers of all channels that match a pattern.
     pub patterns: Subscribers,
-    /// The messages of this step that have subscribers: the channel and the text of each.
+    /// Undelivered messages, as (channel, payload). Messages without subscribers are not kept.
     pub messages: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Channels {
-    /// The subscribers of a channel, each with its pattern if it has subscribed by one.
+    /// The connections that receive a channel's messages. Pattern subscribers come with the matching pattern.
     pub fn receivers(&self, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
         let named = self
             .named

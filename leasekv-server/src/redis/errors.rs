@@ -92,7 +92,7 @@ impl Error {
         )
     }
 
-    /// Creates an error from a text in which each `%` stands for one of the words.
+    /// Creates an error from a template, replacing each `%` by the next of `words`.
     pub fn quoting(text: &str, words: &[&[u8]]) -> Error {
         let words = words
             .iter()

@@ -3,7 +3,7 @@
 use super::errors::Error;
 use super::number::integer;
 
-/// The approximate number of bytes around a bulk string.
+/// The approximate protocol overhead of a bulk string, in bytes.
 const FRAME_BYTES: usize = 8;
 
 /// The protocol version of a connection. It is RESP2 until the client sends `HELLO 3`.
@@ -38,8 +38,8 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Creates an encoder for a reply that is written [again](Self::again) later, in either protocol version. It
-    /// writes RESP3, but marks the parts whose structure is different in RESP2 with letters.
+    /// Creates an encoder for a reply that [`again`](Self::again) later converts to either protocol version. The
+    /// encoding is RESP3, with extra type letters for structures that differ in RESP2.
     pub(super) fn stored(to: &'a mut Vec<u8>) -> Reply<'a> {
         Reply {
             protocol: Protocol::Resp3,
@@ -152,8 +152,8 @@ impl<'a> Reply<'a> {
         self.header(b'*', len);
     }
 
-    /// Begins a message that is no reply to a request, or a reply to a subscription. The caller must write `len` replies
-    /// next. In RESP2 it is an array.
+    /// Begins a push message, such as a Pub/Sub message or a subscription's confirmation. The caller must write `len`
+    /// replies next. In RESP2 it is an array.
     pub fn push(&mut self, len: usize) {
         match self.protocol {
             Protocol::Resp2 => self.header(b'*', len),
@@ -210,7 +210,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Inserts what `write` encodes at position `at` of the buffer.
+    /// Inserts the output of `write` at position `at` of the buffer.
     pub(super) fn insert(&mut self, at: usize, write: impl FnOnce(&mut Self)) {
         let end = self.end();
         write(self);
@@ -249,8 +249,8 @@ impl<'a> Reply<'a> {
         self.to.len()
     }
 
-    /// The approximate length of the strings and scores that this encoder has written. Unlike the exact length, it is the
-    /// same in both protocol versions. So a write may depend on it, although only the leader knows the client's version.
+    /// The approximate length of the strings and scores written so far. It is independent of the protocol version,
+    /// which only the leader knows. So unlike the exact length, it may safely affect the outcome of a write.
     pub(super) fn weight(&self) -> usize {
         self.weight
     }
@@ -281,7 +281,7 @@ impl<'a> Reply<'a> {
                 b'$' | b'=' => {
                     let text = &reply[..count()];
                     reply = &reply[count() + 2..];
-                    // The format of a text has four bytes.
+                    // A verbatim string begins with a four-byte prefix, such as `txt:`.
                     match kind {
                         b'=' => self.verbatim_as(&text[..3], &text[4..]),
                         _ => self.bulk(text),

@@ -11,8 +11,8 @@ use super::table::Kind::{Connection, Read, Write};
 use super::table::{Command, Kind, Run, Spec};
 use super::types::{Hash, Set, SortedSet};
 
-/// The rest of the row of a command that needs more than the keys of one database. The keyspace or the server
-/// recognizes it by `command`.
+/// Default fields for a command without a handler function. Such a command needs more than the keys of one database, so
+/// the keyspace or the server dispatches on `command`.
 const fn special(command: Command, kind: Kind) -> Spec {
     let version = match kind {
         Connection => FIRST_VERSION,
@@ -27,7 +27,7 @@ const fn special(command: Command, kind: Kind) -> Spec {
     }
 }
 
-/// The rest of the row of a command that reads keys.
+/// Default fields for a read command with this handler.
 const fn read(function: Reader) -> Spec {
     Spec {
         run: Run::Read(function),
@@ -35,7 +35,7 @@ const fn read(function: Reader) -> Spec {
     }
 }
 
-/// The rest of the row of a command that changes keys.
+/// Default fields for a write command with this handler.
 const fn write(function: Writer) -> Spec {
     Spec {
         run: Run::Write(function),
@@ -647,7 +647,7 @@ pub(super) static SPECS: &[Spec] = &[
         key_flags: "RW delete", categories: "write stream slow", tips: "nondeterministic_output",
         group: "stream", since: "5.0.0", syntax: "key MAXLEN|MINID [=|~] threshold [LIMIT count]",
         summary: "Remove the oldest entries", ..write(entries::xtrim) },
-    // Commands for channels. Those for subscriptions are among the commands for connections.
+    // Pub/Sub commands. SUBSCRIBE and its variants are listed with the connection commands.
     Spec { name: "publish", arity: 3, flags: "pubsub loading stale fast", keys: (0, 0, 0),
         key_flags: "", categories: "pubsub fast",
         group: "pubsub", since: "2.0.0", syntax: "channel message",

@@ -9,7 +9,7 @@ use super::number::integer;
 use super::specs::{EXEC_WRITES, SPECS, WATCH_WRITE};
 use super::transaction::commands;
 
-/// The commands and subcommands that code outside of their own function must recognize.
+/// The commands and subcommands that need special handling. All others are `Plain`.
 #[allow(
     missing_docs,
     reason = "they are called as clients call them; their rows say what they do"
@@ -18,7 +18,7 @@ use super::transaction::commands;
 pub enum Command {
     /// Any other command.
     Plain,
-    /// A command about keys that has subcommands.
+    /// A keyspace command with subcommands, such as XGROUP.
     Container,
     Append,
     Get,
@@ -136,7 +136,7 @@ pub enum Kind {
 pub(super) enum Run {
     Read(Reader),
     Write(Writer),
-    /// There is none, because the command needs more than the keys of one database.
+    /// No handler function, because the command needs more than the keys of one database.
     Special,
 }
 
@@ -156,9 +156,8 @@ pub struct Spec {
     pub arity: i8,
     /// Redis' flags, separated by spaces.
     pub flags: &'static str,
-    /// The positions of the keys in a request: the first, the last and the step. A negative last position counts from
-    /// the end. The first position is 0 if there are no keys, or if the request has their number: see
-    /// [`counts_keys`](Self::counts_keys).
+    /// The fixed positions of keys in a request: the first, the last and the step. A negative last position counts from
+    /// the end. The first position is 0 if no key has a fixed position: see [`counts_keys`](Self::counts_keys).
     pub keys: (i8, i8, i8),
     /// Redis' flags for the use of the keys, separated by spaces. If the flags differ between the keys, there is a `|`
     /// between the flags of one key and those of the next.
@@ -314,7 +313,7 @@ impl Spec {
         args[at + 1..].get(..count)
     }
 
-    /// The position of the argument that has the number of keys, if there is one.
+    /// The position of the `numkeys` argument, if the command has one.
     pub(super) fn count_at(&self) -> Option<usize> {
         Some(1 + self.syntax.split(' ').position(|word| word == "numkeys")?)
     }
@@ -324,13 +323,13 @@ impl Spec {
         self.categories.ends_with("blocking")
     }
 
-    /// Whether a request has a varying number of keys among other arguments, as those of scripts have.
+    /// Whether the positions of the keys depend on other arguments, as in EVAL and XREAD.
     pub fn counts_keys(&self) -> bool {
         self.flags.ends_with("movablekeys")
     }
 
     /// Whether the command may increase the memory that the keyspace takes. Redis refuses such commands when memory
-    /// is short. Scripts may run them.
+    /// is short. A script counts if its text names such a command.
     pub fn needs_memory(&self, args: &[&[u8]]) -> bool {
         match (self.command, args) {
             (Command::Eval, [_, script, ..]) => may_need_memory(script),
@@ -338,7 +337,7 @@ impl Spec {
         }
     }
 
-    /// The first version of the log's contents that has this request, including the commands of a transaction.
+    /// The first log version that supports this request. For a transaction, all its commands must be supported.
     pub fn version_for(&self, args: &[&[u8]]) -> u32 {
         match self.command {
             Command::Exec => commands(split(args).1)
@@ -348,7 +347,7 @@ impl Spec {
         }
     }
 
-    /// The error for this command in a log whose version does not have it.
+    /// The error for a command that the present log version does not support.
     pub(super) fn too_new(&self) -> Error {
         Error::new(format!(
             "ERR '{}' needs an upgrade of all members, and none may run with --hold-version",
@@ -356,7 +355,7 @@ impl Spec {
         ))
     }
 
-    /// Whether the command has come with hashes, sets, sorted sets and streams, or later.
+    /// Whether the command needs at least the log version that supports hashes, sets, sorted sets and streams.
     pub fn is_typed(&self) -> bool {
         self.version >= TYPES_VERSION
     }

@@ -1,5 +1,5 @@
-//! The encoding of a transaction: a request with the name `exec`, whose first argument has all commands, packed one after
-//! another. So a transaction is one write in the log, and no other request comes between its commands.
+//! The encoding of a transaction: a request with the name `exec`, whose first argument has all commands, packed one
+//! after another. So a transaction is one write in the log, and no other request comes between its commands.
 //!
 //! Each command has the prefix of its own [database](super::database).
 //!

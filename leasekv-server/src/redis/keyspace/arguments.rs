@@ -1,4 +1,4 @@
-//! Reads the arguments that the commands of several types share, with Redis' errors.
+//! Argument parsers that commands of several data types share. The errors match those of Redis.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -20,12 +20,12 @@ pub(super) fn integer(arg: &[u8]) -> Result<i64, Error> {
     number::integer(arg).ok_or(Error::NOT_INTEGER)
 }
 
-/// An integer, or else an error with this text.
+/// Parses an integer. `text` is the error message.
 pub(super) fn integer_or(arg: &[u8], text: &'static str) -> Result<i64, Error> {
     number::integer(arg).ok_or(Error::constant(text))
 }
 
-/// An integer of at least `least`, or else an error with this text.
+/// Parses an integer that must be at least `least`. `text` is the error message.
 pub(super) fn at_least(least: usize, arg: &[u8], text: &'static str) -> Result<usize, Error> {
     usize::try_from(integer_or(arg, text)?)
         .ok()
@@ -33,17 +33,17 @@ pub(super) fn at_least(least: usize, arg: &[u8], text: &'static str) -> Result<u
         .ok_or(Error::constant(text))
 }
 
-/// A limit for which 0 means that there is none.
+/// Converts a limit of 0, which means unlimited, to `usize::MAX`.
 pub(super) fn or_all(limit: usize) -> usize {
     if limit == 0 { usize::MAX } else { limit }
 }
 
-/// The number of elements to pop.
+/// Parses the number of elements to pop.
 pub(super) fn count(arg: &[u8]) -> Result<usize, Error> {
     at_least(0, arg, "ERR value is out of range, must be positive")
 }
 
-/// An integer whose sign selects a variant of the command.
+/// Parses an integer whose sign selects a variant of the command. Rejects `i64::MIN`, which cannot be negated.
 pub(super) fn signed(arg: &[u8]) -> Result<i64, Error> {
     let number = integer(arg)?;
     require(
@@ -53,7 +53,7 @@ pub(super) fn signed(arg: &[u8]) -> Result<i64, Error> {
     Ok(number)
 }
 
-/// Whether an argument is the second of two keywords rather than the first.
+/// Parses a choice between two keywords: `false` for the first, `true` for the second.
 pub(super) fn is_second(arg: &[u8], words: [&str; 2]) -> Result<bool, Error> {
     words
         .iter()
@@ -67,7 +67,7 @@ pub(super) fn value<'a>(rest: &mut &[&'a [u8]]) -> Result<&'a [u8], Error> {
     rest.split_off_first().copied().ok_or(Error::SYNTAX)
 }
 
-/// The positions from `start` to `stop`, both included, among `len` elements. Negative ones count from the end.
+/// Converts inclusive `start` and `stop` indices to a range within `len` elements. Negative indices count from the end.
 pub(super) fn positions(start: i64, stop: i64, len: usize) -> Range<usize> {
     let len = len as i64;
     let from_start = |bound: i64| if bound < 0 { bound + len } else { bound };
@@ -75,7 +75,7 @@ pub(super) fn positions(start: i64, stop: i64, len: usize) -> Range<usize> {
     start as usize..from_start(stop).saturating_add(1).clamp(start, len) as usize
 }
 
-/// Up to `count` positions at the start of a range, or at its end.
+/// The first `count` positions of `all`, or the last `count` if `is_at_end`. Fewer if `all` is shorter.
 pub(super) fn outermost(all: Range<usize>, count: usize, is_at_end: bool) -> Range<usize> {
     let count = count.min(all.len());
     match is_at_end {
@@ -84,7 +84,7 @@ pub(super) fn outermost(all: Range<usize>, count: usize, is_at_end: bool) -> Ran
     }
 }
 
-/// The timeout of a blocking command, which is given in seconds. Zero means that there is none.
+/// Parses the timeout of a blocking command, in seconds. Zero means no timeout.
 pub(super) fn timeout(arg: &[u8]) -> Result<Duration, Error> {
     let seconds = float(arg).ok_or(Error::constant(
         "ERR timeout is not a float or out of range",

@@ -1,8 +1,8 @@
 //! The log's clock, which shows the same time on all members and decides when keys expire. Also the version of the
 //! log's contents.
 
-/// The first version of the log's contents. In it, the log's time is the leader's time of day. From version 2 on, it
-/// does not depend on the time of day.
+/// The first version of the log's contents, in which the log's time is the leader's time of day. From version 2 on, the
+/// log's time is independent of the time of day.
 pub const FIRST_VERSION: u32 = 1;
 /// The first version whose log has the cluster's configuration.
 pub const CONFIGURED_VERSION: u32 = 3;

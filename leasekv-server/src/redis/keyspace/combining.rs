@@ -10,7 +10,7 @@ use crate::redis::number::float;
 use crate::redis::reply::Reply;
 use crate::redis::types::{Set, SortedSet, Text};
 
-/// One operand. It is a set, whose members have the score 1, or a sorted set, or neither if its key is missing.
+/// One operand: a set, whose members have the score 1, or a sorted set. Both are `None` if the key is missing.
 struct Source<'a> {
     set: Option<&'a Set>,
     sorted: Option<&'a SortedSet>,

@@ -153,7 +153,8 @@ pub(super) fn end_never(items: &mut Items, place: &Place) -> bool {
     has_end
 }
 
-/// Runs TTL, PTTL, EXPIRETIME or PEXPIRETIME. The reply is -2 if the key does not exist, and -1 if it has no expiry time.
+/// Runs TTL, PTTL, EXPIRETIME or PEXPIRETIME. The reply is -2 if the key does not exist, and -1 if it has no expiry
+/// time.
 pub(super) fn ttl(
     items: &Items,
     spec: &Spec,

@@ -45,7 +45,7 @@ impl Keyspace {
         let (database, args) = split(args);
         let items = self.databases.get(database);
         let (spec, args) = spec.inner(args);
-        // The length of the keys' strings, and of a number of elements of their collections, or else of all.
+        // Estimates the total size of the keys' values. `elements` limits the elements counted per collection.
         let values = |elements: Option<usize>| {
             let found = spec.keys(args).filter_map(|key| items.at(&items.kept(key)));
             let bytes = found.map(|item| match item.collection().map(Collection::rows) {

@@ -8,15 +8,15 @@
 //! | `t` | the log's time and the seed of the hashes; from version 2 on, also the version and the leader's time of day |
 //! | `o` | a token of `ONCE`, and the reply to its command |
 //! | `s` | a key with a string: the expiry time by the log's clock, the key, the value |
-//! | `l`, `e`, `h`, `z`, `x` | a key with a collection: the expiry time by the log's clock, the key, and rows (`types/rows.rs`) |
+//! | `l`, `e`, `h`, `z`, `x` | a key with a collection: the expiry time as above, the key, rows (`types/rows.rs`) |
 //! | `w` | a watched key that has not changed: its database, its hash, the number of the `WATCH` |
 //!
-//! A snapshot begins with its only `t` item. Then come the tokens, the oldest first, then the keys in the order of their
-//! hashes, and then the watched keys. Numbers have eight bytes, the lowest first. A missing expiry time is an empty word.
-//! The bytes are the same on all members.
+//! A snapshot begins with its only `t` item. Then come the tokens, the oldest first, then the keys in the order of
+//! their hashes, and then the watched keys. Numbers have eight bytes, the lowest first. A missing expiry time is an
+//! empty word. The bytes are the same on all members.
 //!
-//! From version 3 on, a large collection has several items in a row, each with the same key and further rows. The number
-//! of an item then has two halves: the higher one counts keys and other items, and the lower one rows.
+//! From version 3 on, a large collection is split into consecutive items with the same key. An item's number then has
+//! two parts: the high 32 bits count keys and other items, and the low 32 bits are the index of the item's first row.
 //!
 //! Keys of databases other than 0 have the same [prefix](crate::redis::database) as requests, and come before the keys
 //! of database 0. This order matters when a backup is restored into a store that has only database 0: all keys are
@@ -39,7 +39,7 @@ use crate::trie::Trie;
 /// The number of leaves of the trie that are freed in one step.
 const DISMANTLED_AT_ONCE: usize = 128;
 
-/// The length of rows after which a collection continues in another item, in bytes.
+/// The total size of rows, in bytes, after which a collection continues in a new item.
 const ITEM_BYTES: usize = 64 << 10;
 
 /// An immutable copy of a keyspace. It shares memory with the original.
@@ -71,7 +71,7 @@ impl Frozen {
         }
     }
 
-    /// The number that follows that of the last item.
+    /// The exclusive upper bound of the item numbers.
     pub fn items(&self) -> u64 {
         let keys = self.databases.iter().map(|(_, keys)| keys.len());
         ((1 + self.tokens.len() + keys.sum::<usize>() + self.watched.len()) as u64)
@@ -161,7 +161,8 @@ impl Frozen {
     }
 }
 
-/// Passes the items of a key to `add`, from a row on, as long as it returns `true`. Returns whether all were added.
+/// Passes a key's snapshot items to `add`, starting at `row`, until `add` returns `false`. Returns whether all items
+/// were added.
 fn packed(
     item: &Item,
     mut row: usize,
@@ -177,7 +178,7 @@ fn packed(
     let mut rest = collection.rows_from(row);
     loop {
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        // Each item repeats the key, so its rows are at least as long.
+        // Each item repeats the key. To limit this overhead, take at least as many bytes of rows as the key has.
         while bytes < item_bytes.max(item.key().len())
             && let Some(next) = rest.next()
         {
@@ -272,7 +273,7 @@ fn set_version(clock: &mut Clock, words: &[&[u8]]) -> Result<(), String> {
     Ok(())
 }
 
-/// Adds rows to the collection of a key, which is created for the first ones.
+/// Adds rows to a key's collection, and creates the collection if the key is new.
 fn add_rows(
     items: &mut Items,
     letter: &[u8],

@@ -1,4 +1,4 @@
-//! The commands for hashes. Those that other types have too are in `tables.rs`.
+//! The commands for hashes. Commands shared with other types are in `tables.rs`.
 
 use super::arguments::{integer, integer_or, is};
 use super::items::Items;

@@ -1,8 +1,8 @@
 //! A key with its value and expiry time.
 //!
 //! A small string is stored in the same allocation as its key, because most values are small strings. Large strings
-//! and collections have their own allocation, in which they can grow. Frozen copies share all items, so a shared item is
-//! copied before it is changed.
+//! and collections have their own allocation, in which they can grow. Frozen copies share all items, so a shared item
+//! is copied before it is changed.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ const MAX_PACKED_BYTES: usize = 4096;
 /// The approximate memory for an item in addition to its key and value, in bytes: reference counts, lengths, the
 /// allocator's overhead and the item's slot in the trie.
 const OVERHEAD_BYTES: usize = 60;
-/// The further memory for a large item. The cost of scripts depends on it, so it must be the same in all builds.
+/// The additional overhead of a large item, in bytes. It affects the cost of scripts, so it must be equal in all
+/// builds.
 const LARGE_BYTES: usize = 80;
 
 #[derive(Clone, Debug)]

@@ -23,8 +23,8 @@ const DISMANTLED_AT_ONCE: usize = 8;
 /// The number of expiry times of a cleared database that each later write frees.
 const ENDS_FORGOTTEN_AT_ONCE: usize = 256;
 
-/// The average expiry time is calculated from this number of the earliest expiry times, and the same number of the
-/// latest ones. If there are not more keys than this, it is exact.
+/// The sample size for the average expiry time: this many of the earliest times, and this many of the latest. With no
+/// more keys than this, the average is exact.
 const AVERAGED: usize = 50_000;
 
 #[derive(Debug)]
@@ -45,11 +45,11 @@ pub(crate) struct Items {
     pub(super) watched: Watched,
     /// Items and expiry times that were cleared and are not freed yet.
     cleared: Vec<(Trie<Item>, Ends)>,
-    /// The hashes of the collections that have changed since the clock was set. `None` stands for all keys.
+    /// The key hashes of the collections that have changed since the clock was last set. `None` stands for all keys.
     pub(super) changed: Vec<Option<u64>>,
-    /// The counter from which random numbers are derived. Each write sets it, so that all members draw the same ones.
+    /// The counter from which random numbers are derived. Each write resets it, so all members get the same numbers.
     pub(super) draws: AtomicU64,
-    /// The steps that commands have taken to visit elements. Scripts pay for them.
+    /// The work that commands have spent visiting elements, in steps. It is charged to the calling script's budget.
     pub(super) visits: AtomicUsize,
 }
 
@@ -286,8 +286,8 @@ impl Items {
             .transpose()
     }
 
-    /// Changes the collection of a key, which is empty if the key is missing. `change` returns the number of its
-    /// changes. If there are none, no key is created, and watches of the key remain. An emptied key is deleted.
+    /// Calls `change` on a key's collection, or on an empty collection if the key is missing. `change` returns the
+    /// number of changes; if that is 0, no key is created and no `WATCH` is triggered. A key left empty is deleted.
     pub(super) fn edit<T: Type>(
         &mut self,
         key: &[u8],
@@ -317,7 +317,8 @@ impl Items {
         Ok(changes)
     }
 
-    /// Replaces a key of any type by a collection, or deletes it if that is empty. Returns the number of elements.
+    /// Overwrites a key of any type with a collection, or deletes the key if the collection is empty. Returns the
+    /// number of elements.
     pub(super) fn store(&mut self, key: &[u8], collection: impl Type) -> usize {
         let (place, collection) = (self.place(key), collection.wrapped());
         let rows = collection.rows();
@@ -335,7 +336,8 @@ impl Items {
             % end as u64) as usize
     }
 
-    /// Notes that a command has visited an element that need not be in its request or its reply.
+    /// Adds the cost of examining an element to `visits`. This covers work that the sizes of the request and the reply
+    /// do not reflect.
     pub(super) fn note_visit(&self, element: &[u8]) {
         self.visits.store(
             self.visits

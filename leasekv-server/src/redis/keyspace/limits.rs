@@ -33,7 +33,7 @@ pub(super) fn check_length(bytes: usize) -> Outcome {
     }
 }
 
-/// Writes a part of a reply for each value. Returns an error as soon as these parts are too long.
+/// Calls `write` for each value. Returns an error as soon as the total output exceeds the limit for replies.
 pub(super) fn each<T>(
     all: impl IntoIterator<Item = T>,
     reply: &mut Reply,

@@ -1,4 +1,4 @@
-//! The commands for lists. Blocking ones reply with null here if there is no element: see `waiting.rs`.
+//! The commands for lists. Without an element, blocking commands reply with null here; `waiting.rs` explains blocking.
 
 use super::arguments::{
     Pops, at_least, count, integer, is, is_second, or_all, outermost, positions, require, timeout,
@@ -18,7 +18,7 @@ fn is_right(name: &[u8]) -> bool {
     is(&name[..1], "r") || is(&name[..2], "br")
 }
 
-/// The size of a list as earlier versions of the log's contents count it, in bytes.
+/// The size of a list in bytes, as calculated in log versions before [`TYPES_VERSION`].
 pub(super) fn early_bytes(list: &List) -> usize {
     list.bytes() + 4 * list.len()
 }
@@ -212,7 +212,7 @@ fn matches(
     from_right: bool,
     most: usize,
 ) -> impl Iterator<Item = usize> {
-    /// The number of comparisons that take about as long as one search in a set.
+    /// The number of comparisons that are charged as one visit. They take about as long as one lookup in a set.
     const PER_VISIT: usize = 16;
     let seen = list.iter().directed(from_right).take(most).enumerate();
     let found = seen.filter(move |(at, it)| {

@@ -11,7 +11,7 @@
 //! | `ends`, `names`, `scans` | the commands for keys of any type |
 //! | `strings`, `lists`, `hashes`, `sets`, `sorted_sets`, `ranges`, `streams` | the commands for one type |
 //! | `tables`, `combining`, `arguments` | commands and arguments that several types share |
-//! | [`waiting`] | what a blocking request waits for |
+//! | [`waiting`] | the keys and timeouts of blocking requests |
 //! | `figures` | estimates of the length of values and replies, and statistics |
 //! | `transactions`, `scripts` | runs the commands of a transaction or a script |
 //! | `watched` | the keys that clients watch |
@@ -77,11 +77,10 @@ const REMOVED_WITH_TIME: usize = 1000;
 /// keys from accumulating.
 const REMOVED_WITH_WRITE: usize = 2;
 
-/// The function of a command that reads keys. It gets the selected database and the request, whose number of words is
-/// checked.
+/// The handler of a read command. It gets the selected database and the request, whose arity is already checked.
 pub(super) type Reader = fn(&Items, &[&[u8]], &mut Reply) -> Outcome;
-/// The function of a command that changes keys. Its changes must depend only on the database and the request, not on
-/// the reply's protocol version.
+/// The handler of a write command. Its changes must depend only on the database and the request, not on the reply's
+/// protocol version.
 pub(super) type Writer = fn(&mut Items, &[&[u8]], &mut Reply) -> Outcome;
 
 /// The keys of all databases, with their values.
@@ -92,14 +91,14 @@ pub struct Keyspace {
     databases: Databases,
     /// The tokens of all writes that clients have sent with the command `ONCE`, in all databases.
     tokens: Tokens,
-    /// The number of RANDOMKEY requests, so that each one selects another key. Each write sets it, so that a script or a
-    /// transaction selects the same keys on all members.
+    /// The number of RANDOMKEY requests, so that each one selects another key. Each write sets it, so that a script or
+    /// a transaction selects the same keys on all members.
     random_keys: AtomicU64,
     /// The number of writes since the log's clock was set.
     writes: u64,
-    /// The texts of scripts. They are no part of the state that members share.
+    /// The script cache. It is not replicated.
     texts: Mutex<Texts>,
-    /// The subscribers at this member. They are not shared either.
+    /// This member's subscribers. They are not replicated.
     channels: Mutex<Channels>,
 }
 
@@ -118,7 +117,8 @@ impl Keyspace {
         }
     }
 
-    /// Like [`new`](Self::new), for a keyspace without a log. It has all commands from the start.
+    /// Like [`new`](Self::new), but starts at the latest log version, so all commands are available. For use without a
+    /// log.
     pub fn latest(seed: u64) -> Keyspace {
         let mut keyspace = Keyspace::new(seed);
         keyspace
@@ -266,7 +266,7 @@ impl Keyspace {
             reply.again(answered);
             return Ok(());
         }
-        // The token stays free, because the client now sends the script's text with the same token.
+        // Do not record the token: after `NOSCRIPT`, the client sends the script's text with the same token.
         if spec.command == Command::Evalsha {
             return Err(NO_SCRIPT);
         }
@@ -283,8 +283,8 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Replaces a reply to PUBLISH, which begins at `start`, by 0. The number of subscribers differs between members, so
-    /// it must not reach a script or be stored with a token.
+    /// Replaces a reply to PUBLISH, which begins at `start`, by 0. The number of subscribers differs between members,
+    /// so it must not reach a script or be stored with a token.
     fn hide_receivers(&self, spec: &Spec, start: usize, reply: &mut Reply) {
         if spec.command == Command::Publish && spec.version <= self.clock().version() {
             reply.take_back(start);
@@ -336,9 +336,9 @@ impl Keyspace {
         answer(outcome, reply);
     }
 
-    /// Whether a key that this request reads has expired at `now_ms`, but not yet by the last log entry. The request
-    /// then waits for an entry with a later time, because a read must not show expired keys. A request without named
-    /// keys reads all of them. Requests for the idle times of consumers wait for such an entry, too.
+    /// Whether a read must wait for a log entry with a later time. It must if one of its keys has expired at `now_ms`,
+    /// but not yet at the time of the last entry. A request that names no keys counts as reading all keys. Requests
+    /// that report the idle times of stream consumers also need an up-to-date time.
     pub fn is_due(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
         let (database, args) = split(args);
         let items = self.databases.get(database);

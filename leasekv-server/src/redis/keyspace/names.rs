@@ -52,7 +52,7 @@ pub(crate) fn type_of(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outco
     Ok(())
 }
 
-/// MEMORY USAGE. It needs no samples, because each collection knows its size.
+/// MEMORY USAGE. The option SAMPLES is ignored, because each collection tracks its size.
 pub(crate) fn usage(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     match args[3..] {
         [] => {}

@@ -11,7 +11,7 @@ use super::sorted_sets;
 use crate::redis::number::float;
 use crate::redis::types::{Scored, SortedSet};
 
-/// The meaning of a range's bounds.
+/// The kind of a range's bounds.
 #[derive(Clone, Copy, PartialEq)]
 enum By {
     Rank,
@@ -20,7 +20,7 @@ enum By {
 }
 
 impl By {
-    /// The meaning that follows from a command's name.
+    /// The kind of bounds that a command's name implies.
     fn of(command: &[u8]) -> By {
         match &*command.to_ascii_lowercase() {
             name if name == b"zcount" || name.ends_with(b"byscore") => By::Score,
@@ -30,7 +30,7 @@ impl By {
     }
 }
 
-/// A boundary between members. The flag tells whether members with exactly this score or name are below it.
+/// A boundary between members. The flag is `true` if members with exactly this score or name are below the boundary.
 #[derive(Clone, Copy)]
 enum Cut<'a> {
     Score(f64, bool),
@@ -72,8 +72,9 @@ impl<'a> Cut<'a> {
                 .ranked()
                 .partition_point(|it| it.score < score || with_equal && it.score == score),
             Cut::Name(name, with_equal) => {
-                // The names are only sorted if all scores are equal. A search by positions has the same result on all
-                // members of a cluster in any case, whereas a search in the rope would depend on its shape.
+                // Names are only sorted if all scores are equal. Otherwise the result of the rope's own search would
+                // depend on the tree's shape, which differs between servers. A binary search by position is
+                // deterministic.
                 let is_below = |it: &Scored| *it.name < *name || with_equal && *it.name == *name;
                 let mut rest = 0..set.len();
                 while !rest.is_empty() {
@@ -122,7 +123,7 @@ pub(crate) fn remove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
     Ok(())
 }
 
-/// Some members of a sorted set, and the form of the reply.
+/// A range of a sorted set's members, and the format of the reply.
 pub(super) struct Selection {
     pub ranks: Range<usize>,
     pub is_reversed: bool,

@@ -62,7 +62,7 @@ pub(super) fn read_cursor(arg: &[u8]) -> Result<u64, Error> {
         .ok_or(Error::constant("ERR invalid cursor"))
 }
 
-/// The options of SCAN and its relatives.
+/// The options of SCAN, HSCAN, SSCAN and ZSCAN.
 pub(super) struct Scan<'a> {
     count: i64,
     pattern: Option<&'a [u8]>,
@@ -97,8 +97,8 @@ impl<'a> Scan<'a> {
         self.pattern.is_none_or(|pattern| matches(pattern, name))
     }
 
-    /// Takes about `count` values, each of which comes with its cursor. Also returns the cursor of the next value, or 0
-    /// at the end. Values with equal cursors are never separated, so there may be more than `count`.
+    /// Takes `count` values from the (cursor, value) pairs in `rest`, and returns them with the next cursor, or 0 at
+    /// the end. Values with equal cursors are never separated, so there may be more than `count`.
     pub(super) fn step<T>(&self, rest: impl Iterator<Item = (u64, T)>) -> (Vec<T>, u64) {
         let (mut found, mut last) = (Vec::new(), None);
         for (cursor, value) in rest {

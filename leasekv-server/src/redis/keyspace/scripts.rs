@@ -68,7 +68,7 @@ impl Keyspace {
                 let bytes: usize = values
                     .map(|item| match item.collection() {
                         None => item.bytes(),
-                        // Earlier versions of the log's contents have counted a list like a string.
+                        // In earlier log versions, a list costs steps by its size, like a string.
                         Some(all @ Collection::List(list))
                             if self.clock().version() < TYPES_VERSION =>
                         {

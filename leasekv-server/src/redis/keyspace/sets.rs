@@ -1,4 +1,4 @@
-//! The commands for sets. Those that other types have too are in `tables.rs` and `combining.rs`.
+//! The commands for sets. Commands shared with other types are in `tables.rs` and `combining.rs`.
 
 use super::arguments::count;
 use super::items::Items;

@@ -120,8 +120,8 @@ pub(crate) fn zrank(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome
     Ok(())
 }
 
-/// Removes the lowest or highest members, and replies with them. `begin` is called first, with their number, and
-/// `before` before each of them.
+/// Removes the lowest or highest members, and replies with them. `begin` writes the start of the reply, given the
+/// number of members. `before` is called before each member is written.
 fn take(
     items: &mut Items,
     key: &[u8],

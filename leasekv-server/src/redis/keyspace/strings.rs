@@ -53,7 +53,7 @@ pub(crate) fn range<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a [u8], Er
     Ok(&value[start as usize..end as usize])
 }
 
-/// Runs MGET. A key with a list is answered like a missing key.
+/// Runs MGET. A key whose value is not a string is treated as missing.
 pub(crate) fn mget(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let start = reply.end();
     reply.array(args.len() - 1);
@@ -312,8 +312,8 @@ pub(crate) fn setrange(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> 
     }
 }
 
-/// Writes bytes into a string from `offset` on, and replies with the string's new length. Creates the key if it does not
-/// exist.
+/// Writes bytes into a string from `offset` on, and replies with the string's new length. Creates the key if it does
+/// not exist.
 fn overwrite(
     items: &mut Items,
     key: &[u8],

@@ -1,4 +1,4 @@
-//! What the commands for hashes, sets and sorted sets share: the order of members, scans, and random members.
+//! Code shared by the commands for hashes, sets and sorted sets: the order of members, scans, and random members.
 
 use super::items::Items;
 use crate::redis::errors::Error;
@@ -11,8 +11,8 @@ use super::scans::{Scan, read_cursor};
 use crate::redis::types::{Slot, Table, Type};
 use crate::rope::Element;
 
-/// The maximum number of members of a *small* collection. Redis keeps these in a predictable order, and scans them in
-/// one step. Programs rely on both.
+/// The maximum number of members of a *small* collection. Redis returns the members of a small collection in a
+/// predictable order, and scans them in one call. Applications rely on both.
 const MAX_SMALL: usize = 512;
 /// The maximum number of random members in a reply that may repeat members.
 const MAX_REPEATED: u64 = 1 << 20;
@@ -21,7 +21,7 @@ const MAX_REPEATED: u64 = 1 << 20;
 pub(crate) trait Tabled: Type {
     type Value: Element;
 
-    /// The option that adds the values to random members; `None` if members have no values.
+    /// The keyword, such as WITHSCORES, that requests random members with their values; `None` for sets.
     const WITH_VALUES: Option<&str>;
 
     fn table(&self) -> &Table<Self::Value>;
@@ -29,7 +29,7 @@ pub(crate) trait Tabled: Type {
     /// Brings the members of a small collection into Redis' order.
     fn sort(members: &mut [&Slot<Self::Value>]);
 
-    /// Writes a value. With `as_text` it is a bulk string also in RESP3.
+    /// Writes a value. With `as_text`, it is written as a bulk string even in RESP3.
     fn write(value: &Self::Value, as_text: bool, reply: &mut Reply);
 
     /// All members, in the order for replies.
@@ -107,7 +107,7 @@ pub(super) fn sample<'a, T: Tabled>(
     if count >= slots.len() {
         return all.members();
     }
-    // The first steps of a shuffle. Only the positions that it has changed are stored.
+    // A partial Fisher-Yates shuffle that stores only the swapped positions.
     let mut moved = BTreeMap::new();
     let places = (0..count).map(|first| {
         let drawn = first + items.random(slots.len() - first);

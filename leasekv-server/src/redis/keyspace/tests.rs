@@ -247,7 +247,7 @@ fn the_end_of_a_watched_key_is_a_change_and_the_removal_of_an_ended_one_is_none(
     keyspace.set_time(1_000_005);
     assert_eq!(run(&mut keyspace, &exec), "_");
 
-    // Only the first thousand ended keys are removed at once.
+    // Only the first thousand expired keys are removed at once.
     let mut keyspace = after(&[]);
     for number in 0..1_100 {
         run(&mut keyspace, &format!("psetex {number} 5 x"));
@@ -273,7 +273,7 @@ fn the_keys_of_all_watches_count_in_all_databases() {
     };
     assert!(is_run("#3 set b 1") && is_run("del a"));
     assert!(!is_run("set b 1") && !is_run("#3 set a 1"));
-    // FLUSHALL changes no missing keys.
+    // FLUSHALL does not count as a change of a missing key.
     assert!(is_run("flushall"));
 }
 
@@ -629,7 +629,7 @@ fn scripts_wait_for_the_second_version_of_the_log() {
     }
 }
 
-/// An empty keyspace with a version of the log's contents.
+/// An empty keyspace at the given log version.
 fn of_version(version: u32) -> Keyspace {
     let mut keyspace = after(&[]);
     let mut clock = keyspace.clock();
@@ -672,7 +672,7 @@ fn large_collections_are_split_among_the_parts_of_a_snapshot() {
     // The next entry begins by setting the clock.
     first.set_time(1_000_001);
     second.set_time(1_000_001);
-    // The trees now have different shapes, on which no result may depend.
+    // The two keyspaces' trees now have different shapes. The results must still be equal.
     for line in [
         "spop e 100",
         "zremrangebylex z [member-3 [member-5",

@@ -1,7 +1,7 @@
-//! What a blocking request waits for.
+//! The keys and timeouts of blocking requests.
 //!
-//! The keyspace never waits: a blocking command that finds nothing replies with null, as it does in a transaction. The
-//! caller may keep the request instead of passing this reply on, and run it again when one of its keys has changed.
+//! The keyspace never blocks: a blocking command without data replies with null, as it does in a transaction. The
+//! caller may withhold this reply, and run the request again when one of its keys has changed.
 
 use std::time::Duration;
 
@@ -14,17 +14,17 @@ use crate::redis::packed::pack;
 use crate::redis::table::{Kind, Spec};
 use crate::redis::types::{List, SortedSet};
 
-/// A key, as the number of its database and its hash.
+/// A key's database number and hash.
 pub type KeyMark = (usize, u64);
 
-/// A blocking request that has found nothing.
+/// A blocking request that waits for data.
 #[derive(Debug)]
 pub struct Wait {
     /// The longest wait; zero if there is no limit.
     pub timeout: Duration,
     /// The keys whose changes may end the wait.
     pub keys: Vec<KeyMark>,
-    /// The name of the consumer group; empty for other requests. Only requests of one group compete for elements.
+    /// The consumer group of an XREADGROUP, otherwise empty. Requests compete for elements only within the same group.
     pub group: Vec<u8>,
     /// The packed request that is to be run again.
     pub request: Vec<u8>,
@@ -38,7 +38,7 @@ fn sources<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u
 }
 
 impl Keyspace {
-    /// What a request for a blocking command waits for, after it has replied with null. `None` if it does not wait.
+    /// Returns the keys and the timeout of a blocking request that has run; `None` if the request does not block.
     pub fn wait(&self, spec: &Spec, addressed: &[&[u8]]) -> Option<Wait> {
         let (database, args) = split(addressed);
         let items = self.databases.get(database);
@@ -46,7 +46,7 @@ impl Keyspace {
         let timeout = match spec.group {
             "stream" => {
                 let reading = Reading::read(args).ok()?;
-                // `$` stands for the last ID at this moment, not for that at the next attempt.
+                // Resolve `$` to the present last ID, so that a retry finds the entries added in the meantime.
                 if spec.kind == Kind::Read {
                     ids.extend(reading.starts(items).ok()?.iter().map(ToString::to_string));
                 }
@@ -78,10 +78,10 @@ impl Keyspace {
             .map(move |key| (database, self.databases.get(0).hash(key)))
     }
 
-    /// The highest number of requests like this waiting one that would now find something.
+    /// An upper bound for the number of identical blocked requests that the available data could serve.
     ///
     /// # Errors
-    /// The reply to a request whose consumer group is gone.
+    /// The error to reply with if a stream read cannot succeed, for example because its consumer group is gone.
     pub fn supply(&self, spec: &Spec, args: &[&[u8]]) -> Result<usize, Error> {
         let (database, args) = split(args);
         let items = self.databases.get(database);

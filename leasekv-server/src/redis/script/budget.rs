@@ -1,13 +1,12 @@
 //! The budget of a script, in steps. It ends endless loops, and it bounds the memory for strings.
 //!
-//! Functions of the library cost as many steps as their work takes. The instructions of Lua's virtual machine cost more
-//! than most of them take, because a single instruction can take long:
+//! Library functions cost steps in proportion to their work. Instructions of Lua's virtual machine are charged more
+//! than their typical cost, because a single instruction can take long:
 //!
 //! - It compares two strings of any length. So instructions cost more while the script has a long string.
-//! - It may copy a whole Lua table when it adds a key. If a script has exactly 8,192 keys in a table, and always replaces
-//!   one by another, each replacement copies all of them. With the 250,000 instructions that a script without
-//!   commands can have, this can take some seconds, and with the most [credit](MAX_CREDIT) minutes. For other scripts see
-//!   `cargo bench --bench scripts`.
+//! - It may copy a whole Lua table when it adds a key. In a table of exactly 8,192 keys, each replacement of one key by
+//!   another copies all keys. A script that does only this can run for seconds on the basic budget of 250,000
+//!   instructions, and for minutes with [`MAX_CREDIT`]. For other scripts see `cargo bench --bench scripts`.
 //!
 //! The count must be the same on every member, so a change of any cost needs a new version of the log's contents.
 
@@ -17,19 +16,19 @@ use super::thrown::Thrown;
 
 /// The maximum number of steps of a script.
 pub const MAX_STEPS: usize = 2_000_000;
-/// The further steps for instructions that each command earns. Job queues handle thousands of jobs in one script, and
-/// lose them if it is stopped halfway. A loop that only calculates earns nothing.
+/// The extra steps granted for each Redis command that a script calls, usable only for instructions. Job queues process
+/// thousands of jobs in one script, and lose jobs if the script is stopped halfway.
 const CREDIT_PER_COMMAND: usize = 4_000;
-/// The maximum number of steps that all commands of a script earn.
+/// The maximum total of extra steps that a script is granted for calling commands.
 pub const MAX_CREDIT: usize = 8_000_000;
 /// The number of bytes of new strings that cost one step.
 pub const BYTES_PER_STEP: usize = 64;
 /// The steps for an instruction while the script has no long string.
 pub const INSTRUCTION_STEPS: usize = 8;
-/// The length of the longest string, in bytes, with which an instruction costs twice as much. It costs three times as much
-/// with twice this length, and so on.
+/// The string length, in bytes, that raises the cost of instructions. The cost is multiplied by `1 + longest /
+/// LONG_BYTES`, where `longest` is the length of the script's longest string.
 pub const LONG_BYTES: usize = 16 << 10;
-/// The number of instructions after which they are counted.
+/// The number of instructions that are charged together.
 pub(super) const COUNTED_TOGETHER: u32 = 1_000;
 /// The steps for a call of a library function.
 pub(super) const CALL_STEPS: usize = 20;
@@ -38,18 +37,18 @@ pub(super) const CALL_STEPS: usize = 20;
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     spent: Cell<usize>,
-    /// The steps that commands have earned.
+    /// The extra steps granted so far for calling commands.
     earned: Cell<usize>,
     /// The part of `earned` that instructions have not used yet.
     credit: Cell<usize>,
     /// The length of the longest string that the script has made or received, in bytes.
     longest: Cell<usize>,
-    /// How often instructions were counted.
+    /// The number of batches of [`COUNTED_TOGETHER`] instructions charged so far.
     counts: Cell<u32>,
 }
 
 impl Budget {
-    /// Begins the budget of another script.
+    /// Resets the budget for a new script.
     pub(super) fn begin(&self) {
         self.spent.set(0);
         self.earned.set(0);
@@ -58,12 +57,12 @@ impl Budget {
         self.counts.set(0);
     }
 
-    /// The number of instructions of the script. Up to [`COUNTED_TOGETHER`] more may follow.
+    /// The number of instructions run so far, rounded down to a multiple of [`COUNTED_TOGETHER`].
     pub(super) fn instructions(&self) -> u32 {
         self.counts.get() * COUNTED_TOGETHER
     }
 
-    /// Takes the steps for the last [`COUNTED_TOGETHER`] instructions.
+    /// Charges the steps for the last [`COUNTED_TOGETHER`] instructions.
     pub(super) fn count_instructions(&self) -> Result<(), Thrown> {
         self.counts.set(self.counts.get() + 1);
         let factor = 1 + self.longest.get() / LONG_BYTES;
@@ -80,7 +79,7 @@ impl Budget {
         self.credit.update(|credit| credit + more);
     }
 
-    /// Takes steps. Every call fails once the budget is spent.
+    /// Charges steps. Every call fails once the budget is spent.
     pub(super) fn spend(&self, steps: usize) -> Result<(), Thrown> {
         let spent = self.spent.get().saturating_add(steps);
         self.spent.set(spent);
@@ -90,7 +89,7 @@ impl Budget {
         }
     }
 
-    /// Takes the steps for a new string. The caller must do so before it makes the string.
+    /// Charges the steps for a new string. Must be called before the string is allocated.
     pub(super) fn make(&self, bytes: usize) -> Result<(), Thrown> {
         self.longest.set(self.longest.get().max(bytes));
         self.spend(bytes / BYTES_PER_STEP)

@@ -24,7 +24,7 @@ const COMMAND_STEPS: usize = 50;
 /// to those for its arguments and its reply.
 pub type Run<'a> = dyn FnMut(&Spec, &[&[u8]], &mut Reply<'_>) -> usize + 'a;
 
-/// What `redis.call` needs to run commands for a script.
+/// The context in which `redis.call` runs a script's commands.
 pub(super) struct Commands<'a> {
     pub(super) run: &'a mut Run<'a>,
     /// Whether writes are refused.
@@ -225,7 +225,7 @@ impl Commands<'_> {
                 host.budget.earn();
                 host.budget.spend(bytes / BYTES_PER_STEP)?;
             }
-            // Earlier versions count the words as one string, which raises the cost of all later instructions.
+            // Earlier log versions charge the arguments as one string, which can raise the cost of later instructions.
             false => host.budget.make(bytes)?,
         }
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();

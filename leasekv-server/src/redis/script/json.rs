@@ -27,8 +27,8 @@ pub(super) struct Settings {
     precision: usize,
     /// Whether a sparse array becomes an object. Otherwise it is an error.
     converts_sparse: bool,
-    /// An array is sparse if its highest index is above `safe_len`, and above this multiple of its number of elements. If
-    /// this is 0, no array is sparse.
+    /// An array is sparse if its highest index is above `safe_len`, and above this multiple of its number of elements.
+    /// If this is 0, no array is sparse.
     sparse_ratio: usize,
     safe_len: usize,
 }
@@ -44,13 +44,13 @@ impl Default for Settings {
     }
 }
 
-/// Reads an argument that changes a number of the settings. Without it, the number stays.
+/// Updates a numeric setting from an optional argument.
 fn change(args: &Arguments, place: usize, range: (i64, i64), setting: &mut usize) -> Result<()> {
     let (low, high) = range;
     let number = args.int_or(place, *setting as i64)?;
     if !(low..=high).contains(&number) {
         let problem = format!("expected integer between {low} and {high}");
-        // As in Redis, this is always the first argument.
+        // As in Redis, the error always names the first argument.
         return Err(args.wrong(1, &problem));
     }
     *setting = number as usize;
@@ -518,8 +518,8 @@ impl Reader<'_> {
     }
 }
 
-/// Reads `NaN` or `Infinity` at the beginning of a text, and returns its length. They are no JSON, but Python's `json` writes
-/// them.
+/// Reads `NaN` or `Infinity` at the beginning of a text, and returns its value and length. These are not valid JSON,
+/// but Python's `json` writes them.
 fn not_finite(text: &[u8]) -> Option<(f64, usize)> {
     let names = [
         ("infinity", f64::INFINITY),
@@ -533,8 +533,8 @@ fn not_finite(text: &[u8]) -> Option<(f64, usize)> {
     found.map(|(name, number)| (number, name.len()))
 }
 
-/// Decodes the escape at the beginning of a text, such as `\u00e9`, and returns its length. A character outside the basic
-/// plane takes two escapes.
+/// Decodes the escape at the beginning of a text, such as `\u00e9`, and returns its length. A character outside the
+/// basic plane takes two escapes.
 fn escaped(text: &[u8]) -> Option<(char, usize)> {
     let unit = |from: usize| {
         let digits = text.get(from..from + 6)?.strip_prefix(b"\\u")?;
@@ -558,7 +558,7 @@ mod tests {
     use crate::redis::reply::{Protocol, Reply};
     use crate::redis::script::eval;
 
-    /// Members would otherwise differ after a restart. Random scripts are compared with a real Redis in `tests/redis`.
+    /// Settings that outlived a script would make members diverge after a restart.
     #[test]
     fn settings_end_with_the_script() {
         let run = |text: &str| {

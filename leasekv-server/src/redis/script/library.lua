@@ -25,8 +25,8 @@ function library.__script_values(...)
   return ...
 end
 
--- Values other than texts and numbers are shown without their addresses, which differ between members. So does the sign
--- of NaN between processors.
+-- Values other than strings and numbers are shown without their addresses, which differ between members. NaN also needs
+-- special handling, because its sign differs between processors.
 function library.tostring(...)
   local value = ...
   if value ~= value then return "-nan" end
@@ -38,7 +38,7 @@ function library.tostring(...)
   return text
 end
 
--- Protected calls. `plain` raises the end of the budget again.
+-- Protected calls. `plain` rethrows the error for an exhausted budget.
 local function caught(ok, problem, ...)
   if ok then return true, problem, ... end
   problem = plain(problem)
@@ -235,7 +235,7 @@ local function sort(table, low, high, less)
       table[up], table[down] = table[down], table[up]
     end
     table[high - 1], table[up] = table[up], table[high - 1]
-    -- The smaller half is sorted by a call, and the larger one by the next turn.
+    -- Recurse into the smaller half, and loop for the larger half.
     if up - low < high - up then
       sort(table, low, up - 1, less)
       low = up + 1

@@ -1,4 +1,4 @@
-//! The functions and global variables that scripts can use, in a state of Lua.
+//! The Lua state, with the functions and global variables that scripts can use.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -50,10 +50,10 @@ const SHARED: [&str; 11] = [
     "unpack",
     "xpcall",
 ];
-/// The maximum number of instructions that a script may run if the next script is to use the same state of Lua.
+/// The maximum number of instructions of a script after which its Lua state is still reused.
 const MAX_KEPT_INSTRUCTIONS: u32 = 10_000;
-/// The maximum memory of a state of Lua that the next script can use, in bytes. The memory grows with each script,
-/// because garbage is not collected.
+/// The maximum memory of a Lua state that is reused, in bytes. The memory grows with each script, because garbage is
+/// not collected.
 const MAX_KEPT_BYTES: usize = 4 << 20;
 /// The key of the present script's global variables in Lua's registry.
 const ENVIRONMENT: &str = "environment";
@@ -86,7 +86,7 @@ pub(super) struct Failure {
     pub(super) line: Option<usize>,
 }
 
-/// A state of Lua with the library.
+/// A Lua state with the library.
 pub(super) struct Machine {
     lua: Lua,
     host: Rc<Host>,
@@ -96,8 +96,8 @@ pub(super) struct Machine {
     globals: Table,
     /// The functions of `redis`.
     redis: Table,
-    /// The scripts that were compiled in this state, by their texts. They are in Lua's registry, because Rust can hold
-    /// only about 8,000 values directly, and the number that is left for a script must not depend on earlier scripts.
+    /// The scripts compiled in this state, by their texts. They are kept in Lua's registry, because Rust can hold only
+    /// about 8,000 direct references to Lua values, and cached scripts must not use up any of these.
     scripts: RefCell<HashMap<Vec<u8>, RegistryKey>>,
 }
 
@@ -446,11 +446,11 @@ impl Machine {
         Ok(script)
     }
 
-    /// Whether the next script can use this state of Lua, because it would notice no difference from a new one.
+    /// Whether this Lua state can be reused: the next script must not be able to distinguish it from a new state.
     /// Creating a state takes longer than running a short script.
     ///
-    /// Scripts cannot change the library. But functions can call each other more deeply if an earlier script has done so
-    /// thousands of times, which takes many instructions.
+    /// Scripts cannot change the library. But a very deep recursion raises the possible call depth for later scripts.
+    /// Such a recursion takes many instructions, so the state is not reused after a long script.
     pub(super) fn is_like_new(&self) -> bool {
         self.host.budget.instructions() <= MAX_KEPT_INSTRUCTIONS
             && self.lua.used_memory() <= MAX_KEPT_BYTES

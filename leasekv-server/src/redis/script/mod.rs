@@ -74,10 +74,10 @@ pub fn check(text: &[u8]) -> Result<(), Error> {
     compiled.map_err(|thrown| Error::new(thrown.text()))
 }
 
-/// Calls a function with a state of Lua in which nothing of earlier scripts is visible.
+/// Calls `run` with a Lua state in which no effects of earlier scripts are visible.
 fn with_machine<R>(version: u32, run: impl FnOnce(&Machine) -> R) -> R {
     thread_local! {
-        /// The state of the last script, if another one can use it.
+        /// The Lua state of the last script, if it can be reused.
         static LAST: Cell<Option<Machine>> = const { Cell::new(None) };
     }
     let machine = LAST.take().filter(|machine| machine.version() == version);
@@ -89,12 +89,12 @@ fn with_machine<R>(version: u32, run: impl FnOnce(&Machine) -> R) -> R {
     result
 }
 
-/// Runs `EVAL script numkeys [key ...] [arg ...]`, or `EVAL_RO` if `is_readonly` is set. `run` runs the script's commands.
-/// `day_ms` is the time of day by the log's clock, in milliseconds since 1970. `version` is that of the log's contents,
+/// Runs `EVAL script numkeys [key ...] [arg ...]`, or `EVAL_RO` if `is_readonly` is set. `run` runs the script's
+/// commands. `day_ms` is the time of day by the log's clock, in milliseconds since 1970. `version` is the log version,
 /// which determines the library and the costs.
 ///
 /// # Errors
-/// If the arguments are invalid, or an error has ended the script. What the script has written before stays.
+/// If the arguments are invalid, or an error has ended the script. The script's earlier writes are not undone.
 pub fn eval(
     version: u32,
     args: &[&[u8]],

@@ -9,7 +9,7 @@ use super::numbers::canonical;
 use super::strings::{MAX_RESULTS, made};
 use super::thrown::Thrown;
 
-/// The depth at which `pack` writes `nil` instead of a table, which ends cycles.
+/// The depth at which `pack` writes `nil` instead of a table. This stops the recursion for cyclic tables.
 const MAX_PACKED_DEPTH: usize = 16;
 /// The maximum depth of unpacked tables.
 const MAX_UNPACKED_DEPTH: usize = 1000;
@@ -27,8 +27,8 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     }),
 ];
 
-// The first bytes of values. A `FIX` marker contains the length. Markers that differ only in the width of the following
-// number are consecutive, and each doubles the width.
+// MessagePack's type markers. A `FIX` marker includes the length. Markers of one type, such as uint 8, 16, 32 and 64,
+// have consecutive values.
 const FIX_MAP: u8 = 0x80;
 const FIX_ARRAY: u8 = 0x90;
 const FIX_STR: u8 = 0xa0;
@@ -104,7 +104,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes a number with `marker` in `width` bytes, or with the first following marker that is wide enough.
+    /// Writes a number in the shortest encoding that fits. `marker` and `width` (in bytes) describe the first
+    /// candidate.
     fn narrowest(&mut self, mut marker: u8, mut width: usize, number: i64) {
         let bits = match number < 0 {
             true => 65 - number.leading_ones(),
@@ -163,7 +164,7 @@ fn unpack(args: &Arguments, host: &Host, limit: i64, offset: i64) -> Result<Mult
     let text = args.text(1)?;
     let (len, shown) = (text.len(), offset as i32);
     let (Ok(limit), Ok(offset)) = (usize::try_from(limit), usize::try_from(offset)) else {
-        // Redis, too, shows the length as the limit.
+        // The message reports the length in place of the limit, as in Redis.
         let text = format!("Invalid request to unpack with offset of {shown} and limit of {len}.");
         return Err(args.fail(&text));
     };
@@ -213,7 +214,8 @@ impl<'a> Reader<'a> {
         if depth == MAX_UNPACKED_DEPTH {
             return Err(self.args.fail("Too many nested tables in input."));
         }
-        // The table must grow as in Redis, because its size decides the order of keys, and the length if there are holes.
+        // The table must grow as in Redis, because its size decides the order of keys, and the length if there are
+        // holes.
         let table = self.args.lua.create_table()?;
         for index in 1..=count {
             let key = match is_map {

@@ -1,7 +1,7 @@
 //! Rewrites some operators of a script, so that the library does their work.
 //!
-//! - `a .. b` makes a string of any length in one instruction. It becomes `a ..joint.. b`, where `joint` is a value of the
-//!   library whose metamethod counts the bytes. Both operators have the same precedence and associativity.
+//! - `a .. b` makes a string of any length in one instruction. It becomes `a ..joint.. b`, where `joint` is a value of
+//!   the library whose metamethod counts the bytes. Both operators have the same precedence and associativity.
 //! - `a ^ b` has different last digits on different processors. In the same way, it becomes `a ^joint^ b`.
 //! - `...` copies any number of values in one instruction. It becomes the call `values(...)`, which counts them.
 //!

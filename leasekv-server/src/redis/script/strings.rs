@@ -261,8 +261,8 @@ fn gsub(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(results)
 }
 
-/// Returns two tables for the part of `string.gsub` in Lua. The first has the parts between the matches at odd places. The
-/// second has a table for each match: the captures, their `count`, and the `whole` match.
+/// Returns two tables for the part of `string.gsub` in Lua. The first has the parts between the matches at odd places.
+/// The second has a table for each match: the captures, their `count`, and the `whole` match.
 fn split(args: &Arguments, host: &Host, text: &[u8], pattern: &[u8]) -> Result<MultiValue> {
     let lua = args.lua;
     let parts = lua.create_table()?;

@@ -1,4 +1,4 @@
-//! `struct`, with the sizes and the default byte order of Redis on x86-64, whatever the member's processor is.
+//! Lua's `struct` library. On every platform, it uses the sizes and the default byte order of Redis on x86-64.
 
 use mlua::{IntoLuaMulti, MultiValue, Result, Value};
 
@@ -17,12 +17,11 @@ const NAN_32: u32 = 0xffc0_0000;
 pub(super) const FUNCTIONS: &[(&str, Function)] =
     &[("pack", pack), ("size", size), ("unpack", unpack)];
 
-/// A part of a format that stands for bytes.
+/// A value or a padding byte in a format string.
 struct Field {
     letter: u8,
     /// The size in bytes; 0 for strings of variable length.
     size: usize,
-    /// The number of which the field's position must be a multiple.
     alignment: usize,
     is_big_endian: bool,
 }
@@ -150,7 +149,7 @@ fn pack(args: &Arguments, host: &Host) -> Result<MultiValue> {
                     0 => Some(&*text),
                     size => text.get(..size),
                 };
-                // Redis, too, names the following argument.
+                // As in Redis, the error names the next argument instead of this one.
                 let part = part.ok_or_else(|| args.wrong(place + 1, "string too short"))?;
                 host.budget.make(part.len())?;
                 bytes.extend_from_slice(part);

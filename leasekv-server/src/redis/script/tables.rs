@@ -1,4 +1,4 @@
-//! The functions of `table` that do not call functions of the script. They cost as many steps as they move elements.
+//! The functions of `table` that do not call back into the script. Their cost grows with the number of moved elements.
 
 use mlua::{IntoLuaMulti, MultiValue, Result, Table, Value};
 
@@ -99,8 +99,8 @@ fn remove(args: &Arguments, host: &Host) -> Result<MultiValue> {
     removed.into_lua_multi(args.lua)
 }
 
-/// Sorts a table that has only strings or only numbers, which takes far fewer steps than in Lua. Returns whether the table
-/// is sorted.
+/// Sorts a table that has only strings or only numbers, which takes far fewer steps than in Lua. Returns whether the
+/// table is sorted.
 fn sort(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let table = args.table(1)?;
     let len = table.raw_len();

@@ -202,7 +202,7 @@ fn a_script_can_have_many_values() {
     let many = "local t, key = {}, KEYS[1] for i = 1, 10000 do t[i] = key end";
     assert!(eval(&format!("{many} return t")).starts_with("*10000\r\n$3\r\nkey"));
     let many = many.replace("10000", "7900");
-    // The compiled scripts that the state keeps must leave the same room.
+    // Cached scripts must not reduce the number of values that a script can use.
     for number in 0..200 {
         eval(&format!("return {number}"));
     }
@@ -256,7 +256,7 @@ fn unpacking_has_limits() {
     }
 }
 
-/// A member that replays its log must get the results that the entries had at first.
+/// Replaying old log entries must give their original results.
 #[test]
 fn earlier_versions_keep_their_library_and_costs() {
     // Job queues remove a thousand IDs with one command, and then handle each of them.

@@ -20,7 +20,7 @@ pub(super) enum Thrown {
     Text(Vec<u8>),
     /// The error of a command, which scripts see as a table with the field `err`.
     Reply(Vec<u8>),
-    /// The end of the budget. Scripts cannot catch it.
+    /// The budget is exhausted. Scripts cannot catch this error.
     Spent,
 }
 

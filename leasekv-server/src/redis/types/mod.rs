@@ -1,11 +1,11 @@
-//! The values that have elements: lists, hashes, sets, sorted sets and streams. All consist of [ropes](crate::rope), so
-//! snapshots share them, and they are freed in parts.
+//! The collection types: lists, hashes, sets, sorted sets and streams. All are built on [ropes](crate::rope), so they
+//! share memory with snapshots and are freed incrementally.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | this one | a [`Collection`] of any type |
 //! | `text` | the bytes of an element |
-//! | `table` | values by their names, and the sets, hashes and sorted sets that are built on it |
+//! | `table` | a map from names to values, and the sets, hashes and sorted sets built on it |
 //! | `stream` | a stream with its consumer groups |
 //! | `rows` | the encoding of collections in snapshots and backups |
 
@@ -21,7 +21,7 @@ pub(super) use text::Text;
 
 pub(super) type List = Rope<Text>;
 
-/// A value that has elements.
+/// A value of any type other than string.
 #[derive(Clone, Debug)]
 pub(crate) enum Collection {
     List(Box<List>),
@@ -76,7 +76,7 @@ impl Collection {
         }
     }
 
-    /// The number of [rows], which is that of the elements for all types but streams. A key without rows is deleted.
+    /// The number of [rows] in a snapshot: one per element, plus metadata for streams. A key without rows is deleted.
     pub(super) fn rows(&self) -> usize {
         match self {
             Collection::List(list) => list.len(),

@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | `l` | list | an element |
 //! | `e` | set | a member |
-//! | `h` | hash | in postcard: a field, its value, its number, and the number of the hash's next new field |
+//! | `h` | hash | in postcard: a field, its value, its sequence number, and the hash's next sequence number |
 //! | `z` | sorted set | in postcard: a score and its member |
 //! | `x` | stream | in postcard: a [`Row`] |
 
@@ -93,7 +93,7 @@ impl Collection {
 /// The words of a request.
 pub(crate) type Words = Vec<Vec<u8>>;
 
-/// For all types but streams: the command that restores these rows, and its arguments for each of them.
+/// Returns the command that restores these rows, and the arguments for each row. Not for streams.
 pub(crate) fn restoring(
     letter: &[u8],
     rows: &[&[u8]],
@@ -131,14 +131,14 @@ pub(crate) fn restoring(
 }
 
 /// The requests that restore a row of the stream `key`. `is_first` tells whether it is the stream's first row.
-/// `since_1970` converts the log's time.
+/// `since_1970` converts the log's time to milliseconds since 1970.
 pub(crate) fn restoring_stream(
     key: &[u8],
     row: &[u8],
     is_first: bool,
     since_1970: impl Fn(u64) -> u64,
 ) -> postcard::Result<Vec<Words>> {
-    // A request consists of the command, the key, names with any bytes, and further words.
+    // Builds `command key names… rest`. `command` and `rest` are split at spaces; `names` may contain any bytes.
     let request = |command: &str, names: &[&[u8]], rest: &str| {
         let (command, rest) = (
             command.split(' ').map(str::as_bytes),

@@ -46,7 +46,7 @@ impl Entry {
     }
 }
 
-/// What a stream remembers of entries that may be gone.
+/// Stream metadata that survives the deletion of entries.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Past {
     pub last_id: EntryId,
@@ -96,7 +96,7 @@ impl Element for Group {
     }
 }
 
-// The names in consumers and pending entries are shared in memory. They count each time, because snapshots repeat them.
+// Group and consumer names are shared in memory, but are counted for every element, because snapshots repeat them.
 impl Element for Consumer {
     fn bytes(&self) -> usize {
         self.group.len() + self.name.len()
@@ -141,7 +141,7 @@ fn put<T: Element>(rope: &mut Rope<T>, places: Range<usize>, element: T) {
     }
 }
 
-/// The positions of the elements of a sorted rope whose keys are between two keys, both included.
+/// The positions in a sorted rope of the elements with `$low <= $key <= $high`.
 macro_rules! places {
     ($rope:expr, |$it:ident| $key:expr, $low:expr, $high:expr) => {
         $rope.partition_point(|$it| $key < $low)..$rope.partition_point(|$it| $key <= $high)
@@ -193,7 +193,7 @@ impl Stream {
         )
     }
 
-    /// Adds the next row of a snapshot; `None` if it does not fit to the rows before.
+    /// Adds the next row of a snapshot; `None` if it is inconsistent with the earlier rows.
     pub(super) fn add_row(&mut self, row: Row) -> Option<()> {
         match row {
             Row::Entry(entry) if entry.id > self.past.last_id => self.add(entry),
@@ -291,7 +291,7 @@ impl Stream {
             .next()
     }
 
-    /// Notes a request of a consumer, which is created if it is new. Returns its name.
+    /// Updates a consumer's last-seen time, creating the consumer if necessary. Returns the consumer's name.
     pub(crate) fn see(&mut self, group: &Group, name: &[u8], seen_ms: u64) -> Text {
         let place = self.consumer_place(&group.name, name);
         let known = self.consumers.range(place.clone()).next();
@@ -344,12 +344,12 @@ impl Stream {
         )
     }
 
-    /// The pending entries of a group with these IDs.
+    /// A group's pending entries in a range of IDs.
     pub(crate) fn pending(&self, group: &[u8], ids: RangeInclusive<EntryId>) -> Iter<'_, Pending> {
         self.pending.range(self.pending_places(group, ids))
     }
 
-    /// The pending entries of one consumer with these IDs.
+    /// A consumer's pending entries in a range of IDs.
     pub(crate) fn owned(
         &self,
         group: &[u8],
@@ -359,7 +359,7 @@ impl Stream {
         self.owned.range(self.owned_places(group, name, ids))
     }
 
-    /// Makes an entry pending for a consumer, instead of any other one of the group.
+    /// Assigns a pending entry to a consumer, replacing any previous owner in the group.
     pub(crate) fn set_pending(&mut self, new: Pending) {
         self.acknowledge(&new.group, new.id);
         self.pending.insert(
@@ -385,12 +385,12 @@ impl Stream {
         true
     }
 
-    /// Whether entries from `id` on may have been deleted between remaining ones.
+    /// Whether XDEL may have left a gap in the stream at or after `id`.
     pub(crate) fn has_gaps_from(&self, id: EntryId) -> bool {
         !self.entries.is_empty() && self.past.max_deleted >= id.max(self.first_id())
     }
 
-    /// The number of entries that were ever added up to `id`, if it follows from what the stream remembers.
+    /// The number of entries that were ever added up to `id`; `None` if the metadata does not determine it.
     pub(crate) fn added_through(&self, id: EntryId) -> Option<i64> {
         let Past { last_id, added, .. } = self.past;
         if added == 0 || id == last_id || self.entries.is_empty() && id < last_id {

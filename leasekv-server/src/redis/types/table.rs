@@ -1,4 +1,4 @@
-//! Values by their names, and the sets, hashes and sorted sets that are built on them.
+//! A map from names to values, and the sets, hashes and sorted sets built on it.
 
 use std::ops::Range;
 
@@ -7,8 +7,8 @@ use siphasher::sip::SipHasher13;
 use super::Text;
 use crate::rope::{Element, Rope};
 
-/// Values in the order of the hashes of their names. A hash is the cursor for HSCAN and its relatives, and is the same
-/// on all members. Equal hashes do not slow a search down, so they need no secret seed.
+/// A map from names to values, sorted by the names' hashes. The hashes serve as scan cursors, and are the same on all
+/// servers. Collisions do not slow down a search, so no secret seed is needed.
 #[derive(Clone, Debug)]
 pub(crate) struct Table<V: Element>(Rope<Slot<V>>);
 
@@ -59,8 +59,7 @@ impl<V: Element> Table<V> {
             .map(|(_, slot)| &slot.value)
     }
 
-    /// Sets the value that `change` returns for the present one, unless it returns `None`. Returns whether the name
-    /// was added.
+    /// Sets a name's value to `change(old_value)`, unless that is `None`. Returns whether the name was added.
     fn update(&mut self, name: Text, change: impl FnOnce(Option<&V>) -> Option<V>) -> bool {
         let cursor = cursor(&name);
         let found = self.search(cursor, &name);
@@ -105,17 +104,17 @@ impl Set {
     }
 }
 
-/// Fields with values.
+/// A Redis hash.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hash {
     pub fields: Table<Field>,
-    /// The number of the next new field.
+    /// The sequence number for the next new field.
     pub(super) next_number: u64,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
-    /// The field's place in the order of creation.
+    /// The field's sequence number, in the order of creation.
     pub number: u64,
     pub text: Text,
 }
@@ -195,8 +194,7 @@ impl SortedSet {
         Some(rank(&self.ranked, self.score(name)?, name))
     }
 
-    /// Sets the score that `change` returns for the present one, unless it returns `None`. Returns whether the member
-    /// was added.
+    /// Sets a member's score to `change(old_score)`, unless that is `None`. Returns whether the member was added.
     pub(crate) fn update(
         &mut self,
         name: Text,
@@ -222,8 +220,8 @@ impl SortedSet {
             .is_some()
     }
 
-    /// Removes the members with these ranks. The time for it depends on the number of removed members or on that of the
-    /// remaining ones, whichever is lower.
+    /// Removes the members with these ranks. The cost grows with the number of removed or remaining members, whichever
+    /// is lower.
     pub(crate) fn remove_ranks(&mut self, ranks: Range<usize>) {
         if ranks.len() <= self.len() / 2 {
             for member in self.ranked.range(ranks.clone()) {

@@ -1,4 +1,4 @@
-//! The bytes of an element, which are cheap to copy.
+//! Byte strings that are cheap to clone, for the elements of collections.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::rope::Element;
 
-/// The longest text that needs no allocation. With it, a text takes 24 bytes.
+/// The maximum length of a text that is stored inline, chosen so that a `Text` takes 24 bytes.
 const MAX_SHORT: usize = 22;
 
 /// Immutable bytes.

@@ -118,7 +118,7 @@ struct Claim<'a> {
     now_ms: u64,
     /// The time that is recorded for the delivery.
     delivered_ms: u64,
-    /// The number of deliveries that is recorded; `None` to count this one.
+    /// The delivery count to record; `None` to derive it from the present count.
     deliveries: Option<i64>,
     /// Whether entries are claimed even if they are not pending.
     is_forced: bool,

@@ -9,7 +9,7 @@ use crate::redis::reply::Reply;
 use crate::redis::types::Stream;
 use crate::redis::types::stream::{EntryId, Group, Pending};
 
-/// Writes the name of a map's next value.
+/// Writes a map key. The caller writes the value next.
 fn field<'r, 'b>(name: &str, reply: &'r mut Reply<'b>) -> &'r mut Reply<'b> {
     reply.bulk(name.as_bytes());
     reply
@@ -138,7 +138,7 @@ pub(crate) fn stream(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcom
     let (start, entries) = (reply.end(), &stream.entries);
     reply.map(if full_count.is_some() { 9 } else { 10 });
     field("length", reply).count(entries.len());
-    // There is no radix tree here. Clients expect the fields, so they have about the values that they have in Redis.
+    // There is no radix tree here, but clients expect these fields. The values approximate those of Redis.
     field("radix-tree-keys", reply).count(entries.len().div_ceil(100));
     field("radix-tree-nodes", reply).count(entries.len().div_ceil(100) + 1);
     write_id(stream.past.last_id, field("last-generated-id", reply));

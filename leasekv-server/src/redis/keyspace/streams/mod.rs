@@ -63,7 +63,7 @@ fn bound(arg: &[u8], is_end: bool) -> Result<EntryId, Error> {
     }
 }
 
-/// Finds a stream and one of its groups. `context` is the end of the error's text.
+/// Finds a stream and one of its groups. `context` is appended to the error message.
 fn find_group<'a>(
     items: &'a Items,
     key: &[u8],
@@ -91,7 +91,7 @@ fn named_group<'a>(stream: &'a Stream, args: &[&[u8]]) -> Result<&'a Group, Erro
     })
 }
 
-/// Changes the groups of an existing stream. As in Redis, that is no change of the key for WATCH.
+/// Changes the groups of an existing stream. As in Redis, this does not trigger a `WATCH` of the key.
 fn edit_groups(
     items: &mut Items,
     key: &[u8],

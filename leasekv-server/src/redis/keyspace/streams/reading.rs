@@ -1,4 +1,4 @@
-//! XREAD and XREADGROUP. They reply with null here if there is no entry: see `waiting.rs`.
+//! XREAD and XREADGROUP. Without an entry, they reply with null here; `waiting.rs` explains blocking.
 
 use crate::redis::errors::Error;
 use crate::redis::keyspace::items::Items;
@@ -95,9 +95,9 @@ impl<'a> Reading<'a> {
         self.keys.iter().zip(self.ids).map(start).collect()
     }
 
-    /// The number of requests like this one that would now get a reply other than null.
-    /// A reader of a group gets an error if the group is gone. Other readers wait for a new stream, unless a key of
-    /// another type keeps them from reading the remaining ones.
+    /// The number of identical blocked requests that the available entries could serve. XREADGROUP fails if its stream
+    /// or group is gone. If a key has the wrong type, XREAD fails only if another of its keys is a stream, and
+    /// otherwise keeps waiting.
     pub(crate) fn supply(&self, items: &Items) -> Result<usize, Error> {
         let Ok(starts) = self.starts(items) else {
             let is_stream = |key: &&[u8]| matches!(items.find::<Stream>(key), Ok(Some(_)));
@@ -122,8 +122,8 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// Replies with the entries of some streams, or with null if there is no such stream. `write` writes the entries for the
-/// key with a given number, and returns whether that stream is part of the reply.
+/// Writes the reply of XREAD or XREADGROUP. `write(i, reply)` writes the entries for `keys[i]`, and returns whether to
+/// include that stream. If no stream is included, the reply is null.
 fn write_streams(
     keys: &[&[u8]],
     reply: &mut Reply,
@@ -189,7 +189,7 @@ pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
     })
 }
 
-/// Delivers entries that the group has not read yet. `delivery` is the pattern for their pending entries.
+/// Delivers entries that the group has not read yet. `delivery` is the template for the new pending entries.
 fn deliver_new(
     stream: &mut Stream,
     mut group: Group,
