@@ -58,7 +58,7 @@ def choices(pages: dict[str, str]) -> dict[str, list[Row]]:
 
 
 def options(words: dict[str, list[Row]], are_paths: bool) -> str:
-    """Returns a shell pattern for the options whose values are paths, or for those with other values."""
+    """Returns a shell pattern for the options that take a path (if `are_paths`) or any other value."""
     valued = [row for some in words.values() for row in some if row.name.startswith("--") and row.value]
     return "|".join(sorted({row.name for row in valued if (row.value in ("FILE", "DIR")) == are_paths}))
 

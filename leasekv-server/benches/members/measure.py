@@ -24,7 +24,7 @@ from redis.retry import Retry
 
 CLIENTS = 32
 LONGEST_MS = 500
-# The time after each procedure in which late effects still count for it.
+# The time for which measuring continues after each procedure, to include delayed effects.
 SETTLING_SECONDS = 3
 FOUNDERS = (1, 2, 3)
 
@@ -120,7 +120,7 @@ class Cluster:
 
 
 def tally(writers: "subprocess.Popen[bytes]") -> Any:
-    """Returns the figures of a process with clients since the last call."""
+    """Returns a writer process's statistics since the last call."""
     assert writers.stdin and writers.stdout
     writers.stdin.write(b"\n")
     writers.stdin.flush()

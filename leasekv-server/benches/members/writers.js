@@ -13,7 +13,7 @@ let tally = empty();
 
 async function write(client) {
   const redis = new Cluster(members);
-  // ioredis reports each lost connection, also if it repeats the requests.
+  // ioredis reports each lost connection, even if it retries the requests.
   redis.on("error", () => {});
   for (let number = client; ; number += clients) {
     starts[client] = performance.now();

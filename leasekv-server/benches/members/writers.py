@@ -1,7 +1,7 @@
 """Writes with redis-py in cluster mode until stdin ends.
 
 Usage: writers.py CLIENTS KEYS PORT... For each line on stdin, prints a line of JSON about the writes since the previous
-one. A write that still waits counts for the longest one, too.
+line. The longest latency includes writes that are still pending.
 """
 
 import json

@@ -12,7 +12,7 @@ use crate::systems::{Kind, System};
 use crate::table::Table;
 use crate::{ROUNDS, figures};
 
-/// The number of different elements: all that [`crate::language::key`] can return.
+/// The number of distinct elements, which is the number of keys that [`crate::language::key`] can generate.
 const ELEMENTS: u64 = 1_000_000_000_000;
 
 /// A command that replaces `SET` in a load. The load's keys are the fields or members.

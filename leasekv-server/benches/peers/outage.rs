@@ -10,7 +10,7 @@ use crate::language::{Answer, Patient, key};
 use crate::systems::{Kind, System};
 use crate::table::{Table, median};
 
-/// The number of times that each system's leader is killed, and that it is frozen.
+/// The number of leader failures per system and kind of fault.
 const KILLS: usize = 20;
 const CLIENTS: u64 = 8;
 /// The timeout after which a client connects to another server.
@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_millis(100);
 /// The time without faults before each kill, in which the restarted server catches up.
 const PEACE: Duration = Duration::from_secs(2);
 
-/// A way to make the server with an index fail.
+/// A function that makes the server with the given index fail.
 type Fault = fn(&mut System, usize);
 
 /// Measures the outages after both kinds of failure.
@@ -90,7 +90,7 @@ fn outage(system: &mut System, fault: Fault) -> Duration {
         shared.is_over.store(true, Ordering::Relaxed);
         killed_at
     });
-    // A frozen leader still exists.
+    // A frozen leader must be killed before it can be restarted.
     system.kill(leader);
     system.restart(leader);
     let acknowledged_at = shared.acknowledged_at.into_inner().expect("nobody panics");

@@ -323,7 +323,7 @@ impl System {
     pub(crate) fn freeze(&mut self, place: usize) {
         let pid = Pid::from_child(&self.processes[place]);
         kill_process(pid, Signal::STOP).expect("it lives");
-        // The signal takes effect later, and until then the server may acknowledge puts.
+        // Wait until the signal has taken effect, because the server may acknowledge puts until then.
         waitpid(Some(pid), WaitOptions::UNTRACED).expect("a child");
     }
 

@@ -1,4 +1,4 @@
-"""What people do with redis-py, alone and in a cluster. Usage: everyday.py LEADER FOLLOWER, two ports."""
+"""Tests typical calls of redis-py, in plain and cluster mode. Usage: everyday.py LEADER_PORT FOLLOWER_PORT."""
 
 import sys
 
@@ -45,7 +45,7 @@ def watch(client, key):
 
 
 def use(client, name):
-    """Calls that any client has."""
+    """Calls that every kind of client supports."""
     key = f"{{{name}}}"
     assert client.set(f"{key}a", "1", ex=100) and client.get(f"{key}a") == "1"
     assert 0 < client.ttl(f"{key}a") <= 100

@@ -1,8 +1,8 @@
 // Tests that ioredis and node-redis leave a frozen leader. Its connections stay open, so only the messages of the other
 // members tell the clients that there is a new leader.
 //
-// Usage: frozen.js PORT... The leader's port must come last, because node-redis gets messages from the first member only.
-// Prints a line when the leader may be frozen. The end of stdin means that it is.
+// Usage: frozen.js PORT... The leader's port must come last, because node-redis gets messages from the first member
+// only. Prints a line when it is ready. The test then freezes the leader, and closes stdin.
 
 const assert = require("node:assert");
 const { once } = require("node:events");
@@ -13,7 +13,7 @@ async function all() {
   const members = process.argv.slice(2).map((port) => ({ host: "127.0.0.1", port: Number(port) }));
   const ioredis = new Redis({ sentinels: members, name: "mymaster", failoverDetector: true });
   const nodeRedis = createSentinel({ sentinelRootNodes: members, name: "mymaster" });
-  // They also report connections that they replace.
+  // Both clients report lost connections, even if they reconnect.
   for (const client of [ioredis, nodeRedis]) client.on("error", () => {});
   await Promise.all([once(ioredis, "failoverSubscribed"), nodeRedis.connect()]);
   assert.equal(await ioredis.set("a", "1"), "OK");

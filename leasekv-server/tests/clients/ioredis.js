@@ -39,7 +39,7 @@ async function work(worker, redis) {
 const [kind, ...ports] = process.argv.slice(2);
 const members = ports.map((port) => ({ host: "127.0.0.1", port: Number(port) }));
 const redis = kind === "cluster" ? new Cluster(members) : new Redis({ sentinels: members, name: "mymaster" });
-// ioredis reports each lost connection, also if it repeats the requests.
+// ioredis reports each lost connection, even if it retries the requests.
 redis.on("error", () => {});
 process.stdin.resume().on("end", () => (isOver = true));
 const workers = Array.from({ length: WORKERS }, (_, worker) => work(worker, redis));

@@ -1,4 +1,4 @@
-// The connection between the examples in `queues` and their test. `queues.rs` describes the lines.
+// Test harness for the examples in `queues`. `queues.rs` describes the input and output.
 
 const readline = require("node:readline");
 const { setTimeout: sleep } = require("node:timers/promises");
@@ -11,7 +11,7 @@ exports.run = async (number) => {
   console.log(`ran ${number}`);
 };
 
-// Runs the worker, or tries once to add a job for each line of stdin.
+// Runs the worker or the producer. The producer adds a job for each line of stdin, without retries.
 exports.main = async (add, work) => {
   if (exports.isWorker) return work();
   for await (const number of readline.createInterface(process.stdin)) {

@@ -1,4 +1,4 @@
-"""The connection between the examples in `queues` and their test. `queues.rs` describes the lines."""
+"""Test harness for the examples in `queues`. `queues.rs` describes the input and output."""
 
 import os
 import sys
@@ -21,7 +21,7 @@ def run(number: int) -> None:
 
 
 def main(add: Callable[[int], object], work: Callable[[], object]) -> None:
-    """Runs the worker, or tries once to add a job for each line of stdin."""
+    """Runs the worker or the producer. The producer adds a job for each line of stdin, without retries."""
     if IS_WORKER:
         work()
         return

@@ -94,7 +94,7 @@ fn main() {
         interrupted("python3", "libraries.py", has_python, Cluster::kill),
         interrupted("node", "libraries.js", has_node_redis, Cluster::kill),
     ]);
-    // The queues come first, because they may wait for the libraries' timeouts.
+    // Start the queue tests first, because waiting for the libraries' timeouts makes them slow.
     let trials = queues::trials().into_iter().chain(trials);
     libtest_mimic::run(&arguments, trials.collect()).exit();
 }

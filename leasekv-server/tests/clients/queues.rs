@@ -21,8 +21,8 @@ use crate::{path_of, runs};
 /// The number of jobs in a step of the scenario.
 const JOBS: usize = 10;
 
-/// A library, and its behaviour when a worker that runs one job at a time loses its connection. `docs/server.md` gives
-/// the causes.
+/// A job queue library, and its expected behaviour when a worker loses its connection. Workers run one job at a time.
+/// `docs/server.md` explains why jobs are lost or repeated.
 #[derive(Clone, Copy)]
 struct Library {
     package: &'static str,
@@ -36,13 +36,13 @@ struct Library {
     restart: Restart,
 }
 
-/// A worker's need for a restart after a change of the leader.
+/// The condition under which a worker must be restarted after a change of the leader.
 #[derive(Clone, Copy, PartialEq)]
 enum Restart {
     Never,
-    /// The worker may end by itself.
+    /// The worker may exit, and must then be restarted.
     IfEnded,
-    /// The worker continues, but may hold some jobs until it ends.
+    /// The worker keeps running, but may hold some jobs until it is restarted.
     ToFreeJobs,
 }
 
@@ -137,7 +137,7 @@ fn jobs_outlive_leaders(library: Library) {
         client.ask(&["TYPE", library.pending]).text() == "none"
     });
 
-    // Jobs that have returned to the queue run before these.
+    // Requeued jobs run before the jobs that are added now.
     let last = queue.add(JOBS);
     let jobs = queue.wait("the acknowledged jobs have run", |jobs| {
         jobs.runs.contains_key(&last) && jobs.missing().len() <= library.max_lost

@@ -1,5 +1,5 @@
-//! Runs clients in other languages. A script gets the kind of its client and the servers' ports as arguments, prints its
-//! requests and replies to stdout, and stops after its stdin has ended.
+//! Runs clients in other languages. A script gets the kind of its client and the servers' ports as arguments, prints
+//! its requests and replies to stdout, and stops after its stdin has ended.
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;

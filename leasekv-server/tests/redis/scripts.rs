@@ -18,8 +18,8 @@ const START: &str = "math.randomseed(7) local a,b,c=1,'x',{} \
 const MOST_SHOWN: usize = 30;
 
 /// The forms of expressions. A capital letter stands for a random part: E is an expression of any type, N one that is
-/// usually a number, S one that is usually a string, T one that is usually a table, V a variable, L a literal number, Q a
-/// literal string, P a pattern and F a format.
+/// usually a number, S one that is usually a string, T one that is usually a table, V a variable, L a literal number, Q
+/// a literal string, P a pattern and F a format.
 const NUMBERS: &[&str] = &[
     "L",
     "L",
@@ -162,7 +162,7 @@ const STATEMENTS: &[&str] = &[
     "zqxj=E",
 ];
 
-/// Scripts that random ones do not replace.
+/// Handwritten scripts for cases that the random scripts do not cover.
 const CHOSEN: &[&str] = &[
     // BLOCK is refused as an option, but not as a name.
     "return redis.pcall('xRead', 'count', 1, 'BLOCK', 0, 'streams', 's', '$')",
@@ -342,8 +342,8 @@ fn same_but_for_names(ours: &[u8], theirs: &[u8]) -> bool {
     plain(ours) == plain(theirs) || has_no_line(ours, theirs)
 }
 
-/// Whether only our error lacks the line of the script. It is unknown after `return next(...)` and similar calls of
-/// functions that are written in Lua, because such a call takes the place of its caller.
+/// Whether only our error lacks the script's line number. The line is unknown after a tail call, such as `return
+/// next(...)`, of a library function that is written in Lua.
 fn has_no_line(ours: &[u8], theirs: &[u8]) -> bool {
     let [ours, theirs] = [ours, theirs].map(String::from_utf8_lossy);
     let problem = ours.strip_prefix("-ERR ").map(str::trim_end);
@@ -404,7 +404,7 @@ fn packing_scripts() -> Vec<String> {
             }
         }
     }
-    // Packing the results shows fractions and maps, which a reply would drop.
+    // Pack the results, because the conversion to a reply would lose fractions and maps.
     let script = |call| format!("return {{cmsgpack.pack(0, {call})}}");
     calls.into_iter().map(script).collect()
 }

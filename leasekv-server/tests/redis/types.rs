@@ -1,4 +1,4 @@
-//! Runs random commands for lists, hashes, sets, sorted sets and streams here and on a real Redis.
+//! Compares the replies to random commands for lists, hashes, sets, sorted sets and streams with those of a real Redis.
 
 use leasekv_server::redis::{Keyspace, Kind, Protocol, look_up, table};
 use leasekv_server::server::dump::requests::Export;
@@ -12,8 +12,8 @@ use crate::server::Redis;
 const SEQUENCES: u64 = 1_500;
 const COMMANDS: usize = 100;
 
-/// The forms of the commands for each type. A capital letter stands for one of its [`words`], and `a|b` for either word.
-/// Parts after a `?` may be missing.
+/// Command templates for each type. A capital letter is replaced by a random word from [`words`], and `a|b` by either
+/// word. Parts after a `?` are optional.
 const FORMS: [&str; 6] = [
     "lpush|rpush K V ? V V ? V, lpush|rpush K V V V, lpushx|rpushx K V ? V, lpop|rpop K ? N, llen K, lrange K N N, lindex K N, \
      lset K N V, ltrim K N N, lrem K N V, linsert K before|after|x V V, rpoplpush K K, brpoplpush K K T, lmove K K E E, \
@@ -102,7 +102,7 @@ fn command(forms: &str, chance: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
         }
     }
     match chance.random_range(0..40) {
-        // Without its count, SPOP would remove another member than in Redis.
+        // Without a count, SPOP would remove a random member, which may differ from Redis' choice.
         0 if command[0] != b"spop" => drop(command.pop()),
         1 => command.push(b"x".to_vec()),
         2 => command[0].make_ascii_uppercase(),
@@ -124,7 +124,7 @@ fn next_reply<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     reply
 }
 
-/// Removes from a reply what may differ: the order of a set, random members, times, and Redis' inner structure.
+/// Removes the parts of a reply that may differ: the order of a set, random members, times, and Redis' internals.
 fn comparable<'a>(name: &str, mut reply: Vec<&'a str>) -> Vec<&'a str> {
     match name {
         "smembers" | "sunion" | "sinter" | "sdiff" | "spop" | "sscan" => reply.sort_unstable(),
@@ -163,7 +163,7 @@ fn assert_same(
     commands: &[Vec<Vec<u8>>],
     tokens: &mut impl Iterator<Item = Option<usize>>,
 ) {
-    // In a transaction, Redis does not wait either.
+    // The keyspace never blocks. Wrap blocking commands in a transaction, so that Redis does not block either.
     let blocks = |command: &[Vec<u8>]| spec(command).is_some_and(|spec| spec.may_block());
     let requests = commands.iter().flat_map(|command| match blocks(command) {
         true => [lines(&["multi"]), vec![command.clone()], lines(&["exec"])].concat(),
@@ -195,7 +195,8 @@ fn assert_same(
     }
 }
 
-/// In the middle of each sequence, a second keyspace starts from a snapshot. At the end, Redis is restored from a backup.
+/// In the middle of each sequence, a second keyspace starts from a snapshot. At the end, Redis is restored from a
+/// backup.
 pub(crate) fn compare(protocol: Protocol) {
     let redis = Redis::start();
     let mut both = Both::new(&redis, protocol);

@@ -11,7 +11,7 @@ fn ask(client: &mut Client, line: &str) -> Value {
     client.ask(&line.split(' ').collect::<Vec<_>>())
 }
 
-/// Starts a cluster whose log has all commands, and connects to its leader.
+/// Starts a cluster, waits until its log version supports all commands, and connects to the leader.
 fn start(count: usize) -> (Cluster, Client) {
     let cluster = Cluster::start(count, &[]);
     wait_until("the log has switched", || {
@@ -31,7 +31,7 @@ fn await_blocked(cluster: &Cluster, count: usize) {
     });
 }
 
-/// Sends each text on a connection of its own, and waits until that is blocked.
+/// Sends each request on a new connection, and waits until the request is blocked.
 fn block<const N: usize>(cluster: &Cluster, texts: [&str; N]) -> [Client; N] {
     std::array::from_fn(|number| {
         let mut client = cluster.leaders_client();

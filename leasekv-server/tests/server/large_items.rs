@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, wait_until};
 
 /// The maximum length of a request and of a value, in bytes.
 const MOST_BYTES: usize = 16 << 20;
-/// Earlier releases divided a snapshot into parts of this length, possibly inside an item.
+/// The length at which older releases split a snapshot into parts, possibly inside an item.
 const CUT_BYTES: usize = 1 << 20;
 
 /// The tested lengths of strings, most of them near a limit.

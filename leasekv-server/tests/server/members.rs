@@ -56,7 +56,7 @@ fn a_follower_and_the_leader_are_replaced_while_they_run() {
     let leader = cluster.leader();
     for old in [(leader + 1) % 3, leader] {
         let new = cluster.join();
-        // The command knows only the member that it removes.
+        // `--at` names only the member that is being removed.
         let line = format!(
             "replace {} {} --at {}",
             old + 1,

@@ -1,4 +1,4 @@
-//! The steps of an operator who changes a cluster's members. A server's ID is its index plus one.
+//! Functions that change a cluster's membership as an operator would. A server's ID is its index plus one.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -86,7 +86,7 @@ impl Cluster {
         assert!(self.log(place).contains("was removed from its cluster"));
     }
 
-    /// Checks that exactly the running servers are members, that all vote, and that all have old and new writes.
+    /// Checks that the members are exactly the running servers, and that each is a voter with both old and new writes.
     pub(crate) fn assert_works(&self) {
         wait_until("the running servers are the voters", || {
             let list = self.member("list");

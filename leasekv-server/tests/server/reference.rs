@@ -1,4 +1,4 @@
-//! Holds the table of commands in `docs/server.md` against the server's own table.
+//! Checks the table of commands in `docs/server.md` against the server's own table.
 
 use std::collections::BTreeMap;
 use std::{env, fs};

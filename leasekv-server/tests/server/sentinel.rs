@@ -107,7 +107,7 @@ fn wait_for_leader(client: &mut Client) {
     });
 }
 
-/// Some clients would leave the present leader because of such a message.
+/// A spurious failover message would make some clients disconnect from the present leader.
 #[test]
 fn subscribed_clients_get_no_message_when_a_started_member_hears_of_the_leader() {
     let cluster = Cluster::start(3, &[]);

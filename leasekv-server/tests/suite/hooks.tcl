@@ -4,7 +4,7 @@
 namespace eval hooks {
     # The longest wait for a reply, in milliseconds.
     variable patience 20000
-    # The first error reply to the current test that says that the server lacks a command or a setting.
+    # The current test's first error reply about an unsupported command or setting.
     variable missing ""
     # The patterns of such replies.
     variable refusals {^ERR (unknown command|unknown subcommand|Unknown option or number of arguments for CONFIG SET)}
@@ -12,7 +12,7 @@ namespace eval hooks {
     variable failures 0
 }
 
-# Appends a line with fields between tabs to the file `results`.
+# Appends a line of tab-separated fields to the file `results`.
 proc hooks::record {args} {
     set file [open results a]
     puts $file [join [lmap field $args {regsub -all {[^ -~]} [string range $field 0 400] " "}] "\t"]

@@ -39,7 +39,7 @@ class Results:
     failed: list[str] = field(default_factory=list)
     # The missing command and the name of each excluded test.
     excluded: list[tuple[str, str]] = field(default_factory=list)
-    # Errors outside of tests, after which an unknown number of tests has not run.
+    # Errors outside of tests. Each one skips an unknown number of tests.
     aborts: list[str] = field(default_factory=list)
 
     def add(self, other: Results) -> None:

@@ -1,4 +1,4 @@
-// ioredis: transactions and a command of one's own.
+// ioredis: transactions and a custom command.
 
 const assert = require("node:assert");
 const { Cluster, Redis } = require("ioredis");

@@ -18,13 +18,13 @@ async def task(context: object, number: int) -> None:
 
 
 def add(number: int) -> None:
-    # arq takes a connection that is lost during its transaction for a conflict, and returns None.
+    # If the connection is lost during the transaction, arq assumes a conflict and returns None.
     if loop.run_until_complete(pool.enqueue_job("task", number)) is None:
         raise ConnectionError("the job may not have been added")
 
 
 def work() -> None:
-    # The job of a worker that has ended is free again 10 seconds after its timeout.
+    # If a worker exits, its job can run again 10 seconds after the job's timeout.
     Worker([task], redis_pool=pool, max_jobs=1, job_timeout=1, poll_delay=0.01).run()
 
 

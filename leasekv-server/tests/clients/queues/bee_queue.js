@@ -1,4 +1,4 @@
-// Bee-Queue. Its own client does not support Sentinel, so it gets one of ioredis.
+// Bee-Queue. Its default client does not support Sentinel, so ioredis is used.
 
 const Queue = require("bee-queue");
 const { buildCache } = require("bee-queue/lib/lua");
@@ -6,7 +6,7 @@ const ioredis = require("ioredis");
 const jobs = require("../jobs");
 const { viaSentinel } = require("../members");
 
-// Bee-Queue recognises a client only by this name of its class.
+// Bee-Queue recognises an ioredis client only if its class is named `Redis`.
 class Redis extends ioredis.Redis {}
 const redis = new Redis(viaSentinel);
 // Bee-Queue loads its scripts only at its start, and a new leader may lack some.

@@ -4,7 +4,7 @@ const Queue = require("bull");
 const jobs = require("../jobs");
 const { viaSentinel } = require("../members");
 
-// A job whose reply was lost returns to the queue when its lock has expired. Both defaults are 30 seconds.
+// If the reply to a fetch is lost, the job is requeued when its lock expires. Both settings default to 30 seconds.
 const settings = { lockDuration: 10_000, stalledInterval: 2000 };
 const queue = new Queue("example", { redis: viaSentinel, settings }).on("error", console.error);
 

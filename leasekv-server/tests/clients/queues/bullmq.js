@@ -5,7 +5,7 @@ const jobs = require("../jobs");
 const { viaSentinel: connection } = require("../members");
 
 const queue = new Queue("example", { connection }).on("error", console.error);
-// A job whose reply was lost returns to the queue when its lock has expired. Both defaults are 30 seconds.
+// If the reply to a fetch is lost, the job is requeued when its lock expires. Both settings default to 30 seconds.
 const recovery = { lockDuration: 10_000, stalledInterval: 500 };
 
 jobs.main(

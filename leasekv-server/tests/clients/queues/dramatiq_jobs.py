@@ -1,4 +1,4 @@
-"""Dramatiq. Jobs that a worker has fetched but not received return to the queue only after that worker has ended."""
+"""Dramatiq. If the reply to a worker's fetch is lost, the jobs are requeued only after that worker has exited."""
 
 import signal
 
@@ -7,7 +7,7 @@ import jobs
 from dramatiq.brokers.redis import RedisBroker
 from members import sentinel
 
-# The test does not wait for the defaults: a minute without a heartbeat, and a check in one of 1,000 requests.
+# Speed up recovery. By default, the heartbeat timeout is a minute, and is checked in one of 1,000 requests.
 recovery = {"heartbeat_timeout": 100, "maintenance_chance": 1_000_000} if jobs.IS_WORKER else {}
 broker = RedisBroker(client=sentinel.master_for("mymaster"), **recovery)
 dramatiq.set_broker(broker)
