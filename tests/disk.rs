@@ -14,7 +14,7 @@ use leasekv::disk::found::Found;
 use leasekv::disk::header::Whose;
 use leasekv::disk::inspect::inspect;
 use leasekv::disk::real::RealFiles;
-use leasekv::disk::{About, Batch, HardState, OpenError, Settings, Writer};
+use leasekv::disk::{About, Batch, HardState, Job, OpenError, Settings, Writer};
 use leasekv::id::Id;
 
 const WHOSE: Whose = Whose {
@@ -230,7 +230,7 @@ fn writes_until_it_is_killed() {
     loop {
         while last < told + 50 {
             last += 1;
-            writer.submit(last, entry(last)).expect("there is room");
+            writer.submit(last, vec![Job::Write(entry(last))]);
         }
         wakes.recv().expect("the writer lives");
         told = writer.progress().durable.max(told);
@@ -337,7 +337,7 @@ fn a_writer_that_is_dropped_lets_the_directory_go() {
     let writer = Writer::start(directory, move || {
         let _ = woken.send(());
     });
-    writer.submit(1, entry(1)).expect("there is room");
+    writer.submit(1, vec![Job::Write(entry(1))]);
     let minute = Duration::from_secs(60);
     wakes.recv_timeout(minute).expect("it wakes us");
     drop(writer);

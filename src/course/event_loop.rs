@@ -85,7 +85,7 @@ pub fn serve<M: Memory>(
             mailbox.send(&datagram, care, poll.registry());
         }
         // Store after sending, so that other replicas can start their work first.
-        memory.store(&mut replica)?;
+        memory.store(&mut replica);
         // Report the replica's state on stderr last, so that it delays nothing else.
         if let Some(teller) = &mut teller {
             teller.tell(&replica.view());

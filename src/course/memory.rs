@@ -13,13 +13,8 @@ pub trait Memory {
     /// If a write failed. No further writes can become durable then, so the replica has to end.
     fn durable(&mut self) -> io::Result<Option<u64>>;
 
-    /// Starts to store the replica's new writes. It is called after each step of the replica, and must not wait for
-    /// the disk.
-    ///
-    /// # Errors
-    ///
-    /// For the same reasons as [`durable`](Self::durable).
-    fn store(&mut self, replica: &mut Replica) -> io::Result<()>;
+    /// Starts to store the replica's new writes. It is called after each step of the replica.
+    fn store(&mut self, replica: &mut Replica);
 }
 
 /// Storage for a replica that keeps its state only in memory: nothing is stored.
@@ -31,7 +26,5 @@ impl Memory for InProcess {
         Ok(None)
     }
 
-    fn store(&mut self, _: &mut Replica) -> io::Result<()> {
-        Ok(())
-    }
+    fn store(&mut self, _: &mut Replica) {}
 }

@@ -56,4 +56,4 @@ pub use found::{About, Entry, Found};
 pub use header::Whose;
 pub use item::HardState;
 pub use settings::Settings;
-pub use writer::Writer;
+pub use writer::{Job, Writer};

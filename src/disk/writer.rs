@@ -1,7 +1,7 @@
-//! A thread that writes to the directory, so that the thread that serves clients never waits for the disk.
+//! A thread that writes to the directory, so that the thread that serves clients need not wait for the disk.
 //!
-//! Each batch of log data is handed over with a number. All batches that arrive while the disk is busy are written
-//! together and synced once. Then a callback is called, and [`Writer::progress`] tells which batches are durable. The
+//! Jobs are submitted with a number. All batches that arrive while the disk is busy are written together and synced
+//! once. Then a callback is called, and [`Writer::progress`] has the number through which the jobs are durable. The
 //! thread also produces the pieces of snapshots, and writes some of them between two syncs of the log. The first failed
 //! write or sync ends the thread.
 
@@ -17,8 +17,9 @@ use super::errors::Failure;
 use super::files::Files;
 use super::found::About;
 
-/// The maximum total length of the batches that wait for the disk, in bytes.
-pub const MAX_WAITING_BYTES: usize = 64 << 20;
+/// The total length of waiting batches at which [`Writer::submit`] blocks, in bytes. A replica whose disk is that far
+/// behind pauses instead of filling the memory. If the pause is long, the other replicas regard it as failed.
+pub const MAX_WAITING_BYTES: usize = 256 << 20;
 /// The maximum total length of the batches that are written together, in bytes. Only a single batch may be longer.
 const MAX_TOGETHER_BYTES: usize = 16 << 20;
 /// The number of snapshot bytes that are written between two syncs of the log. Writing them takes about as long as a
@@ -38,12 +39,14 @@ impl<T: Iterator<Item = Vec<u8>> + Debug + Send> Pieces for T {}
 pub struct Writer {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
+    /// The last number that `newly_durable` has returned.
+    reported: u64,
 }
 
 /// A writer's progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The number of the last durable batch. All earlier ones are durable as well.
+    /// The number through which all submitted jobs are durable.
     pub durable: u64,
     /// The log index of the last snapshot that this writer has made durable, or `None` if there is none.
     pub snapshot: Option<u64>,
@@ -55,26 +58,19 @@ pub struct Progress {
     pub syncs: u64,
 }
 
-/// The reason why the writer did not accept a batch.
-#[derive(Debug)]
-pub enum Refused<T> {
-    /// Too much data waits for the disk. Contains the rejected value, which can be handed over again after the next
-    /// callback.
-    Full(T),
-    /// The writer has failed, and nothing more is written.
-    Failed(Failure),
-}
-
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
     /// Signalled when a job was handed over, or the writer is to end.
     news: Condvar,
+    /// Signalled when jobs are taken from a full queue, or the writer has failed.
+    room: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    jobs: VecDeque<Job>,
+    /// The waiting jobs, each with the number through which all are durable after it.
+    jobs: VecDeque<(u64, Job)>,
     /// The total length of the waiting batches, in bytes.
     bytes: usize,
     /// The next snapshot to write that compacts the log, if any.
@@ -86,11 +82,22 @@ struct State {
 
 /// A job for the writing thread. Jobs are done in the order in which they were handed over.
 #[derive(Debug)]
-enum Job {
-    Write(u64, Batch),
+pub enum Job {
+    /// Make a batch durable.
+    Write(Batch),
+    /// Raise the format version of the directory. Programs that do not know this version then refuse the directory.
     RaiseFormat(u32),
     /// Write a snapshot that replaces everything written before.
     Replace(About, Box<dyn Pieces>),
+}
+
+impl Job {
+    fn bytes(&self) -> usize {
+        match self {
+            Job::Write(batch) => batch.bytes(),
+            Job::RaiseFormat(_) | Job::Replace(..) => 0,
+        }
+    }
 }
 
 /// A snapshot that compacts the log. It is written in pieces, between the batches.
@@ -135,41 +142,42 @@ impl Writer {
         };
         let thread = thread::Builder::new().name("disk".to_owned()).spawn(run);
         let thread = Some(thread.expect("a thread can be started"));
-        Writer { shared, thread }
+        Writer {
+            shared,
+            thread,
+            reported: 0,
+        }
     }
 
-    /// Passes a batch to the writing thread, which makes it durable.
-    ///
-    /// # Errors
-    ///
-    /// If more than [`MAX_WAITING_BYTES`] are waiting, or the writer has failed.
+    /// Passes jobs to the writing thread, which reports `number` as durable once all of them are done. Blocks while
+    /// [`MAX_WAITING_BYTES`] are waiting. After a failure, the jobs are dropped.
     ///
     /// # Panics
     ///
-    /// If the number is not higher than all earlier ones, or the batch is longer than [`Batch::MAX_BYTES`].
-    pub fn submit(&self, number: u64, batch: Batch) -> Result<(), Refused<Batch>> {
-        let bytes = batch.bytes();
-        assert!(bytes <= Batch::MAX_BYTES, "a batch of {bytes} bytes");
-        let mut state = self.shared.state();
-        if let Some(failure) = &state.progress.failure {
-            return Err(Refused::Failed(failure.clone()));
+    /// If the number is not higher than all earlier ones, the last job is no batch, or a batch is longer than
+    /// [`Batch::MAX_BYTES`].
+    pub fn submit(&self, number: u64, jobs: Vec<Job>) {
+        assert!(matches!(jobs.last(), Some(Job::Write(_))));
+        assert!(jobs.iter().all(|job| job.bytes() <= Batch::MAX_BYTES));
+        let is_full =
+            |it: &mut State| it.bytes >= MAX_WAITING_BYTES && it.progress.failure.is_none();
+        let state = self.shared.room.wait_while(self.shared.state(), is_full);
+        let mut state = state.expect("nobody panics while having it");
+        if state.progress.failure.is_some() {
+            return;
         }
-        let last = state.last_number;
-        assert!(number > last, "batch {number} comes after batch {last}");
-        if state.bytes > 0 && state.bytes + bytes > MAX_WAITING_BYTES {
-            return Err(Refused::Full(batch));
+        let before = std::mem::replace(&mut state.last_number, number);
+        assert!(number > before, "number {number} comes after {before}");
+        let last = jobs.len() - 1;
+        for (at, job) in jobs.into_iter().enumerate() {
+            if matches!(job, Job::Replace(..)) {
+                state.copy = None;
+            }
+            state.bytes += job.bytes();
+            state
+                .jobs
+                .push_back((if at == last { number } else { before }, job));
         }
-        state.last_number = number;
-        state.bytes += bytes;
-        state.jobs.push_back(Job::Write(number, batch));
-        self.shared.tell_news(state);
-        Ok(())
-    }
-
-    /// Raises the format version of the directory before any batch that is handed over later is written.
-    pub fn raise_format(&self, format: u32) {
-        let mut state = self.shared.state();
-        state.jobs.push_back(Job::RaiseFormat(format));
         self.shared.tell_news(state);
     }
 
@@ -186,12 +194,17 @@ impl Writer {
         self.shared.tell_news(state);
     }
 
-    /// Hands over a snapshot that replaces all batches handed over before.
-    pub fn replace(&self, about: About, pieces: Box<dyn Pieces>) {
-        let mut state = self.shared.state();
-        state.copy = None;
-        state.jobs.push_back(Job::Replace(about, pieces));
-        self.shared.tell_news(state);
+    /// The number through which all jobs are durable, if it has changed since the last call.
+    ///
+    /// # Errors
+    ///
+    /// If a failure has ended the thread. Jobs that were not reported as durable before may then be lost.
+    pub fn newly_durable(&mut self) -> Result<Option<u64>, Failure> {
+        let progress = self.progress();
+        let is_new = std::mem::replace(&mut self.reported, progress.durable) < progress.durable;
+        progress
+            .failure
+            .map_or(Ok(is_new.then_some(progress.durable)), Err)
     }
 
     /// The writer's present progress.
@@ -250,7 +263,7 @@ struct Turn {
     /// A snapshot that replaces the log, if any. It is written before the batches.
     snapshot: Option<(About, Box<dyn Pieces>)>,
     batches: Vec<Batch>,
-    /// The number of the last batch.
+    /// The number through which all jobs are durable after these.
     number: u64,
     /// The total length of the batches, in bytes.
     bytes: usize,
@@ -258,31 +271,24 @@ struct Turn {
     copy: Option<Copy>,
 }
 
+impl Turn {
+    fn has_room_for(&self, job: &Job) -> bool {
+        self.batches.is_empty()
+            || matches!(job, Job::Write(_)) && self.bytes + job.bytes() <= MAX_TOGETHER_BYTES
+    }
+}
+
 impl State {
     /// Takes the jobs for the next iteration from the queue.
     fn next(&mut self) -> Turn {
         let mut turn = Turn::default();
-        while let Some(job) = self.jobs.pop_front() {
+        while let Some((number, job)) = self.jobs.pop_front_if(|(_, job)| turn.has_room_for(job)) {
+            turn.bytes += job.bytes();
+            turn.number = number;
             match job {
-                Job::Write(_, ref batch)
-                    if turn.bytes > 0 && turn.bytes + batch.bytes() > MAX_TOGETHER_BYTES =>
-                {
-                    self.jobs.push_front(job);
-                    break;
-                }
-                Job::Write(number, batch) => {
-                    turn.bytes += batch.bytes();
-                    turn.number = number;
-                    turn.batches.push(batch);
-                }
-                Job::RaiseFormat(format) if turn.batches.is_empty() => turn.format = Some(format),
-                Job::Replace(about, pieces) if turn.batches.is_empty() => {
-                    turn.snapshot = Some((about, pieces));
-                }
-                Job::RaiseFormat(_) | Job::Replace(..) => {
-                    self.jobs.push_front(job);
-                    break;
-                }
+                Job::Write(batch) => turn.batches.push(batch),
+                Job::RaiseFormat(format) => turn.format = Some(format),
+                Job::Replace(about, pieces) => turn.snapshot = Some((about, pieces)),
             }
         }
         self.bytes -= turn.bytes;
@@ -320,6 +326,9 @@ impl<W: Fn()> End<W> {
                 return None;
             }
             if state.has_jobs() || is_busy {
+                if state.bytes >= MAX_WAITING_BYTES {
+                    self.shared.room.notify_all();
+                }
                 return Some(state.next());
             }
             let woken = self.shared.news.wait(state);
@@ -403,5 +412,6 @@ impl<W: Fn()> End<W> {
 
     fn fail(&self, failure: Failure) {
         self.tell(|progress| progress.failure = Some(failure));
+        self.shared.room.notify_all();
     }
 }

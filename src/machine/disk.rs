@@ -15,9 +15,9 @@ use crate::consensus::image::Image;
 use crate::consensus::snapshot::Snapshot;
 use crate::consensus::{Members, Restored, Write};
 use crate::disk::simulated::{Faults, SimulatedDisk};
-use crate::disk::{Batch, Beside, Directory, Failure, OpenError, Settings, Whose};
+use crate::disk::{About, Batch, Beside, Directory, Failure, Job, OpenError, Settings, Whose};
 use crate::stored::codec::Recorded;
-use crate::stored::jobs::{self, Job, Pieces};
+use crate::stored::jobs;
 use crate::stored::opening::{self, Memory, Rebuilt, Starting};
 
 type Millis = std::ops::RangeInclusive<f64>;
@@ -263,33 +263,34 @@ impl<C: Recorded> Disk<C> {
         let directory = self.directory.as_mut().expect("its replica runs");
         let mut batches: Vec<Batch> = Vec::new();
         for work in works {
-            match work {
-                Work::Write(write, beside) => {
-                    for job in jobs::jobs(write, beside) {
-                        match job {
-                            Job::Write(batch) => batches.push(batch),
-                            Job::Replace(snapshot) => {
-                                write_all(directory, &mut batches)?;
-                                copy(directory, &snapshot, Beside::Nothing)?;
-                            }
-                            Job::RaiseFormat(_) => unreachable!("it is no part of a write"),
-                        }
-                    }
-                }
+            let jobs = match work {
+                Work::Write(write, beside) => jobs::jobs(write, beside),
+                Work::Keep(values) => values
+                    .iter()
+                    .map(|(number, value)| jobs::keep(*number, value))
+                    .collect(),
+                Work::Raise(format) => vec![Job::RaiseFormat(*format)],
                 Work::Copy(snapshot) => {
                     write_all(directory, &mut batches)?;
-                    copy(directory, snapshot, Beside::EntriesBehind)?;
+                    copy(
+                        directory,
+                        &jobs::about(snapshot),
+                        jobs::pieces(snapshot),
+                        Beside::EntriesBehind,
+                    )?;
+                    continue;
                 }
-                Work::Keep(values) => {
-                    let mut batch = Batch::new();
-                    for (number, value) in values {
-                        batch.keep(*number, value);
-                    }
-                    batches.push(batch);
-                }
-                Work::Raise(format) => {
+            };
+            for job in jobs {
+                if !matches!(job, Job::Write(_)) {
                     write_all(directory, &mut batches)?;
-                    directory.raise_format(*format)?;
+                }
+                match job {
+                    Job::Write(batch) => batches.push(batch),
+                    Job::Replace(about, pieces) => {
+                        copy(directory, &about, pieces, Beside::Nothing)?
+                    }
+                    Job::RaiseFormat(format) => directory.raise_format(format)?,
                 }
             }
         }
@@ -455,11 +456,12 @@ fn write_all(
 
 fn copy(
     directory: &mut Directory<SimulatedDisk>,
-    snapshot: &Snapshot,
+    about: &About,
+    pieces: impl Iterator<Item = Vec<u8>>,
     beside: Beside,
 ) -> Result<(), Failure> {
-    directory.begin_snapshot(&jobs::about(snapshot))?;
-    for piece in Pieces::of(snapshot) {
+    directory.begin_snapshot(about)?;
+    for piece in pieces {
         directory.add_piece(&piece)?;
     }
     directory.finish_snapshot(beside)

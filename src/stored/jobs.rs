@@ -3,14 +3,17 @@
 use std::sync::Arc;
 
 use super::codec::{self, Recorded};
-use crate::consensus::snapshot::{Snapshot, State};
+use crate::consensus::snapshot::Snapshot;
 use crate::consensus::{HardState, Write};
-use crate::disk::{About, Batch, HardState as StoredState};
+use crate::disk::writer::Pieces;
+use crate::disk::{About, Batch, HardState as StoredState, Job};
 
 /// The key (see `Batch::keep`) for the peers' incarnations and the `is_newcomer` flag.
 pub(super) const OTHERS: u8 = 1;
 /// The key (see `Batch::keep`) for the data that the caller attaches to each write, such as the commit index.
 pub(super) const BESIDE: u8 = 2;
+/// The lowest number under which the caller can [`keep`] a value.
+pub const FIRST_KEPT: u8 = 3;
 
 /// The maximum length of a batch, in bytes. A longer write is split into several batches, of which the last ones may be
 /// missing after a crash.
@@ -19,17 +22,6 @@ const MAX_BATCH_BYTES: usize = 4 << 20;
 const USUAL_BYTES: usize = 256;
 /// The approximate length of a snapshot's piece, in bytes. Only a piece with a single long item is longer.
 const PIECE_BYTES: usize = 128 << 10;
-
-/// A job for the disk.
-#[derive(Debug)]
-pub enum Job {
-    /// Make a batch durable.
-    Write(Batch),
-    /// Make a snapshot durable. It replaces everything that was written before.
-    Replace(Snapshot),
-    /// Raise the format version of the directory.
-    RaiseFormat(u32),
-}
 
 /// The jobs for a write and the caller's data that is stored with it (`beside`). The last job is always a batch: once
 /// it is durable, the whole write is.
@@ -42,7 +34,8 @@ pub fn jobs<C: Recorded>(write: &Write<C>, beside: &[u8]) -> Vec<Job> {
         entries,
         hard_state,
     } = write;
-    let mut jobs: Vec<Job> = snapshot.iter().cloned().map(Job::Replace).collect();
+    let replace = |snapshot| Job::Replace(about(snapshot), pieces(snapshot));
+    let mut jobs: Vec<Job> = snapshot.iter().map(replace).collect();
     let mut batch = Batch::new();
     if let Some(index) = truncate_after {
         batch.truncate_after(index.0);
@@ -64,6 +57,18 @@ pub fn jobs<C: Recorded>(write: &Write<C>, beside: &[u8]) -> Vec<Job> {
     jobs
 }
 
+/// The job that stores a value besides the state of consensus. It replaces the previous value with the same number.
+///
+/// # Panics
+///
+/// If the number is below [`FIRST_KEPT`], or the value is longer than [`Batch::MAX_KEPT_BYTES`].
+pub fn keep(number: u8, bytes: &[u8]) -> Job {
+    assert!(number >= FIRST_KEPT, "{number} is reserved for consensus");
+    let mut batch = Batch::new();
+    batch.keep(number, bytes);
+    Job::Write(batch)
+}
+
 fn stored_state(state: &HardState) -> StoredState {
     StoredState {
         term: state.term.0,
@@ -83,32 +88,11 @@ pub fn about(snapshot: &Snapshot) -> About {
 }
 
 /// The pieces of a snapshot, each produced when it is requested. An item is never split between two pieces.
-#[derive(Debug)]
-pub struct Pieces {
-    state: Arc<dyn State>,
-    /// The number of items that have been returned.
-    done: u64,
-}
-
-impl Pieces {
-    /// Creates an iterator over the pieces of a snapshot.
-    pub fn of(snapshot: &Snapshot) -> Pieces {
-        Pieces {
-            state: Arc::clone(&snapshot.state),
-            done: 0,
-        }
-    }
-}
-
-impl Iterator for Pieces {
-    type Item = Vec<u8>;
-
-    fn next(&mut self) -> Option<Vec<u8>> {
-        if self.done >= self.state.items() {
-            return None;
-        }
-        let (items, end) = self.state.part(self.done, PIECE_BYTES);
-        self.done = end;
+pub fn pieces(snapshot: &Snapshot) -> Box<dyn Pieces> {
+    let (state, mut done) = (Arc::clone(&snapshot.state), 0);
+    Box::new(std::iter::from_fn(move || {
+        let (items, end) = (done < state.items()).then(|| state.part(done, PIECE_BYTES))?;
+        done = end;
         Some(items)
-    }
+    }))
 }

@@ -8,13 +8,9 @@
 //! | [`codec`] | encodes the state of consensus as bytes |
 //! | [`jobs`] | translates a write into jobs for the disk |
 //! | [`opening`] | reads a directory when a replica starts |
-//! | [`keeper`] | hands jobs and snapshots to the writer thread |
 //! | [`replicas`] | applies all this to the commands and the store of `kv` |
 
 pub mod codec;
 pub mod jobs;
-pub mod keeper;
 pub mod opening;
 pub mod replicas;
-
-pub use keeper::{Keeper, Ticket};

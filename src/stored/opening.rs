@@ -9,8 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::codec::{self, Recorded};
-use super::jobs::{BESIDE, OTHERS};
-use super::keeper::{FIRST_KEPT, Keeper};
+use super::jobs::{BESIDE, FIRST_KEPT, OTHERS};
 use crate::consensus::snapshot::{Snapshot, State};
 use crate::consensus::spans::{MAX_SPANS, Spans};
 use crate::consensus::{
@@ -25,21 +24,12 @@ use crate::id::Id;
 /// these entries can still get them from another one's log, without a snapshot.
 pub const LOG_BYTES: usize = 16 << 20;
 
-/// An open replica directory.
-#[derive(Debug)]
-pub struct Opened<C, S> {
-    /// The [`Keeper`] that stores all further changes.
-    pub keeper: Keeper,
-    /// The recovered contents.
-    pub contents: Contents<C, S>,
-}
-
 /// The recovered contents of a directory.
 #[derive(Debug)]
 pub struct Contents<C, S> {
     /// The replica's state; `None` if no state of consensus was stored yet.
     pub memory: Option<Memory<C, S>>,
-    /// The latest values that were stored with [`Keeper::keep`], by their numbers.
+    /// The latest values that were stored with [`keep`](super::jobs::keep), by their numbers.
     pub kept: BTreeMap<u8, Vec<u8>>,
     /// The unfinished end of the log that was cut off after a crash.
     pub torn: Option<TornTail>,
@@ -111,13 +101,13 @@ pub fn open<C: Recorded, S: Rebuilt<C>>(
     path: &Path,
     starting: Starting<S>,
     wake: impl Fn() + Send + 'static,
-) -> Result<Opened<C, S>, String> {
+) -> Result<(Writer, Contents<C, S>), String> {
     let files = RealFiles::lock(path).map_err(|error| error.to_string())?;
     let (directory, contents) = read(files, Settings::default(), starting)?;
-    Ok(Opened {
-        keeper: Keeper::new(Writer::start(directory, wake)),
-        contents,
-    })
+    if let Some(torn) = &contents.torn {
+        log::info!("a crash had left something unfinished, which is cut off: {torn}");
+    }
+    Ok((Writer::start(directory, wake), contents))
 }
 
 /// Like [`open`], but with any implementation of [`Files`], and without starting a thread.

@@ -7,16 +7,15 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::codec::{self, Recorded};
-use super::jobs::{Job, jobs};
-use super::keeper::Keeper;
+use super::jobs::{about, jobs, pieces};
 use super::opening::{self, LOG_BYTES, Memory, Rebuilt, Starting};
 use crate::consensus::snapshot::State;
 use crate::consensus::{Index, Members};
-use crate::disk::TornTail;
+use crate::disk::{Job, Writer};
 use crate::id::Id;
 use crate::kv::store::Store;
 use crate::kv::{Command, Put, TakeOver};
-use crate::replica::{Options, Restored, Write};
+use crate::replica::{Options, Replica, Restored, Write};
 
 /// A command as it is stored. New variants must be added at the end.
 #[derive(Debug, Serialize, Deserialize)]
@@ -109,15 +108,19 @@ pub fn jobs_of(write: &Write) -> Vec<Job> {
     jobs(&write.consensus, &codec::write_index(write.settled))
 }
 
-/// An open replica directory.
-#[derive(Debug)]
-pub struct Opened {
-    /// The [`Keeper`] that stores all further changes.
-    pub keeper: Keeper,
-    /// The state of the replica that used the directory before; `None` if no state was stored yet.
-    pub memory: Option<Restored>,
-    /// The unfinished end of the log that was cut off after a crash.
-    pub torn: Option<TornTail>,
+/// Passes a replica's new write to the writer, and its new snapshot unless another one is being written. Returns
+/// whether it has passed a snapshot.
+pub fn store(replica: &mut Replica, writer: &Writer) -> bool {
+    if let Some(write) = replica.writes() {
+        writer.submit(write.consensus.number, jobs_of(&write));
+    }
+    if !writer.progress().is_copying
+        && let Some(snapshot) = replica.snapshot_to_store()
+    {
+        writer.copy(about(&snapshot), pieces(&snapshot));
+        return true;
+    }
+    false
 }
 
 /// Opens or creates a replica's directory: see [`opening::open`].
@@ -131,20 +134,19 @@ pub fn open(
     peers: &[Id],
     options: &Options,
     wake: impl Fn() + Send + 'static,
-) -> Result<Opened, String> {
+) -> Result<(Writer, Option<Restored>), String> {
     let starting = Starting {
         whose: opening::whose(id, peers),
         members: Members::new(id, peers),
         store: empty_store(options),
         log_bytes: LOG_BYTES,
     };
-    let opened = opening::open(path, starting, wake)?;
-    let memory = opened.contents.memory.map(restored).transpose();
-    Ok(Opened {
-        keeper: opened.keeper,
-        memory: memory.map_err(|problem| format!("{}: {problem}", path.display()))?,
-        torn: opened.contents.torn,
-    })
+    let (writer, contents) = opening::open(path, starting, wake)?;
+    let memory = contents.memory.map(restored).transpose();
+    Ok((
+        writer,
+        memory.map_err(|problem| format!("{}: {problem}", path.display()))?,
+    ))
 }
 
 /// An empty store for a new replica.

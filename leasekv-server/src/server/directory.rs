@@ -9,9 +9,8 @@ use log::info;
 use super::identity::Identity;
 use crate::member::{Batch, Member, Memory};
 use leasekv::consensus::{Time, Write};
-use leasekv::disk::Failure;
-use leasekv::stored::opening;
-use leasekv::stored::{Keeper, codec, jobs};
+use leasekv::disk::{Failure, Job, Writer};
+use leasekv::stored::{codec, jobs, opening};
 
 /// A new snapshot is stored when the data on disk (snapshot and log) exceeds the size of the keyspace by at least this
 /// many bytes, and by at least 75%. A lower threshold means more snapshot writes; a higher one, slower starts.
@@ -19,15 +18,22 @@ const MIN_EXCESS_BYTES: usize = 64 << 20;
 /// Replaces [`MIN_EXCESS_BYTES`] while the disk is short of space. The relative threshold is then 12.5%.
 const SHORT_EXCESS_BYTES: usize = 4 << 20;
 
+/// The sequence number of jobs that were passed to the disk thread together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket(u64);
+
 /// A member's open data directory.
 #[derive(Debug)]
 pub struct Directory {
-    /// The thread that writes to the disk.
-    pub keeper: Keeper,
+    writer: Writer,
+    /// The number under which the last jobs were submitted to the writer.
+    submitted: Ticket,
+    /// The format version to which the directory was last raised.
+    format: u32,
     /// Values that were stored in addition to the member's state before this start, by their numbers.
     pub kept: BTreeMap<u8, Vec<u8>>,
-    /// Writes that are not durable yet: for each, its number and the time at which it was passed to the disk thread.
-    under_way: VecDeque<(u64, Time)>,
+    /// The writes of consensus that are not durable yet: for each, its ticket, its number and the time of submission.
+    under_way: VecDeque<(Ticket, u64, Time)>,
     /// The durations of the writes that have become durable. The event loop moves them to the metrics.
     pub synced: Vec<Duration>,
     /// The approximate length of the stored snapshot and the log after it.
@@ -48,13 +54,11 @@ impl Directory {
         identity: &Identity,
         wake: impl Fn() + Send + 'static,
     ) -> Result<(Directory, Option<Memory>), String> {
-        let opened = opening::open(path, identity.starting(), wake)?;
-        let contents = opened.contents;
-        if let Some(torn) = contents.torn {
-            info!("a crash had left something unfinished, which is cut off: {torn}");
-        }
+        let (writer, contents) = opening::open(path, identity.starting(), wake)?;
         let directory = Directory {
-            keeper: opened.keeper,
+            writer,
+            submitted: Ticket(0),
+            format: 0,
             kept: contents.kept,
             under_way: VecDeque::new(),
             synced: Vec::new(),
@@ -70,46 +74,60 @@ impl Directory {
     ///
     /// If the disk has failed.
     pub fn durable(&mut self, now: Time) -> Result<Option<u64>, Failure> {
-        let number = self.keeper.durable()?;
-        while let Some((_, since)) = self
+        let durable = self.writer.newly_durable()?.map(Ticket);
+        let mut last = None;
+        while let Some((_, number, since)) = self
             .under_way
-            .pop_front_if(|(write, _)| Some(*write) <= number)
+            .pop_front_if(|(ticket, ..)| Some(*ticket) <= durable)
         {
             self.synced.push(now.since(since));
+            last = Some(number);
         }
-        Ok(number)
+        Ok(last)
+    }
+
+    /// Passes jobs to the disk thread.
+    pub fn submit(&mut self, jobs: Vec<Job>) -> Ticket {
+        self.submitted.0 += 1;
+        self.writer.submit(self.submitted.0, jobs);
+        self.submitted
+    }
+
+    /// Whether the jobs with this ticket, and all earlier ones, are durable.
+    pub fn is_durable(&self, ticket: Ticket) -> bool {
+        self.writer.progress().durable >= ticket.0
     }
 
     /// Passes the member's new entries, votes and snapshots to the disk thread.
-    ///
-    /// # Errors
-    ///
-    /// If the disk has failed.
-    pub fn store(&mut self, member: &mut Member, now: Time) -> Result<(), Failure> {
+    pub fn store(&mut self, member: &mut Member, now: Time) {
         let keys = member.keyspace().bytes();
         if let Some(write) = member.writes() {
-            self.keeper.raise_format(member.disk_format());
-            self.under_way.push_back((write.number, now));
             if write.snapshot.is_some() {
                 self.stored_bytes = keys;
             }
             self.stored_bytes += log_bytes(&write);
             let commit = codec::write_index(member.consensus().log().commit());
-            self.keeper.write(write.number, jobs::jobs(&write, &commit));
+            let mut jobs = jobs::jobs(&write, &commit);
+            if member.disk_format() > self.format {
+                self.format = member.disk_format();
+                jobs.insert(0, Job::RaiseFormat(self.format));
+            }
+            let ticket = self.submit(jobs);
+            self.under_way.push_back((ticket, write.number, now));
         }
         let excess = match self.is_short {
             true => SHORT_EXCESS_BYTES.max(keys / 8),
             false => MIN_EXCESS_BYTES.max(keys / 4 * 3),
         };
         if self.stored_bytes > keys + excess
-            && self.keeper.has_time()
+            && !self.writer.progress().is_copying
             && let Some(snapshot) = member.take_snapshot()
         {
             info!("storing a snapshot through {}", snapshot.last);
-            self.keeper.copy(&snapshot);
+            self.writer
+                .copy(jobs::about(&snapshot), jobs::pieces(&snapshot));
             self.stored_bytes = keys;
         }
-        self.keeper.go_on()
     }
 
     /// The number of writes that are not durable yet.

@@ -219,7 +219,7 @@ impl Server {
             // clients whose writes are not committed yet are waiting for both.
             let now = self.shared.node.now();
             self.links.go_on(now, &mut self.shared.node.peers);
-            self.shared.node.store()?;
+            self.shared.node.store();
             let is_replaced = self.shared.node.is_replaced();
             self.answer(is_replaced);
             if is_replaced {

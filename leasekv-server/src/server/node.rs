@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use log::{info, warn};
 
-use super::directory::Directory;
+use super::directory::{Directory, Ticket};
 use super::frames::Frame;
 use super::identity::Identity;
 use super::links::Links;
@@ -19,7 +19,7 @@ use leasekv::consensus::message::Body;
 use leasekv::consensus::{LogId, Message, Term, Time};
 use leasekv::disk::Failure;
 use leasekv::id::Id;
-use leasekv::stored::Ticket;
+use leasekv::stored::jobs;
 
 /// The time without a leader after which new requests are refused immediately.
 const HELD_FOR: Duration = Duration::from_secs(5);
@@ -121,13 +121,13 @@ impl Node {
         };
         node.peers.begin(rand::random());
         let failed = |failure: Failure| failure.to_string();
-        node.store().map_err(failed)?;
+        node.store();
         let ticket = node.storing_peers.expect("a start is to be kept");
-        while !node.directory.keeper.is_durable(ticket) {
+        while !node.directory.is_durable(ticket) {
             // The disk thread also calls `wake` if it fails, so this does not wait forever.
             let _ = wakes.recv();
             node.step().map_err(failed)?;
-            node.store().map_err(failed)?;
+            node.store();
         }
         node.step().map_err(failed)?;
         Ok(node)
@@ -168,7 +168,7 @@ impl Node {
             self.member.durable(now, number);
         }
         let ticket = self.storing_peers;
-        if ticket.is_some_and(|ticket| self.directory.keeper.is_durable(ticket)) {
+        if ticket.is_some_and(|ticket| self.directory.is_durable(ticket)) {
             self.storing_peers = None;
             self.peers.note_durable(now);
         }
@@ -248,11 +248,7 @@ impl Node {
     }
 
     /// Passes new data to the disk thread. Must be called after each [`step`](Self::step).
-    ///
-    /// # Errors
-    ///
-    /// If the disk has failed.
-    pub fn store(&mut self) -> Result<(), Failure> {
+    pub fn store(&mut self) {
         let now = self.now();
         let consensus = self.member.consensus();
         let written = (
@@ -264,9 +260,9 @@ impl Node {
             self.peers.note_write();
         }
         for (number, bytes) in self.peers.to_keep(now) {
-            self.storing_peers = Some(self.directory.keeper.keep(number, &bytes));
+            self.storing_peers = Some(self.directory.submit(vec![jobs::keep(number, &bytes)]));
         }
-        self.directory.store(&mut self.member, now)
+        self.directory.store(&mut self.member, now);
     }
 
     /// Whether there is a leader that can reach a majority, as far as this member can tell.

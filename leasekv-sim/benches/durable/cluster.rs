@@ -7,10 +7,11 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
 use leasekv::consensus::{Storage, Time};
+use leasekv::disk::Writer;
 use leasekv::id::Id;
 use leasekv::kv::{Operation, Request};
 use leasekv::replica::{Input, Letter, Options, Output, Replica};
-use leasekv::stored::{Keeper, replicas};
+use leasekv::stored::replicas;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The total length of a put's key and value, in bytes.
@@ -39,7 +40,7 @@ pub(crate) struct Cluster {
 
 struct Member {
     replica: Replica,
-    keeper: Option<Keeper>,
+    writer: Option<Writer>,
 }
 
 impl Cluster {
@@ -53,18 +54,18 @@ impl Cluster {
         let (waker, woken) = mpsc::channel();
         let member = |id: Id| {
             let peers: Vec<Id> = ids.into_iter().filter(|&peer| peer != id).collect();
-            let keeper = place.map(|place| {
+            let writer = place.map(|place| {
                 let (path, waker) = (place.join(id.to_string()), waker.clone());
                 let wake = move || {
                     // Ignore an error: at the end of a measurement, the receiver is gone.
                     let _ = waker.send(usize::from(id.0));
                 };
                 let opened = replicas::open(&path, id, &peers, &options, wake);
-                opened.expect("an empty directory").keeper
+                opened.expect("an empty directory").0
             });
             let seed = u64::from(id.0);
             let replica = Replica::new(id, &peers, options.clone(), seed, Time::ZERO);
-            Member { replica, keeper }
+            Member { replica, writer }
         };
         let mut cluster = Cluster {
             members: ids.into_iter().map(member).collect(),
@@ -93,7 +94,12 @@ impl Cluster {
     /// Returns the number of syncs of the leader's log.
     pub(crate) fn syncs(&self) -> u64 {
         let leader = &self.members[self.leader().expect("a leader")];
-        leader.keeper.as_ref().expect("it has a disk").syncs()
+        leader
+            .writer
+            .as_ref()
+            .expect("it has a disk")
+            .progress()
+            .syncs
     }
 
     /// Whether a replica has committed less than the leader.
@@ -146,7 +152,7 @@ impl Cluster {
         if !has_rested {
             return;
         }
-        let has_disks = self.members[0].keeper.is_some();
+        let has_disks = self.members[0].writer.is_some();
         if has_disks && let Ok(index) = self.woken.recv_timeout(TICK) {
             self.step(index, []);
         }
@@ -161,12 +167,12 @@ impl Cluster {
     /// Executes one iteration of a replica's event loop, without sockets.
     fn step(&mut self, index: usize, inputs: impl IntoIterator<Item = Input>) {
         let began = self.steps.is_some().then(processor_time);
-        let Member { replica, keeper } = &mut self.members[index];
+        let Member { replica, writer } = &mut self.members[index];
         for input in inputs {
             replica.receive(self.now, input);
         }
-        if let Some(keeper) = keeper
-            && let Some(number) = keeper.durable().expect("the disk works")
+        if let Some(writer) = writer
+            && let Some(number) = writer.newly_durable().expect("the disk works")
         {
             replica.receive(self.now, Input::Durable(number));
         }
@@ -177,17 +183,11 @@ impl Cluster {
                 Output::Answer(_) => self.answered += 1,
             }
         }
-        if let Some(keeper) = keeper {
-            if let Some(write) = replica.writes() {
-                keeper.write(write.consensus.number, replicas::jobs_of(&write));
-            }
-            if keeper.has_time()
-                && let Some(snapshot) = replica.snapshot_to_store()
-            {
-                self.snapshots += 1;
-                keeper.copy(&snapshot);
-            }
-            keeper.go_on().expect("the disk works");
+        if writer
+            .as_ref()
+            .is_some_and(|writer| replicas::store(replica, writer))
+        {
+            self.snapshots += 1;
         }
         if let (Some(steps), Some(began)) = (&mut self.steps, began) {
             steps.push(processor_time() - began);

@@ -17,7 +17,7 @@ use leasekv::id::Id;
 use leasekv::kv::store::Store;
 use leasekv::kv::{Command, Put};
 use leasekv::replica::{Options, Replica, Write};
-use leasekv::stored::{Keeper, opening, replicas};
+use leasekv::stored::{opening, replicas};
 
 use crate::cluster::{PUT_BYTES, processor_time};
 use crate::quantile;
@@ -97,7 +97,7 @@ fn write(path: &Path) -> u64 {
         // Ignore an error: at the end of the measurement, the receiver is gone.
         let _ = woken.send(());
     };
-    let mut keeper = Keeper::new(Writer::start(directory, wake));
+    let mut writer = Writer::start(directory, wake);
     let mut store = Store::new(1_024);
     (1..=KEYS).for_each(|number| {
         store.apply(&put(number));
@@ -136,11 +136,9 @@ fn write(path: &Path) -> u64 {
     let mut entries = 0;
     loop {
         let number = write.consensus.number;
-        keeper.write(number, replicas::jobs_of(&write));
-        keeper.go_on().expect("the disk works");
-        while keeper.durable().expect("the disk works") != Some(number) {
+        writer.submit(number, replicas::jobs_of(&write));
+        while writer.newly_durable().expect("the disk works") != Some(number) {
             wakes.recv().expect("it lives");
-            keeper.go_on().expect("the disk works");
         }
         if entries * PUT_BYTES as u64 >= LOG_BYTES {
             return entries;
@@ -165,7 +163,7 @@ fn restore(path: &Path) -> Replica {
     let mut options = Options::default();
     options.consensus.storage = Storage::Stable;
     let opened = replicas::open(path, ID, &[], &options, || {});
-    let memory = opened.expect("as it was left").memory;
+    let (_, memory) = opened.expect("as it was left");
     let memory = memory.expect("it was here");
     let replica = Replica::restore(ID, &[], options, memory, 1, Time::ZERO);
     replica.expect("its own memory")

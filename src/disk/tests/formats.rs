@@ -6,7 +6,7 @@ use crate::disk::header::{self, LATEST_FORMAT, Whose};
 use crate::disk::inspect::inspect_in;
 use crate::disk::settings::Settings;
 use crate::disk::simulated::{Faults, SimulatedDisk};
-use crate::disk::writer::Writer;
+use crate::disk::writer::{Job, Writer};
 
 fn open(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
     let opened = model::open(disk, Settings::default());
@@ -32,11 +32,9 @@ fn wherever_power_is_lost_no_new_entry_is_in_a_directory_of_the_old_format() {
             ..Faults::default()
         });
         let writer = Writer::start(directory, || {});
-        let entry = |index| batch(&[Change::Entry(index, 1, b"entry".to_vec())]);
-        // After the simulated machine has stopped, the writer refuses batches. That is expected here.
-        let _ = writer.submit(1, entry(1));
-        writer.raise_format(LATEST_FORMAT);
-        let _ = writer.submit(2, entry(2));
+        let entry = |index| Job::Write(batch(&[Change::Entry(index, 1, b"entry".to_vec())]));
+        writer.submit(1, vec![entry(1)]);
+        writer.submit(2, vec![Job::RaiseFormat(LATEST_FORMAT), entry(2)]);
         drop(writer);
         disk.lose_power();
         let (_, found) = open(&disk);

@@ -9,7 +9,7 @@ use crate::disk::directory::Directory;
 use crate::disk::found::About;
 use crate::disk::settings::Settings;
 use crate::disk::simulated::{Faults, SimulatedDisk};
-use crate::disk::writer::{MAX_WAITING_BYTES, Refused, Writer};
+use crate::disk::writer::{Job, MAX_WAITING_BYTES, Writer};
 
 /// A timeout that is reached only if the expected event never happens.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -35,12 +35,16 @@ fn entry(index: u64) -> Batch {
     batch(&[Change::Entry(index, 1, vec![index as u8; 20])])
 }
 
+fn write(index: u64) -> Vec<Job> {
+    vec![Job::Write(entry(index))]
+}
+
 #[test]
 fn all_batches_become_durable_in_their_order() {
     let disk = SimulatedDisk::new(0);
     let (writer, wakes) = start(open(&disk).0);
     for index in 1..=100 {
-        writer.submit(index, entry(index)).expect("there is room");
+        writer.submit(index, write(index));
     }
     while writer.progress().durable < 100 {
         wakes.recv_timeout(PATIENCE).expect("it wakes us");
@@ -58,7 +62,7 @@ fn what_was_handed_over_is_written_before_the_end() {
     let disk = SimulatedDisk::new(0);
     let (writer, _wakes) = start(open(&disk).0);
     for index in 1..=10 {
-        writer.submit(index, entry(index)).expect("there is room");
+        writer.submit(index, write(index));
     }
     assert_eq!(writer.close().durable, 10);
     disk.lose_power();
@@ -75,7 +79,7 @@ fn a_snapshot_is_written_beside_batches() {
         extra: vec![4],
     };
     for index in 1..=10 {
-        writer.submit(index, entry(index)).expect("there is room");
+        writer.submit(index, write(index));
         if index == 5 {
             let pieces: Vec<_> = (1..=10).map(|number| vec![number; 100]).collect();
             writer.copy(about.clone(), Box::new(pieces.into_iter()));
@@ -97,19 +101,16 @@ fn a_snapshot_that_replaces_the_log_does_so_in_the_order_of_batches() {
     let disk = SimulatedDisk::new(0);
     let (writer, _wakes) = start(open(&disk).0);
     for index in 1..=30 {
-        writer.submit(index, entry(index)).expect("there is room");
+        writer.submit(index, write(index));
     }
     let about = About {
         index: 20,
         term: 9,
         extra: Vec::new(),
     };
-    writer.replace(about, Box::new(std::iter::once(vec![1; 10])));
-    for index in 21..=25 {
-        writer
-            .submit(index + 10, entry(index))
-            .expect("there is room");
-    }
+    let mut jobs = vec![Job::Replace(about, Box::new(std::iter::once(vec![1; 10])))];
+    jobs.extend((21..=25).flat_map(write));
+    writer.submit(31, jobs);
     assert_eq!(writer.close().failure, None);
     disk.lose_power();
     let found = open(&disk).1;
@@ -127,12 +128,12 @@ fn a_failure_is_final_and_told_in_a_line() {
         fail_at: Some(5),
         ..Faults::default()
     });
-    let (writer, wakes) = start(directory);
-    writer.submit(1, entry(1)).expect("there is room");
+    let (mut writer, wakes) = start(directory);
+    writer.submit(1, write(1));
     while writer.progress().durable < 1 {
         wakes.recv_timeout(PATIENCE).expect("it wakes us");
     }
-    writer.submit(2, entry(2)).expect("there is room");
+    writer.submit(2, write(2));
     let failure = loop {
         if let Some(failure) = writer.progress().failure {
             break failure;
@@ -140,8 +141,8 @@ fn a_failure_is_final_and_told_in_a_line() {
         wakes.recv_timeout(PATIENCE).expect("it wakes us");
     };
     let calls = disk.calls();
-    let refused = writer.submit(3, entry(3)).expect_err("it has failed");
-    assert!(matches!(refused, Refused::Failed(its) if its == failure));
+    writer.submit(3, write(3));
+    assert_eq!(writer.newly_durable(), Err(failure.clone()));
     let said = failure.to_string();
     assert!(
         said.starts_with("disk/log-000000000001: cannot sync it: "),
@@ -161,14 +162,15 @@ fn a_full_disk_is_a_failure() {
         ..Faults::default()
     });
     let (writer, wakes) = start(directory);
-    writer.submit(1, entry(1)).expect("there is room");
+    writer.submit(1, write(1));
     while writer.progress().durable < 1 {
         wakes.recv_timeout(PATIENCE).expect("it wakes us");
     }
     let mut number = 1;
     let failure = loop {
         number += 1;
-        if let Err(Refused::Failed(failure)) = writer.submit(number, entry(number)) {
+        writer.submit(number, write(number));
+        if let Some(failure) = writer.progress().failure {
             break failure;
         }
     };
@@ -191,44 +193,66 @@ fn a_segment_may_be_as_long_as_anybody_wants() {
     assert_eq!(open(&disk).1.log.len(), 1);
 }
 
-#[test]
-fn too_much_that_waits_is_handed_back() {
-    let disk = SimulatedDisk::new(0);
-    let (directory, _) = open(&disk);
-    // The writer's callback blocks until the test lets it continue, so no batch is finished meanwhile.
-    let (go, wait) = mpsc::channel::<()>();
-    let wait = std::sync::Mutex::new(wait);
-    let writer = Writer::start(directory, move || {
-        // Once the test has dropped the sender, this returns immediately.
-        let _ = wait.lock().expect("only this thread has it").recv();
+/// A batch that is too long to be written together with another one.
+fn large() -> Job {
+    Job::Write(batch(&[Change::Entry(
+        1,
+        1,
+        vec![0; MAX_WAITING_BYTES / 16],
+    )]))
+}
+
+/// Starts a writer that pauses after each sync: it sends a message on the first channel, and waits for one on the
+/// second. Once the channels are dropped, it no longer pauses.
+fn start_stepwise(disk: &SimulatedDisk) -> (Writer, mpsc::Receiver<()>, mpsc::Sender<()>) {
+    let ((woken, wakes), (go, wait)) = (mpsc::channel(), mpsc::channel());
+    let writer = Writer::start(open(disk).0, move || {
+        let _ = (woken.send(()), wait.recv());
     });
-    let large = || {
-        batch(&[
-            Change::TruncateAfter(0),
-            Change::Entry(1, 1, vec![0; 20 << 20]),
-        ])
-    };
-    let mut number = 0;
-    let refused = loop {
-        number += 1;
-        assert!(number < 20, "nothing is refused");
-        if let Err(refused) = writer.submit(number, large()) {
-            break refused;
-        }
-    };
-    let Refused::Full(batch) = refused else {
-        panic!("{refused:?}");
-    };
-    assert!(batch.bytes() * number as usize > MAX_WAITING_BYTES);
+    (writer, wakes, go)
+}
+
+#[test]
+fn a_number_is_durable_only_after_the_last_of_its_batches() {
+    let (writer, wakes, go) = start_stepwise(&SimulatedDisk::new(0));
+    writer.submit(1, vec![large(), large()]);
+    wakes.recv_timeout(PATIENCE).expect("the first sync");
+    assert_eq!(writer.progress().durable, 0);
     drop(go);
-    assert_eq!(writer.close().durable, number - 1);
+    assert_eq!(writer.close().durable, 1);
+}
+
+#[test]
+fn a_full_queue_blocks_until_the_disk_continues_or_fails() {
+    // With 16 large batches, there is room once the first is taken. With 17, only the failure ends the wait.
+    for (count, fail_at) in [(16, None), (17, Some(1))] {
+        let disk = SimulatedDisk::new(0);
+        let (writer, wakes, go) = start_stepwise(&disk);
+        writer.submit(1, write(1));
+        wakes.recv_timeout(PATIENCE).expect("the first sync");
+        disk.set_faults(Faults {
+            fail_at,
+            ..Faults::default()
+        });
+        writer.submit(2, (0..count).map(|_| large()).collect());
+        let (submitted, returned) = mpsc::channel();
+        std::thread::spawn(move || {
+            writer.submit(3, write(2));
+            submitted.send(writer)
+        });
+        let early = returned.recv_timeout(Duration::from_millis(100));
+        drop(go);
+        assert!(early.is_err(), "a full queue has taken a batch");
+        let progress = returned.recv_timeout(PATIENCE).expect("it returns").close();
+        assert_eq!(progress.durable, if fail_at.is_some() { 1 } else { 3 });
+    }
 }
 
 #[test]
 fn a_snapshot_is_finished_while_batches_never_stop_coming() {
     let disk = SimulatedDisk::new(0);
     let (writer, wakes) = start(open(&disk).0);
-    writer.submit(1, entry(1)).expect("there is room");
+    writer.submit(1, write(1));
     let about = About {
         index: 1,
         ..About::default()
@@ -240,7 +264,7 @@ fn a_snapshot_is_finished_while_batches_never_stop_coming() {
         // Submit the next batch early, so that the disk always has one waiting.
         if writer.progress().durable + 2 > last {
             last += 1;
-            writer.submit(last, entry(last)).expect("there is room");
+            writer.submit(last, write(last));
             continue;
         }
         wakes.recv_timeout(PATIENCE).expect("it wakes us");

@@ -10,8 +10,9 @@ use crate::redis::Keyspace;
 use crate::server::identity::{self, Identity};
 use crate::server::settings::Settings;
 use leasekv::consensus::{Configuration, Entry, HardState, Payload, Restored, Term, Write};
+use leasekv::disk::Job;
 use leasekv::disk::{self, real::RealFiles};
-use leasekv::stored::jobs::{Job, jobs};
+use leasekv::stored::jobs::jobs;
 use leasekv::stored::opening;
 
 /// Makes the data directory's member the only member of a new cluster. Returns a report for the operator.
