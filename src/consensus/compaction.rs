@@ -1,18 +1,21 @@
-//! Compaction: removing log entries that a snapshot covers (Raft §7).
+//! Compaction: taking snapshots of a store, removing the log entries that they cover, and installing snapshots from the
+//! leader (Raft §7).
 //!
-//! Consensus cannot make a snapshot itself, because it does not know what the commands do. The service that applies the
-//! commands makes the snapshot. An entry is removed only if it is committed and covered by the snapshot. Entries that a
+//! The service that applies the commands owns the store, and calls a [`Compactor`] in each step. Every call is short,
+//! however large the store is. An entry is removed only if it is committed and covered by the snapshot. Entries that a
 //! live follower still lacks are kept for longer, up to a limit.
 
 use std::sync::Arc;
+
+use ::log::{debug, error};
 
 use super::entry::Command;
 use super::mistakes::Mistake;
 use super::node::Consensus;
 use super::replication::installing;
 use super::role::Role;
-use super::snapshot::{Parts, Snapshot, State};
-use super::types::{Index, LogId};
+use super::snapshot::{Restorable, Snapshot, State};
+use super::types::Index;
 
 /// The maximum number of entries removed in one step, so that a step stays short. It is at least the maximum number of
 /// entries in an append, so that removal can keep up with new entries.
@@ -21,58 +24,83 @@ const MAX_AT_ONCE: usize = 512;
 /// While live followers lack entries, the log may grow to this multiple of its normal size limit.
 const FOR_FOLLOWERS: usize = 3;
 
-impl<C: Command> Consensus<C> {
-    /// The last entry that the snapshot covers; the zero log ID if there is no snapshot.
-    pub fn snapshot_last(&self) -> LogId {
-        let snapshot = self.core.snapshot.as_ref();
-        snapshot.map_or(LogId::default(), |snapshot| snapshot.last)
+/// The snapshots of a store `S` that a replica keeps, frees and receives.
+#[derive(Clone, Debug)]
+pub struct Compactor<S> {
+    /// Copies of the store. Those that are used nowhere else are freed in parts, because freeing a million keys at once
+    /// takes long.
+    copies: Vec<Arc<dyn State>>,
+    /// The store decoded from the parts of a snapshot that have arrived so far.
+    received: Option<S>,
+}
+
+impl<S> Default for Compactor<S> {
+    fn default() -> Self {
+        Compactor {
+            copies: Vec::new(),
+            received: None,
+        }
+    }
+}
+
+impl<S: Restorable> Compactor<S> {
+    /// Whether a new snapshot is needed to keep the log near `limit` bytes.
+    pub fn is_due<C: Command>(&self, consensus: &Consensus<C>, limit: usize) -> bool {
+        let (log, base) = (consensus.log(), consensus.log().base().index);
+        // If the last snapshot covers most of the log, a new one would not help: those entries only need to be removed.
+        let covered = consensus.snapshot_last().index.0 - base.0;
+        log.bytes() > limit.saturating_mul(2)
+            && covered.saturating_mul(2) <= log.last_index().0 - base.0
     }
 
-    /// Stores a new snapshot in place of the previous one. `state` is the result of applying all entries through
-    /// `last`.
+    /// Returns an immutable copy of the store, which [`compact`](Self::compact) frees once it is unused.
+    pub fn copy(&mut self, store: &S) -> Arc<dyn State> {
+        let state = store.state();
+        self.copies.push(Arc::clone(&state));
+        state
+    }
+
+    /// Makes a [`copy`](Self::copy) the replica's snapshot. `last` is the last entry that was applied to it.
     ///
     /// # Panics
     ///
-    /// If the entry at `last` is not committed, or the previous snapshot already covers it.
-    pub fn keep_snapshot(&mut self, last: Index, state: Arc<dyn State>) {
-        let log = &self.core.log;
+    /// If that entry is not committed, or the previous snapshot already covers it.
+    pub fn keep<C: Command>(
+        &self,
+        consensus: &mut Consensus<C>,
+        last: Index,
+        state: Arc<dyn State>,
+    ) {
+        let log = &consensus.core.log;
         assert!(
-            last <= log.commit() && last > self.snapshot_last().index,
+            last <= log.commit() && last > consensus.snapshot_last().index,
             "a snapshot through {last} is of no use, committed through {}",
             log.commit()
         );
-        self.core.snapshot = Some(Snapshot {
+        debug!("a snapshot through {last}: {} items", state.items());
+        consensus.core.snapshot = Some(Snapshot {
             last: log.id_at(last).expect("what is committed is in the log"),
             spans: log.spans_through(last),
             configuration: log.configuration_at(last).cloned(),
             state,
         });
-        self.core.is_snapshot_new = self.core.log.is_stored();
+        consensus.core.is_snapshot_new = log.is_stored();
     }
 
-    /// Returns the newest snapshot, which the driver stores in addition to the log; `None` if there is no new one. The
-    /// driver calls this when it has time to store a snapshot. Nothing waits for the snapshot to become durable: until
-    /// then, the stored log still has the entries that the snapshot covers.
-    pub fn snapshot_to_store(&mut self) -> Option<Snapshot> {
-        let is_new = std::mem::take(&mut self.core.is_snapshot_new);
-        self.core.snapshot.clone().filter(|_| is_new)
-    }
-
-    /// Removes entries that the snapshot covers until the log takes at most `limit` bytes, but only a limited number in
-    /// each call. Entries that a live follower lacks are removed only while the log takes more than three times that
-    /// limit.
-    pub fn compact(&mut self, limit: usize) {
-        let through = self.snapshot_last().index;
-        let needed_by_none = match &self.role {
-            Role::Leader(leader) => {
-                let core = &self.core;
-                leader
-                    .replicator
-                    .needed_by_none(core.now, &core.options.timing)
-            }
+    /// Frees a part of each unused copy, and removes some of the entries that the snapshot covers, until the log takes
+    /// at most `limit` bytes. Entries that a live follower lacks are removed only above three times that limit.
+    pub fn compact<C: Command>(&mut self, consensus: &mut Consensus<C>, limit: usize) {
+        self.copies
+            .retain_mut(|copy| Arc::get_mut(copy).is_none_or(State::dismantle));
+        let through = consensus.snapshot_last().index;
+        let Consensus { core, role } = consensus;
+        let needed_by_none = match role {
+            Role::Leader(leader) => leader
+                .replicator
+                .needed_by_none(core.now, &core.options.timing),
             _ => Index(u64::MAX),
         };
-        let log = &mut self.core.log;
+        let log = &mut core.log;
         log.free_replaced(MAX_AT_ONCE);
         for _ in 0..MAX_AT_ONCE {
             let first = log.base().index.next();
@@ -84,25 +112,42 @@ impl<C: Command> Consensus<C> {
                 break;
             }
             log.compact_first();
-            if self.core.options.makes(Mistake::HeldSinceLost) {
+            if core.options.makes(Mistake::HeldSinceLost) {
                 log.forget_base_time();
             }
         }
     }
 
-    /// The parts of a snapshot received from the leader since the last call, if there are any.
-    pub fn take_parts(&mut self) -> Option<Parts> {
-        self.core.incoming.as_mut()?.take_parts()
+    /// Decodes the parts of a snapshot that have arrived from the leader. After the last part, the snapshot replaces
+    /// the log and `store`, and the old store is returned. Nothing is replaced if the log has caught up in the meantime.
+    pub fn install<C: Command>(
+        &mut self,
+        consensus: &mut Consensus<C>,
+        store: &mut S,
+    ) -> Option<S> {
+        let core = &mut consensus.core;
+        let parts = core.incoming.as_mut()?.take_parts()?;
+        let received = self.received.take().filter(|_| !parts.are_first);
+        let mut new = received.unwrap_or_else(|| store.empty());
+        if let Err(problem) = parts.items.iter().try_for_each(|it| new.take_in(it)) {
+            error!("refusing a snapshot through {}: {problem}", parts.last);
+            core.incoming = None;
+            return None;
+        }
+        if !parts.are_last {
+            self.received = Some(new);
+            return None;
+        }
+        if !installing::install(core, self.copy(&new)) {
+            return None;
+        }
+        // The copy shares the old keys, so dropping the old store is quick.
+        self.copy(store);
+        Some(std::mem::replace(store, new))
     }
 
-    /// Discards the snapshot being received because its parts could not be decoded. The leader has to send it again.
-    pub fn refuse_parts(&mut self) {
-        self.core.incoming = None;
-    }
-
-    /// Replaces the log by the received snapshot, after its last part was taken. `state` is the state decoded from
-    /// the parts. Returns `false` without any change if the log has caught up with the snapshot in the meantime.
-    pub fn install(&mut self, state: Arc<dyn State>) -> bool {
-        installing::install(&mut self.core, state)
+    /// The store decoded from the parts of an incomplete snapshot, if one is being received.
+    pub fn received(&self) -> Option<&S> {
+        self.received.as_ref()
     }
 }

@@ -62,6 +62,7 @@ pub mod types;
 pub mod view;
 
 pub use self::core::Envelope;
+pub use compaction::Compactor;
 pub use configuration::{Change, Configuration};
 pub use durable::{HardState, Restored, Write};
 pub use entry::{Command, Entry, Payload};

@@ -14,6 +14,7 @@ use super::replication::storing;
 use super::role::Role;
 use super::role::follower::Follower;
 use super::role::leader::Leader;
+use super::snapshot::Snapshot;
 use super::time::Time;
 
 impl<C: Command> Consensus<C> {
@@ -68,6 +69,14 @@ impl<C: Command> Consensus<C> {
     /// Writes must be stored in order; several may be made durable together.
     pub fn writes(&mut self) -> Option<Write<C>> {
         self.core.take_write()
+    }
+
+    /// Returns the newest snapshot, which the driver stores in addition to the log; `None` if there is no new one. The
+    /// driver calls this when it has time to store a snapshot. Nothing waits for the snapshot to become durable: until
+    /// then, the stored log still has the entries that the snapshot covers.
+    pub fn snapshot_to_store(&mut self) -> Option<Snapshot> {
+        let is_new = std::mem::take(&mut self.core.is_snapshot_new);
+        self.core.snapshot.clone().filter(|_| is_new)
     }
 
     /// Reports at `now` that all writes through `number` are durable. As after a message, call

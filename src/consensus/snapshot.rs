@@ -24,6 +24,25 @@ pub trait State: Debug + Send + Sync {
     /// message, but at least one if there are any left. Returns the encoded items, and the number of the first item
     /// after them.
     fn part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64);
+
+    /// Frees a small part of the copy, and returns whether anything is left. Afterwards the copy cannot be read.
+    fn dismantle(&mut self) -> bool;
+}
+
+/// A store that can be copied for a snapshot, and restored from the items of one.
+pub trait Restorable {
+    /// An immutable copy of the store. Copying is cheap for any number of keys.
+    fn state(&self) -> Arc<dyn State>;
+
+    /// An empty store with the same settings.
+    fn empty(&self) -> Self;
+
+    /// Adds the next items of a snapshot. The items are added to an empty store in order, from the first one on.
+    ///
+    /// # Errors
+    ///
+    /// A description of the first invalid item. The store must not be used after an error.
+    fn take_in(&mut self, items: &[u8]) -> Result<(), String>;
 }
 
 /// A state, and the part of the log that it replaces.
@@ -76,9 +95,9 @@ pub(super) struct Incoming {
     is_begun: bool,
 }
 
-/// The items of a snapshot received since the last call of [`Consensus::take_parts`](super::Consensus::take_parts).
+/// The items of a snapshot received since the last call of [`Incoming::take_parts`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Parts {
+pub(super) struct Parts {
     /// The last log entry that the snapshot covers.
     pub last: LogId,
     /// Whether these are the first items of the snapshot.

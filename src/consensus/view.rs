@@ -9,7 +9,7 @@ use super::node::Consensus;
 use super::options::Options;
 use super::role::Role;
 use super::time::Time;
-use super::types::{Incarnation, Index, Term};
+use super::types::{Incarnation, Index, LogId, Term};
 use crate::id::Id;
 
 /// Read-only access to a replica's state.
@@ -52,6 +52,12 @@ impl<C: Command> Consensus<C> {
     /// The log.
     pub fn log(&self) -> &Log<C> {
         &self.core.log
+    }
+
+    /// The last entry that the snapshot covers; the zero log ID if there is no snapshot.
+    pub fn snapshot_last(&self) -> LogId {
+        let snapshot = self.core.snapshot.as_ref();
+        snapshot.map_or(LogId::default(), |snapshot| snapshot.last)
     }
 
     /// Whether this replica has any log entries, or a snapshot in their place. If no member of a cluster has, nothing

@@ -34,16 +34,15 @@ impl Frozen {
             latest: latest.clone(),
         }
     }
-
-    /// Frees a few chunks; see [`Chunks::dismantle`].
-    pub(super) fn dismantle(&mut self) -> bool {
-        self.latest.dismantle()
-    }
 }
 
 impl State for Frozen {
     fn items(&self) -> u64 {
         (self.attempts.len() + self.latest.len()) as u64
+    }
+
+    fn dismantle(&mut self) -> bool {
+        self.latest.dismantle()
     }
 
     fn part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {

@@ -9,7 +9,7 @@
 //! | [`command`] | the commands in the log |
 //! | [`store`], `chunks` | the keys and values |
 //! | `hash` | a hash function for strings |
-//! | `frozen`, `snapshots` | immutable copies of the store, and the snapshots that a replica takes, keeps and receives |
+//! | `frozen` | immutable copies of the store, and their text in snapshots |
 //! | [`service`] | applying the log, and serving, holding or redirecting requests |
 //! | `queue` | requests that wait |
 //! | `redirects` | detecting clients that could not reach the leader |
@@ -28,7 +28,6 @@ mod queue;
 mod redirects;
 pub mod replies;
 pub mod service;
-mod snapshots;
 pub mod store;
 
 pub use client::{Answer, Operation, Outcome, Request};

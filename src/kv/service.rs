@@ -7,11 +7,9 @@
 //! | `service.rs` | following changes of the leader; puts |
 //! | `applying` | applying the log to the store |
 //! | `reads` | gets |
-//! | `compaction` | taking and installing snapshots |
 //! | `elsewhere` | requests that are redirected or held |
 
 mod applying;
-mod compaction;
 mod elsewhere;
 mod reads;
 
@@ -27,11 +25,11 @@ use super::options::Options;
 use super::queue::Queue;
 use super::redirects::Redirects;
 use super::replies::{Note, Replies};
-use super::snapshots::Snapshots;
 use super::store::Store;
 use crate::consensus::fingerprint::Measure;
 use crate::consensus::log::Log;
-use crate::consensus::{Consensus, Index, Term, Time};
+use crate::consensus::snapshot::State;
+use crate::consensus::{Compactor, Consensus, Index, Term, Time};
 use crate::id::Id;
 use crate::routes::Routes;
 
@@ -40,7 +38,9 @@ use crate::routes::Routes;
 pub struct Service {
     options: Options,
     store: Store,
-    snapshots: Snapshots,
+    compactor: Compactor<Store>,
+    /// A copy of the store for the next snapshot, and the last index applied to it.
+    next_snapshot: Option<(Index, Arc<dyn State>)>,
     /// The last index that has been applied to the store.
     applied: Index,
     /// Whether the last step reached its limit of entries. The next step then follows immediately, to apply more.
@@ -94,7 +94,8 @@ impl Service {
         }
         Service {
             store: Store::new(options.limits.max_remembered_puts),
-            snapshots: Snapshots::default(),
+            compactor: Compactor::default(),
+            next_snapshot: None,
             applied: Index::ZERO,
             is_behind: false,
             decided: Index::ZERO,
@@ -255,7 +256,11 @@ impl Service {
         // Compact the log before entries are applied, so that an entry is removed only in a later step than the one
         // that applied it. So checks that run after each step can see every applied entry.
         self.compact(consensus);
-        self.install_snapshot(consensus);
+        if self.compactor.install(consensus, &mut self.store).is_some() {
+            self.next_snapshot = None;
+            self.applied = consensus.snapshot_last().index;
+            self.replies.installed(consensus.log());
+        }
         self.follow(consensus, routes);
         self.apply(consensus);
         self.redirect_overwritten(consensus);
@@ -273,6 +278,34 @@ impl Service {
             routes.wish(consensus, awaited, self.reads.len());
         }
         self.assert_invariants(consensus);
+    }
+
+    /// Takes a snapshot if the log has grown too long, and removes entries that the last one covers.
+    ///
+    /// A snapshot is used only once all puts that it covers are known to be answered. A replica that installs it skips
+    /// these puts, and so would never answer them.
+    fn compact(&mut self, consensus: &mut Consensus<Command>) {
+        let limits = &self.options.limits;
+        let share = u64::from(limits.log_percent) * self.store.bytes() as u64 / 100;
+        let limit = limits
+            .log_floor
+            .max(usize::try_from(share).unwrap_or(usize::MAX));
+        if self.compactor.is_due(consensus, limit)
+            && self.applied > consensus.snapshot_last().index
+            && self.next_snapshot.is_none()
+        {
+            self.next_snapshot = Some((self.applied, self.compactor.copy(&self.store)));
+        }
+        let settled = self.replies.settled_through();
+        let may_cover =
+            |through: Index| through <= settled || self.options.makes(Mistake::SnapshotOfUnsettled);
+        if let Some((through, state)) = self
+            .next_snapshot
+            .take_if(|(through, _)| may_cover(*through))
+        {
+            self.compactor.keep(consensus, through, state);
+        }
+        self.compactor.compact(consensus, limit);
     }
 
     fn serve_put(
@@ -438,7 +471,8 @@ impl Service {
         let Service {
             options,
             store,
-            snapshots,
+            compactor,
+            next_snapshot,
             applied,
             is_behind,
             decided,
@@ -455,7 +489,14 @@ impl Service {
         } = self;
         (applied, is_behind, decided, stance, asked, answers).hash(hasher);
         store.fingerprint(hasher);
-        snapshots.fingerprint(hasher);
+        next_snapshot
+            .as_ref()
+            .map(|(through, _)| through)
+            .hash(hasher);
+        compactor.received().is_some().hash(hasher);
+        if let Some(received) = compactor.received() {
+            received.fingerprint(hasher);
+        }
         replies.fingerprint(matches!(stance, Stance::Leading(_)), hasher);
         let timing = &options.timing;
         held.fingerprint(measure, timing, hasher);

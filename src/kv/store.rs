@@ -8,7 +8,7 @@ use super::chunks::Chunks;
 use super::command::Put;
 use super::frozen::{Frozen, Item, items};
 use super::hash::{Hashes, hash};
-use crate::consensus::snapshot::State;
+use crate::consensus::snapshot::{Restorable, State};
 
 /// The key-value store. Replicas that have applied the same entries have equal stores.
 #[derive(Clone, Debug)]
@@ -56,16 +56,6 @@ impl Store {
         true
     }
 
-    /// An immutable copy of the store. Copying is cheap for any number of keys.
-    pub(super) fn freeze(&self) -> Frozen {
-        Frozen::new(&self.latest, self.recent.order.iter().copied())
-    }
-
-    /// An immutable copy of the store, as the state of a snapshot.
-    pub fn state(&self) -> Arc<dyn State> {
-        Arc::new(self.freeze())
-    }
-
     /// Builds a store from the state of a snapshot.
     ///
     /// # Errors
@@ -84,12 +74,26 @@ impl Store {
         Ok(store)
     }
 
-    /// Adds the next items of a snapshot. The items must be added in order, from the first one on.
-    ///
-    /// # Errors
-    ///
-    /// A description of the first invalid item.
-    pub fn take_in(&mut self, part: &[u8]) -> Result<(), String> {
+    /// Hashes the store's content, for the model checker and for checks that compare replicas.
+    pub fn fingerprint(&self, hasher: &mut impl Hasher) {
+        let Store { latest, recent } = self;
+        for put in latest.from(0) {
+            (&put.key, &put.value).hash(hasher);
+        }
+        (latest.len(), &recent.order).hash(hasher);
+    }
+}
+
+impl Restorable for Store {
+    fn state(&self) -> Arc<dyn State> {
+        Arc::new(Frozen::new(&self.latest, self.recent.order.iter().copied()))
+    }
+
+    fn empty(&self) -> Store {
+        Store::new(self.recent.limit)
+    }
+
+    fn take_in(&mut self, part: &[u8]) -> Result<(), String> {
         let text = str::from_utf8(part).map_err(|error| format!("no text: {error}"))?;
         for item in items(text) {
             match item? {
@@ -100,15 +104,6 @@ impl Store {
             }
         }
         Ok(())
-    }
-
-    /// Hashes the store's content, for the model checker and for checks that compare replicas.
-    pub fn fingerprint(&self, hasher: &mut impl Hasher) {
-        let Store { latest, recent } = self;
-        for put in latest.from(0) {
-            (&put.key, &put.value).hash(hasher);
-        }
-        (latest.len(), &recent.order).hash(hasher);
     }
 }
 
@@ -184,7 +179,7 @@ mod tests {
                 ..(*put(&number.to_string(), "\"one\"")).clone()
             }));
         }
-        let frozen = store.freeze();
+        let frozen = store.state();
         for key in &all {
             let value = Arc::new(Put {
                 key: key.clone(),

@@ -6,11 +6,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
-use std::sync::Arc;
 
 use super::codec::{self, Recorded};
 use super::jobs::{BESIDE, FIRST_KEPT, OTHERS};
-use crate::consensus::snapshot::{Snapshot, State};
+use crate::consensus::snapshot::{Restorable, Snapshot};
 use crate::consensus::spans::{MAX_SPANS, Spans};
 use crate::consensus::{
     Configuration, Entry, HardState, Incarnation, Index, LogId, Members, Payload, Restored, Term,
@@ -50,14 +49,7 @@ pub struct Memory<C, S> {
 }
 
 /// A store that can be rebuilt from a directory.
-pub trait Rebuilt<C> {
-    /// Adds the next items of the snapshot, beginning with the first one.
-    ///
-    /// # Errors
-    ///
-    /// If the items are invalid.
-    fn take_in(&mut self, items: &[u8]) -> Result<(), String>;
-
+pub trait Rebuilt<C>: Restorable {
     /// Whether `items` ends with a complete item. Called only for pieces of at least [`CUT_PIECE_BYTES`], because older
     /// programs may have split an item there.
     fn are_whole(items: &[u8]) -> bool;
@@ -72,9 +64,6 @@ pub trait Rebuilt<C> {
 
     /// Applies a committed command, which was checked before.
     fn apply(&mut self, command: &C);
-
-    /// A snapshot of the present state. Later changes of the store do not affect it.
-    fn state(&self) -> Arc<dyn State>;
 }
 
 /// The parameters for opening a replica's directory.

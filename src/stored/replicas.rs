@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use super::codec::{self, Recorded};
 use super::jobs::{about, jobs, pieces};
 use super::opening::{self, LOG_BYTES, Memory, Rebuilt, Starting};
-use crate::consensus::snapshot::State;
 use crate::consensus::{Index, Members};
 use crate::disk::{Job, Writer};
 use crate::id::Id;
@@ -78,10 +77,6 @@ impl Recorded for Command {
 }
 
 impl Rebuilt<Command> for Store {
-    fn take_in(&mut self, items: &[u8]) -> Result<(), String> {
-        Store::take_in(self, items)
-    }
-
     fn are_whole(_: &[u8]) -> bool {
         // A put has less than 64 KiB, so it was never split.
         true
@@ -96,10 +91,6 @@ impl Rebuilt<Command> for Store {
         if let Command::Put(put) = command {
             Store::apply(self, put);
         }
-    }
-
-    fn state(&self) -> Arc<dyn State> {
-        Store::state(self)
     }
 }
 

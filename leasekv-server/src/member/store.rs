@@ -5,15 +5,15 @@
 
 use std::sync::Arc;
 
-use ::log::{debug, error, info};
+use ::log::info;
 use smallvec::SmallVec;
 
 use super::batch::Batch;
 use super::requests::{Group, Requests};
 use crate::redis::database::split;
 use crate::redis::{Args, Frozen, Keyspace, Kind, Protocol, Reply, Spec, find_write, unpack};
-use leasekv::consensus::snapshot::State;
-use leasekv::consensus::{Consensus, Index};
+use leasekv::consensus::snapshot::{Restorable, State};
+use leasekv::consensus::{Compactor, Consensus, Index};
 use leasekv::stored::codec;
 use leasekv::stored::opening::Rebuilt;
 
@@ -32,13 +32,7 @@ pub(super) struct Store {
     pub keyspace: Keyspace,
     /// The index of the last entry that was applied to the keyspace.
     pub applied: Index,
-    /// The latest snapshot, which consensus sends to followers that need it.
-    snapshot: Option<Arc<Frozen>>,
-    /// Snapshots that are not used any more. They are freed in parts, because freeing a million keys at once takes
-    /// long.
-    retired: Vec<Arc<Frozen>>,
-    /// The keyspace decoded from the parts of a snapshot that have arrived so far.
-    received: Option<Keyspace>,
+    compactor: Compactor<Keyspace>,
 }
 
 impl Store {
@@ -47,9 +41,7 @@ impl Store {
         Store {
             keyspace,
             applied,
-            snapshot: None,
-            retired: Vec::new(),
-            received: None,
+            compactor: Compactor::default(),
         }
     }
 
@@ -75,63 +67,30 @@ impl Store {
     /// covers, and frees a part of the older snapshots. `log_bytes` is the configured limit for the log in memory.
     pub(super) fn compact(&mut self, consensus: &mut Consensus<Batch>, log_bytes: usize) {
         let limit = log_bytes.max(self.keyspace.bytes() / SHARE_OF_KEYS);
-        let last = consensus.snapshot_last().index;
-        let log = consensus.log();
-        // The last snapshot covers at most half of the log's entries. If it covers more, a new one would not help
-        // much: the covered entries only need to be removed.
-        let is_old = (last.0 - log.base().index.0).saturating_mul(2)
-            <= log.last_index().0 - log.base().index.0;
-        if log.bytes() > 2 * limit && is_old {
+        if self.compactor.is_due(consensus, limit) {
             self.take_snapshot(consensus);
         }
-        consensus.compact(limit);
+        self.compactor.compact(consensus, limit);
         crate::rope::free_some(FREED_AT_ONCE);
-        // Frees a part of each old snapshot, so that memory is freed faster if there are many of them.
-        self.retired
-            .retain_mut(|old| Arc::get_mut(old).is_none_or(Frozen::dismantle));
     }
 
     /// Takes a snapshot of the present keyspace, unless no entry was applied since the last one.
     pub(super) fn take_snapshot(&mut self, consensus: &mut Consensus<Batch>) {
         if self.applied > consensus.snapshot_last().index {
-            let (applied, keys) = (self.applied, self.keyspace.len());
-            debug!("a snapshot through {applied}: {keys} keys");
-            let snapshot = Arc::new(self.keyspace.freeze());
-            self.retired
-                .extend(self.snapshot.replace(Arc::clone(&snapshot)));
-            consensus.keep_snapshot(applied, snapshot);
+            let state = self.compactor.copy(&self.keyspace);
+            self.compactor.keep(consensus, self.applied, state);
         }
     }
 
     /// Decodes the parts of a snapshot that have arrived from the leader. After the last part, the snapshot replaces
     /// the keyspace and the log.
     pub(super) fn install_snapshot(&mut self, consensus: &mut Consensus<Batch>) {
-        let Some(parts) = consensus.take_parts() else {
-            return;
-        };
-        let received = self.received.take();
-        let mut keyspace = received
-            .filter(|_| !parts.are_first)
-            .unwrap_or_else(|| Keyspace::new(self.keyspace.seed()));
-        let taken_in = parts.items.iter().try_for_each(|it| keyspace.take_in(it));
-        if let Err(problem) = taken_in {
-            error!("refusing a snapshot through {}: {problem}", parts.last);
-            return consensus.refuse_parts();
+        if let Some(mut old) = self.compactor.install(consensus, &mut self.keyspace) {
+            let last = consensus.snapshot_last();
+            info!("a snapshot through {last} has replaced the log");
+            self.keyspace.take_unshared(&mut old);
+            self.applied = last.index;
         }
-        if !parts.are_last {
-            self.received = Some(keyspace);
-            return;
-        }
-        let snapshot = Arc::new(keyspace.freeze());
-        if !consensus.install(Arc::<Frozen>::clone(&snapshot)) {
-            return;
-        }
-        info!("a snapshot through {} has replaced the log", parts.last);
-        keyspace.take_unshared(&mut self.keyspace);
-        let before = std::mem::replace(&mut self.keyspace, keyspace);
-        self.retired.push(Arc::new(before.freeze()));
-        self.retired.extend(self.snapshot.replace(snapshot));
-        self.applied = parts.last.index;
     }
 }
 
@@ -188,16 +147,30 @@ impl State for Frozen {
         Frozen::items(self)
     }
 
+    fn dismantle(&mut self) -> bool {
+        Frozen::dismantle(self)
+    }
+
     fn part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {
         Frozen::part(self, start, max_bytes)
     }
 }
 
-impl Rebuilt<Batch> for Keyspace {
+impl Restorable for Keyspace {
+    fn state(&self) -> Arc<dyn State> {
+        Arc::new(self.freeze())
+    }
+
+    fn empty(&self) -> Keyspace {
+        Keyspace::new(self.seed())
+    }
+
     fn take_in(&mut self, items: &[u8]) -> Result<(), String> {
         Keyspace::take_in(self, items)
     }
+}
 
+impl Rebuilt<Batch> for Keyspace {
     fn are_whole(items: &[u8]) -> bool {
         let mut rest = items;
         while !rest.is_empty() {
@@ -219,9 +192,5 @@ impl Rebuilt<Batch> for Keyspace {
 
     fn apply(&mut self, batch: &Batch) {
         run_unheard(self, batch);
-    }
-
-    fn state(&self) -> Arc<dyn State> {
-        Arc::new(self.freeze())
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasekv::consensus::snapshot::Snapshot;
+use leasekv::consensus::snapshot::{Restorable, Snapshot};
 use leasekv::consensus::spans::Spans;
 use leasekv::consensus::{
     Entry, HardState, Incarnation, Index, LogId, Payload, Storage, Term, Time, Write as Remembered,
