@@ -14,18 +14,15 @@
 //! | `core` | state that a replica has in every role |
 //! | [`view`] | read-only access to the state |
 //! | [`durable`] | state that must be on stable storage, and messages that wait for it |
-//! | [`port`] | passing writes to stable storage, and restarting from it |
 //! | [`image`] | a model of the stored state, for simulations and checks |
 //! | `role` | follower, candidates and leader: the state and behaviour of each role (Raft §5.2 to §5.4) |
 //! | `replication` | sending entries to all followers, and their receipts (§5.3) |
-//! | `sending` | the interface for a module that decides by itself what to send |
 //! | [`log`], [`spans`], `queue` | entries, the times at which they were first held, and the commit index |
 //! | [`snapshot`], `compaction` | snapshots, and removing the entries that they cover |
 //! | `timers` | the times at which a replica acts without any input |
 //! | `lease` | the leader's lease, which committing an entry renews |
-//! | `handover` | leadership transfer when a leader shuts down or is removed |
 //! | [`members`] | the members of the cluster, and the size of a quorum |
-//! | [`configuration`], `changing` | log entries that set the members and the lease, and the rules for changes |
+//! | [`configuration`] | members and lease as entries of the log |
 //! | [`options`] | all constants, with their units, reasons and constraints |
 //! | `mistakes` | classic mistakes that tests can switch on, to test the checks |
 //! | [`fingerprint`] | hashes of the state for the model checker |
@@ -33,14 +30,12 @@
 //! | [`bytes`] | serialization of byte fields |
 
 pub mod bytes;
-mod changing;
 mod compaction;
 pub mod configuration;
 mod core;
 pub mod durable;
 pub mod entry;
 pub mod fingerprint;
-mod handover;
 pub mod image;
 mod lease;
 pub mod log;
@@ -49,11 +44,9 @@ pub mod message;
 pub mod mistakes;
 pub mod node;
 pub mod options;
-pub mod port;
 mod queue;
 mod replication;
 mod role;
-mod sending;
 pub mod snapshot;
 pub mod spans;
 pub mod time;

@@ -4,11 +4,14 @@ use std::hash::{Hash, Hasher};
 
 use ::log::{error, info, warn};
 
+use super::configuration::Configuration;
 use super::core::{Core, Envelope};
+use super::durable::{Restored, Write};
 use super::entry::{Command, Payload};
 use super::fingerprint::Measure;
 use super::members::Members;
 use super::message::{Append, AppendResponse, Body, Message, SnapshotPart, VoteRequest};
+use super::mistakes::Mistake;
 use super::options::Options;
 use super::replication::{installing, storing};
 use super::role::candidate::{Candidate, PreCandidate};
@@ -16,17 +19,23 @@ use super::role::follower::Follower;
 use super::role::leader::Leader;
 use super::role::transition::Transition;
 use super::role::{Role, voter};
+use super::snapshot::Snapshot;
 use super::time::Time;
 use super::types::{Index, LogId, Term};
 use crate::id::Id;
 
 /// One replica of the replicated log.
 ///
-/// The driver calls [`receive`](Self::receive) for each message that has arrived, and then [`advance`](Self::advance)
-/// once, so that entries which arrived together are sent together. It also calls `advance` when the
-/// [`deadline`](Self::deadline) is reached. If the replica leads, the driver may then [propose](Self::propose)
-/// commands. Finally it calls [`flush`](Self::flush) and sends the messages in the [`outbox`](Self::outbox). Committed
-/// commands are in the [`log`](Self::log).
+/// The driver repeats these steps whenever an input has arrived or the [`deadline`](Self::deadline) is reached. This
+/// file has the functions in the same order.
+///
+/// 1. Pass all inputs: [`receive`](Self::receive) for messages, [`durable`](Self::durable) for finished writes.
+/// 2. Call [`advance`](Self::advance) once, and apply the committed entries of the [`log`](Self::log).
+/// 3. If the replica leads, [`propose`](Self::propose) commands, [`configure`](Self::configure) the members or
+///    [`hand_over`](Self::hand_over) the leadership.
+/// 4. Call [`flush`](Self::flush), which sends new entries to every follower. [`routes`](crate::routes) calls
+///    `send_along` and `send_heartbeats` instead.
+/// 5. Send the messages in the [`outbox`](Self::outbox), and store the [`writes`](Self::writes).
 #[derive(Clone, Debug)]
 pub struct Consensus<C> {
     pub(super) core: Core<C>,
@@ -66,6 +75,53 @@ impl<C: Command> Consensus<C> {
         Consensus { core, role }
     }
 
+    /// Restarts a replica from its stored state. It becomes a follower, whatever its role was, and keeps its term,
+    /// vote, log and incarnation.
+    ///
+    /// Times are not stored, so everything that depends on them starts again at `now`:
+    /// - The replica has no lease.
+    /// - All entries count as held since `now`. If it becomes the leader, it therefore waits long enough for earlier
+    ///   leases to end.
+    /// - It refuses pre-votes as if the leader's last message had arrived at `now`.
+    ///
+    /// The commit index is not stored either. The replica receives it from the leader, or determines it when it leads
+    /// itself.
+    ///
+    /// # Errors
+    ///
+    /// A description of what in `restored` cannot come from a replica of this cluster.
+    ///
+    /// # Panics
+    ///
+    /// For the same reasons as [`among`](Self::among).
+    pub fn restore(
+        founders: Members,
+        options: Options,
+        restored: Restored<C>,
+        seed: u64,
+        now: Time,
+    ) -> Result<Consensus<C>, String> {
+        if let Err(relation) = options.check() {
+            panic!("the options do not fit together: {relation}");
+        }
+        restored.check(&founders)?;
+        if !options.members_change {
+            restored.check_fixed(&founders)?;
+        }
+        let mut core = Core::restored(founders, options, restored, seed, now);
+        info!(
+            "starting again in term {} with a log through {}",
+            core.term,
+            core.log.last()
+        );
+        let led = core.voted_for == Some(core.own()) && core.log.last().term == core.term;
+        let role = match led && core.options.makes(Mistake::LeaseSurvivesRestart) {
+            true => Role::Leader(Box::new(Leader::resume(&mut core))),
+            false => Role::Follower(Follower::at_restart(&mut core)),
+        };
+        Ok(Consensus { core, role })
+    }
+
     /// Handles a message that arrived at `now`. The driver must read the clock after the message has arrived, because
     /// the lease is checked against this time. Returns `false` if the message was ignored because its sender, the
     /// sender's incarnation or its term is not acceptable.
@@ -77,6 +133,52 @@ impl<C: Command> Consensus<C> {
             self.assert_invariants();
         }
         is_welcome
+    }
+
+    /// Reports at `now` that all writes through `number` are durable. As after a message, call
+    /// [`advance`](Self::advance) and [`flush`](Self::flush) next.
+    ///
+    /// # Panics
+    ///
+    /// If no write with this number exists.
+    pub fn durable(&mut self, now: Time, number: u64) {
+        self.core.set_clock(now);
+        let has_stored_vote = self.core.note_durable(number);
+        storing::give_receipts(&mut self.core);
+        if has_stored_vote {
+            self.on_vote_stored();
+        }
+        self.assert_invariants();
+    }
+
+    /// Reports that the leader seems to have failed. The replica then regards it as failed until the leader's next
+    /// message.
+    pub fn suspect_leader(&mut self) {
+        if let Role::Follower(follower) = &mut self.role {
+            follower.suspect_leader(&mut self.core);
+        }
+    }
+
+    /// Reports that a request is waiting for a leader, so that an election starts sooner.
+    pub fn hurry_election(&mut self) {
+        if let Role::Follower(follower) = &mut self.role {
+            follower.hurry(&mut self.core);
+        }
+    }
+
+    /// Sets whether this replica may help to found a cluster, which means to elect a leader whose log is empty. The
+    /// initial setting is `true`.
+    ///
+    /// The driver must forbid it while another member [has a log](Self::has_log) or may have one, because this
+    /// replica's log may be empty only because its storage was lost. While it is forbidden and the log is empty, the
+    /// replica neither votes nor stands for election, but it follows any leader that sends it messages.
+    pub fn allow_founding(&mut self, is_allowed: bool) {
+        let core = &mut self.core;
+        let is_news = core.may_found != is_allowed;
+        core.may_found = is_allowed;
+        if is_news && core.leader.is_none() && core.log.last() == LogId::default() {
+            self.role = Role::Follower(Follower::at_start(core));
+        }
     }
 
     /// Sets the current time without any other effect.
@@ -130,6 +232,38 @@ impl<C: Command> Consensus<C> {
         Ok(())
     }
 
+    /// Appends a configuration to the log. It is in force immediately.
+    ///
+    /// # Panics
+    ///
+    /// If [`may_configure`](Self::may_configure) is `false`, the configuration is invalid, it differs from the present
+    /// one in more than one voter, or this replica is not one of its voters.
+    pub fn configure(&mut self, next: Configuration) -> LogId {
+        match &mut self.role {
+            Role::Leader(leader) => leader.configure(&mut self.core, next),
+            _ => panic!("only a leader changes the configuration"),
+        }
+    }
+
+    /// Hands the leadership over to a voter that holds the whole log, if this replica leads and all its entries are
+    /// committed. From then on this replica has no lease. Returns whether a follower was asked to take over; that
+    /// follower may still fail to be elected.
+    pub fn hand_over(&mut self) -> bool {
+        match &mut self.role {
+            Role::Leader(leader) => leader.hand_over(&mut self.core),
+            _ => false,
+        }
+    }
+
+    /// Stops leading without a successor, so that an ordinary election follows. Call this after a failed handover: the
+    /// leader has given up its lease, and cannot get another one in this term.
+    pub fn step_down(&mut self) {
+        if self.leads() {
+            self.core.leader = None;
+            self.change(Some(Transition::StepBack));
+        }
+    }
+
     /// Creates the messages that result from inputs, proposals and elapsed time since the last call.
     pub fn flush(&mut self, now: Time) {
         self.core.set_clock(now);
@@ -139,9 +273,41 @@ impl<C: Command> Consensus<C> {
         self.assert_invariants();
     }
 
+    /// Sends an append to the first follower on `route`, for all followers on it. It contains all entries that any of
+    /// them is known to lack. `in_doubt` tells whether the leader doubts that it can reach a quorum.
+    pub(crate) fn send_along(&mut self, route: &[Id], response_wanted: bool, in_doubt: bool) {
+        if let Role::Leader(leader) = &mut self.role {
+            let replicator = &mut leader.replicator;
+            replicator.send_along(&mut self.core, route, response_wanted, in_doubt);
+        }
+    }
+
+    /// Sends the heartbeats and the parts of snapshots that are due.
+    pub(crate) fn send_heartbeats(&mut self, in_doubt: bool) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader
+                .replicator
+                .send_heartbeats(&mut self.core, false, in_doubt);
+        }
+    }
+
     /// Takes the messages to send, in order. Any of them may be lost.
     pub fn outbox(&mut self) -> std::vec::Drain<'_, Envelope<C>> {
         self.core.outbox.drain(..)
+    }
+
+    /// Returns the changes to store since the last call, if there are any. Call it after each [`flush`](Self::flush).
+    /// Writes must be stored in order; several may be made durable together.
+    pub fn writes(&mut self) -> Option<Write<C>> {
+        self.core.take_write()
+    }
+
+    /// Returns the newest snapshot, which the driver stores in addition to the log; `None` if there is no new one. The
+    /// driver calls this when it has time to store a snapshot. Nothing waits for the snapshot to become durable: until
+    /// then, the stored log still has the entries that the snapshot covers.
+    pub fn snapshot_to_store(&mut self) -> Option<Snapshot> {
+        let is_new = std::mem::take(&mut self.core.is_snapshot_new);
+        self.core.snapshot.clone().filter(|_| is_new)
     }
 
     /// The latest time at which [`advance`](Self::advance) must be called next.
@@ -153,36 +319,6 @@ impl<C: Command> Consensus<C> {
             return latest;
         }
         core.timers.next().unwrap_or(latest)
-    }
-
-    /// Reports that the leader seems to have failed. The replica then regards it as failed until the leader's next
-    /// message.
-    pub fn suspect_leader(&mut self) {
-        if let Role::Follower(follower) = &mut self.role {
-            follower.suspect_leader(&mut self.core);
-        }
-    }
-
-    /// Reports that a request is waiting for a leader, so that an election starts sooner.
-    pub fn hurry_election(&mut self) {
-        if let Role::Follower(follower) = &mut self.role {
-            follower.hurry(&mut self.core);
-        }
-    }
-
-    /// Sets whether this replica may help to found a cluster, which means to elect a leader whose log is empty. The
-    /// initial setting is `true`.
-    ///
-    /// The driver must forbid it while another member [has a log](Self::has_log) or may have one, because this
-    /// replica's log may be empty only because its storage was lost. While it is forbidden and the log is empty, the
-    /// replica neither votes nor stands for election, but it follows any leader that sends it messages.
-    pub fn allow_founding(&mut self, is_allowed: bool) {
-        let core = &mut self.core;
-        let is_news = core.may_found != is_allowed;
-        core.may_found = is_allowed;
-        if is_news && core.leader.is_none() && core.log.last() == LogId::default() {
-            self.role = Role::Follower(Follower::at_start(core));
-        }
     }
 
     /// The lowest index after which log entries were removed since the last call; `None` if none were removed.
@@ -392,6 +528,33 @@ impl<C: Command> Consensus<C> {
         }
     }
 
+    fn on_vote_stored(&mut self) {
+        match &mut self.role {
+            Role::Candidate(own) => {
+                let transition = own.ask_others(&mut self.core);
+                self.change(transition);
+            }
+            Role::Follower(own) => own.on_vote_stored(&mut self.core),
+            Role::PreCandidate(_) | Role::Leader(_) => {}
+        }
+    }
+
+    /// Handles the leader's request to take over: starts an election immediately. No pre-votes are needed, because
+    /// they protect a working leader, and this leader has asked to be replaced.
+    fn on_timeout_now(&mut self, from: Id) {
+        let core = &mut self.core;
+        if core.leader != Some(from) || !matches!(self.role, Role::Follower(_)) {
+            return;
+        }
+        core.released = Some(core.term);
+        let voters = core.members.other_voters();
+        self.change(Some(Transition::Stand {
+            leader_suspected: true,
+            voters,
+            known: Default::default(),
+        }));
+    }
+
     /// Enters a later term as a follower that has not voted (Raft §5.1).
     fn enter_term(&mut self, term: Term) {
         self.core.enter_term(term);
@@ -406,7 +569,7 @@ impl<C: Command> Consensus<C> {
     }
 
     /// Changes the role as `transition` says, and makes any further changes that follow from that.
-    pub(super) fn change(&mut self, transition: Option<Transition>) {
+    fn change(&mut self, transition: Option<Transition>) {
         let mut next = transition;
         while let Some(transition) = next {
             next = self.become_what(transition);
@@ -494,7 +657,7 @@ impl<C: Command> Consensus<C> {
 
     /// Checks conditions that must hold after every step, whatever the inputs were. A replica that violates one has a
     /// bug and must stop instead of responding.
-    pub(super) fn assert_invariants(&self) {
+    fn assert_invariants(&self) {
         let core = &self.core;
         assert!(core.log.commit() <= core.log.last_index());
         assert!(

@@ -7,7 +7,10 @@ use super::log::Log;
 use super::members::Members;
 use super::node::Consensus;
 use super::options::Options;
+use super::replication::progress::Progress;
+use super::replication::replicator::{Replicator, is_far_behind};
 use super::role::Role;
+use super::role::leader::Leader;
 use super::time::Time;
 use super::types::{Incarnation, Index, LogId, Term};
 use crate::id::Id;
@@ -47,6 +50,11 @@ impl<C: Command> Consensus<C> {
     /// Whether this replica is the leader.
     pub fn leads(&self) -> bool {
         self.core.leads()
+    }
+
+    /// Whether this replica leads and may change the configuration now.
+    pub fn may_configure(&self) -> bool {
+        self.leads() && Leader::may_configure(&self.core)
     }
 
     /// The log.
@@ -108,10 +116,7 @@ impl<C: Command> Consensus<C> {
     /// The time from which this leader doubts that it can reach a quorum; `None` if it has no reason to, or does not
     /// lead.
     pub fn doubts_from(&self) -> Option<Time> {
-        match &self.role {
-            Role::Leader(leader) => leader.replicator.doubts_from(&self.core),
-            _ => None,
-        }
+        self.replicator()?.doubts_from(&self.core)
     }
 
     /// Whether this replica leads and doubts that it can reach a quorum.
@@ -127,12 +132,36 @@ impl<C: Command> Consensus<C> {
     /// The index through which each follower's log is known to equal the leader's. Empty if this replica does not
     /// lead.
     pub fn matched(&self) -> impl Iterator<Item = (Id, Index)> {
-        let leader = match &self.role {
-            Role::Leader(leader) => Some(leader),
-            _ => None,
-        };
-        let followers = leader.into_iter().flat_map(|it| it.replicator.followers());
+        let followers = self
+            .replicator()
+            .into_iter()
+            .flat_map(Replicator::followers);
         followers.map(|(id, progress)| (id, progress.matched))
+    }
+
+    /// The state of all followers; `None` if this replica does not lead.
+    pub(crate) fn replicator(&self) -> Option<&Replicator> {
+        match &self.role {
+            Role::Leader(leader) => Some(&leader.replicator),
+            _ => None,
+        }
+    }
+
+    /// The last index that a quorum holds, according to the followers' receipts; 0 if this replica does not lead.
+    pub(crate) fn held_by_quorum(&self) -> Index {
+        let replicator = self.replicator();
+        replicator.map_or(Index::ZERO, |it| it.held_by_quorum(&self.core))
+    }
+
+    /// How long to wait for a response before an append is regarded as lost.
+    pub(crate) fn patience(&self) -> Duration {
+        let replicator = self.replicator();
+        replicator.map_or(Duration::ZERO, |it| it.patience(&self.core.options.timing))
+    }
+
+    /// Whether a follower lacks more entries than fit into one append.
+    pub(crate) fn is_far_behind(&self, progress: &Progress) -> bool {
+        is_far_behind(&self.core, progress)
     }
 
     /// The time since the last message from the leader of the current term; `None` if there was none, or the leader

@@ -1,4 +1,4 @@
-//! The leader role: committing entries, and the lease (Raft §5.3, §5.4.2).
+//! The leader role: committing entries (Raft §5.3, §5.4.2), the lease, changes of members, and handing over.
 //!
 //! There are two departures from Raft:
 //! - A new leader commits nothing until its inherited entries are older than the lease of its predecessors.
@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use ::log::info;
 
+use crate::consensus::configuration::Configuration;
 use crate::consensus::core::Core;
 use crate::consensus::entry::{Command, Payload};
 use crate::consensus::fingerprint::Measure;
@@ -103,6 +104,41 @@ impl Leader {
         }
         self.lease.renew(created_at);
         core.log.commit_through(held);
+    }
+
+    /// Whether the configuration may change now (thesis §4.1). Two rules keep the quorums of all possible leaders
+    /// overlapping:
+    /// - The previous change must be committed.
+    /// - This leader must have committed an entry of its own term. Otherwise an uncommitted change of an earlier leader
+    ///   could still win, and differ from the new one in two voters (Ongaro's correction of 2015).
+    pub(crate) fn may_configure<C: Command>(core: &Core<C>) -> bool {
+        let (log, options) = (&core.log, &core.options);
+        let has_committed =
+            core.is_of_this_term(log.commit()) || options.makes(Mistake::ChangeBeforeOwnCommit);
+        let is_settled =
+            log.configured_at() <= log.commit() || options.makes(Mistake::OverlappingChanges);
+        options.members_change && has_committed && is_settled
+    }
+
+    /// Appends a configuration that differs in at most one voter. A leader does not remove itself: it hands the
+    /// leadership over, and its successor removes it.
+    pub(crate) fn configure<C: Command>(
+        &mut self,
+        core: &mut Core<C>,
+        next: Configuration,
+    ) -> LogId {
+        assert!(Leader::may_configure(core), "no change is allowed now");
+        assert_eq!(next.check(), Ok(()));
+        let before = core.members.clone();
+        let id = core.append(Payload::Configuration(Box::new(next)));
+        core.follow_configuration();
+        let after = &core.members;
+        let all = before.voters().iter().chain(after.voters());
+        let changed = all.filter(|id| before.is_voter(**id) != after.is_voter(**id));
+        assert!(changed.count() <= 1, "one voter changes at a time");
+        assert!(after.is_voter(core.own()), "a leader is a voter");
+        self.replicator.follow_members(core);
+        id
     }
 
     /// Hands the leadership over to a voter that holds the whole log, if there is one (thesis §3.10). That follower
