@@ -11,7 +11,8 @@
 //! | `hash` | a hash function for strings |
 //! | `frozen` | immutable copies of the store, and their text in snapshots |
 //! | [`service`] | applying the log, and serving, holding or redirecting requests |
-//! | `queue` | requests that wait |
+//! | `reads` | when the leader may answer a get |
+//! | `waiting`, `queue` | requests that wait outside of the log |
 //! | `redirects` | detecting clients that could not reach the leader |
 //! | [`replies`] | which replica answers a put, and when |
 //! | [`options`] | all constants, with their units, reasons and constraints |
@@ -25,10 +26,12 @@ mod hash;
 pub mod mistakes;
 pub mod options;
 mod queue;
+mod reads;
 mod redirects;
 pub mod replies;
 pub mod service;
 pub mod store;
+mod waiting;
 
 pub use client::{Answer, Operation, Outcome, Request};
 pub use command::{Command, Put, TakeOver};

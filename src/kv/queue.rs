@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
+use std::time::Duration;
 
 use super::client::{Operation, Request};
 use super::options::{Limits, Timing};
@@ -17,6 +18,17 @@ pub(super) struct Held<T> {
     /// The time at which the client is redirected to another replica if the request is still waiting.
     pub until: Time,
     pub more: T,
+}
+
+impl<T> Held<T> {
+    pub(super) fn new(request: Request, now: Time, wait: Duration, more: T) -> Held<T> {
+        Held {
+            request,
+            since: now,
+            until: now + wait,
+            more,
+        }
+    }
 }
 
 /// The arrival time of a request and a sequence number. A request that is put back gets a new number, but keeps its

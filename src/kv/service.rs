@@ -1,17 +1,6 @@
 //! The service: it applies the log to the store, and answers, holds or redirects clients' requests.
 //!
 //! It works on a [`Consensus`], which is passed to each call. It must not depend on the messages of consensus.
-//!
-//! | file | content |
-//! | --- | --- |
-//! | `service.rs` | following changes of the leader; puts |
-//! | `applying` | applying the log to the store |
-//! | `reads` | gets |
-//! | `elsewhere` | requests that are redirected or held |
-
-mod applying;
-mod elsewhere;
-mod reads;
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -22,16 +11,22 @@ use super::client::{Answer, Operation, Outcome, Request};
 use super::command::{Command, Put, text_size_bound};
 use super::mistakes::Mistake;
 use super::options::Options;
-use super::queue::Queue;
+use super::reads::ReadPoint;
 use super::redirects::Redirects;
 use super::replies::{Note, Replies};
 use super::store::Store;
+use super::waiting::Waiting;
 use crate::consensus::fingerprint::Measure;
 use crate::consensus::log::Log;
 use crate::consensus::snapshot::State;
 use crate::consensus::{Compactor, Consensus, Index, Term, Time};
 use crate::id::Id;
 use crate::routes::Routes;
+
+/// The maximum number of entries applied in one step, which takes one or two milliseconds. An append has no more
+/// entries than this. So the limit matters only to a replica for which many entries become committed together, for
+/// example after a restart.
+const MOST_AT_ONCE: u64 = 512;
 
 /// One replica's store, and its state for serving clients.
 #[derive(Clone, Debug)]
@@ -50,17 +45,9 @@ pub struct Service {
     replies: Replies,
     /// Requests that have arrived since the last step.
     asked: Vec<Request>,
-    /// Requests that wait for a leader. At the leader, these are puts that must wait before they enter the log.
-    held: Queue<()>,
-    /// Gets that wait at the leader.
-    reads: Queue<ReadPoint>,
+    waiting: Waiting,
     redirects: Redirects,
     stance: Stance,
-    /// The last time at which this replica knew a leader.
-    led_at: Time,
-    /// The number of clients redirected to other replicas because there was no leader. It selects the next replica in
-    /// turn, so that the clients are spread over all peers.
-    passed_on: usize,
     answers: Vec<Answer>,
 }
 
@@ -70,16 +57,6 @@ enum Stance {
     Leading(Term),
     Following(Id),
     Leaderless,
-}
-
-/// The conditions under which a waiting get can be answered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct ReadPoint {
-    /// The index through which the log must be applied before the get is answered.
-    through: Index,
-    /// The first index after the end of the log when the get arrived. Once an entry at this index is committed, this
-    /// replica is known to have led after the get arrived. Then it may answer even without a lease.
-    barrier: Index,
 }
 
 impl Service {
@@ -101,12 +78,9 @@ impl Service {
             decided: Index::ZERO,
             replies: Replies::new(id),
             asked: Vec::new(),
-            held: Queue::default(),
-            reads: Queue::default(),
+            waiting: Waiting::new(now),
             redirects: Redirects::default(),
             stance: Stance::Leaderless,
-            led_at: now,
-            passed_on: 0,
             answers: Vec::new(),
             options,
         }
@@ -166,6 +140,165 @@ impl Service {
         self.answer(request.client, request.mid, Id::UNKNOWN, Outcome::Fail);
     }
 
+    /// Does everything that is due: applies committed entries, serves waiting requests, and proposes puts.
+    pub fn advance(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes) {
+        // Compact the log before entries are applied, so that an entry is removed only in a later step than the one
+        // that applied it. So checks that run after each step can see every applied entry.
+        self.compact(consensus);
+        if self.compactor.install(consensus, &mut self.store).is_some() {
+            self.next_snapshot = None;
+            self.applied = consensus.snapshot_last().index;
+            self.replies.installed(consensus.log());
+        }
+        self.follow(consensus, routes);
+        self.apply(consensus);
+        self.redirect_overwritten(consensus);
+        let mut asked = std::mem::take(&mut self.asked);
+        for request in asked.drain(..) {
+            self.request(consensus, routes, request);
+        }
+        self.asked = asked;
+        if consensus.leads() {
+            self.take_over(consensus, routes);
+            self.serve_reads(consensus);
+            self.admit_puts(consensus, routes);
+            self.follow(consensus, routes);
+            let awaited = self.replies.awaited(consensus, routes);
+            routes.wish(consensus, awaited, self.waiting.reads.len());
+        }
+        self.assert_invariants(consensus);
+    }
+
+    /// Takes a snapshot if the log has grown too long, and removes entries that the last one covers.
+    ///
+    /// A snapshot is used only once all puts that it covers are known to be answered. A replica that installs it skips
+    /// these puts, and so would never answer them.
+    fn compact(&mut self, consensus: &mut Consensus<Command>) {
+        let limits = &self.options.limits;
+        let share = u64::from(limits.log_percent) * self.store.bytes() as u64 / 100;
+        let limit = limits
+            .log_floor
+            .max(usize::try_from(share).unwrap_or(usize::MAX));
+        if self.compactor.is_due(consensus, limit)
+            && self.applied > consensus.snapshot_last().index
+            && self.next_snapshot.is_none()
+        {
+            self.next_snapshot = Some((self.applied, self.compactor.copy(&self.store)));
+        }
+        let settled = self.replies.settled_through();
+        let may_cover =
+            |through: Index| through <= settled || self.options.makes(Mistake::SnapshotOfUnsettled);
+        if let Some((through, state)) = self
+            .next_snapshot
+            .take_if(|(through, _)| may_cover(*through))
+        {
+            self.compactor.keep(consensus, through, state);
+        }
+        self.compactor.compact(consensus, limit);
+    }
+
+    /// Updates the service to the current state of consensus: the leader, and the entries in the log.
+    fn follow(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes) {
+        let truncated_after = consensus.take_truncation();
+        self.replies.follow(consensus, truncated_after);
+        let stance = match consensus.leader() {
+            Some(_) if consensus.leads() => Stance::Leading(consensus.term()),
+            Some(leader) => Stance::Following(leader),
+            None => Stance::Leaderless,
+        };
+        if stance != Stance::Leaderless {
+            self.waiting.led_at = consensus.now();
+        }
+        let before = std::mem::replace(&mut self.stance, stance);
+        if before == stance {
+            return;
+        }
+        self.redirects.forget();
+        match stance {
+            Stance::Leading(_) => {
+                let opening = consensus.log().last_index();
+                self.replies.begin_leading(opening);
+                if !self.waiting.held.is_empty() {
+                    info!("serving {} held requests", self.waiting.held.len());
+                }
+            }
+            Stance::Following(leader) if !self.waiting.held.is_empty() => {
+                info!(
+                    "redirecting {} held requests to {leader}",
+                    self.waiting.held.len()
+                );
+            }
+            Stance::Following(_) | Stance::Leaderless => {}
+        }
+        if matches!(before, Stance::Leading(_)) && self.options.makes(Mistake::RedirectInLimbo) {
+            self.redirect_taken(consensus);
+        }
+        // None of these requests is in the log, so they are treated like new ones.
+        for request in self.waiting.take_all() {
+            self.request(consensus, routes, request);
+        }
+    }
+
+    /// Redirects the clients of all puts that this replica has added to the log. This is a deliberate mistake for
+    /// tests.
+    fn redirect_taken(&mut self, consensus: &Consensus<Command>) {
+        for put in self.replies.forget_all() {
+            let leader = self.waiting.next_to_try(consensus);
+            self.answer(put.client, put.mid.clone(), leader, Outcome::Redirect);
+        }
+    }
+
+    /// Applies committed entries in order, up to the first one that must wait until it is decided which replica
+    /// answers a put. If the limit for a step is reached, the next step is due immediately, and gets wait until then.
+    fn apply(&mut self, consensus: &Consensus<Command>) {
+        // Later entries may be take-overs, which let another replica answer earlier puts. So a replica applies nothing
+        // until it has committed everything that its leader is known to have committed.
+        if !consensus.is_current() {
+            self.is_behind = false;
+            return;
+        }
+        let log = consensus.log();
+        let before = self.applied;
+        let end = log.commit().min(Index(before.0 + MOST_AT_ONCE));
+        self.is_behind = end < log.commit();
+        while self.applied < end {
+            let index = self.applied.next();
+            if self.replies.is_open(log, index) {
+                self.is_behind = false;
+                break;
+            }
+            let entry = log.entry(index).expect("what is committed is in the log");
+            let took_effect = match entry.command() {
+                Some(Command::Put(put)) => self.store.apply(put),
+                Some(Command::TakeOver(_)) | None => true,
+            };
+            self.applied = index;
+            for put in self.replies.applied(log, index) {
+                if took_effect {
+                    self.answer_put(consensus, &put);
+                }
+            }
+        }
+        if self.applied > before {
+            self.replies.follow(consensus, None);
+        }
+    }
+
+    /// Redirects the clients of puts that this replica added to the log and that can no longer take effect.
+    fn redirect_overwritten(&mut self, consensus: &Consensus<Command>) {
+        let commit = consensus.log().commit();
+        if std::mem::replace(&mut self.decided, commit) == commit {
+            return;
+        }
+        for put in self.replies.overwritten(consensus.log()) {
+            let leader = match consensus.leader() {
+                Some(leader) => leader,
+                None => self.waiting.next_to_try(consensus),
+            };
+            self.answer(put.client, put.mid.clone(), leader, Outcome::Redirect);
+        }
+    }
+
     /// Answers, holds or redirects a request.
     fn request(
         &mut self,
@@ -200,112 +333,70 @@ impl Service {
         self.redirects.is_back(now, request, window)
     }
 
-    /// Updates the service to the current state of consensus: the leader, and the entries in the log.
-    fn follow(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes) {
-        let truncated_after = consensus.take_truncation();
-        self.replies.follow(consensus, truncated_after);
-        let stance = match consensus.leader() {
-            Some(_) if consensus.leads() => Stance::Leading(consensus.term()),
-            Some(leader) => Stance::Following(leader),
-            None => Stance::Leaderless,
-        };
-        if stance != Stance::Leaderless {
-            self.led_at = consensus.now();
+    fn redirect(&mut self, now: Time, request: Request, leader: Id) {
+        let limit = self.options.limits.max_remembered_clients;
+        self.redirects.note(now, &request, limit);
+        self.answer(request.client, request.mid, leader, Outcome::Redirect);
+    }
+
+    /// Holds a request until there is a leader.
+    fn hold(&mut self, consensus: &mut Consensus<Command>, request: Request) {
+        if self.wait(consensus, request, None) {
+            consensus.hurry_election();
         }
-        let before = std::mem::replace(&mut self.stance, stance);
-        if before == stance {
+    }
+
+    /// Adds a request to the waiting ones. If there is no room, answers it with `fail` and returns `false`.
+    fn wait(
+        &mut self,
+        consensus: &Consensus<Command>,
+        request: Request,
+        point: Option<ReadPoint>,
+    ) -> bool {
+        let Err(request) = self
+            .waiting
+            .add(consensus.now(), request, point, &self.options)
+        else {
+            return true;
+        };
+        self.answer_here(consensus, *request, Outcome::Fail);
+        false
+    }
+
+    fn serve_get(&mut self, consensus: &mut Consensus<Command>, get: Request) {
+        let (replies, options) = (&self.replies, &self.options);
+        let point = ReadPoint::new(&get, consensus, replies, options);
+        let is_leased = consensus.lease_left().is_some();
+        if !self.is_behind && point.is_reached(&get, self.applied, is_leased, replies, options) {
+            self.answer_get(consensus, get);
+        } else if self.wait(consensus, get, Some(point)) {
+            self.seek_lease(consensus);
+        }
+    }
+
+    /// Answers the waiting gets that can be answered now.
+    fn serve_reads(&mut self, consensus: &mut Consensus<Command>) {
+        // A get may only be answered once all entries that were committed before its arrival have been applied.
+        if self.waiting.reads.is_empty() || self.is_behind {
             return;
         }
-        self.redirects.forget();
-        match stance {
-            Stance::Leading(_) => {
-                let opening = consensus.log().last_index();
-                self.replies.begin_leading(opening);
-                if !self.held.is_empty() {
-                    info!("serving {} held requests", self.held.len());
-                }
-            }
-            Stance::Following(leader) if !self.held.is_empty() => {
-                info!("redirecting {} held requests to {leader}", self.held.len());
-            }
-            Stance::Following(_) | Stance::Leaderless => {}
+        let (replies, options) = (&self.replies, &self.options);
+        let is_leased = consensus.lease_left().is_some();
+        let ready = self.waiting.reads.take_ready(|held| {
+            held.more
+                .is_reached(&held.request, self.applied, is_leased, replies, options)
+        });
+        for held in ready {
+            self.answer_get(consensus, held.request);
         }
-        if matches!(before, Stance::Leading(_)) && self.options.makes(Mistake::RedirectInLimbo) {
-            self.redirect_taken(consensus);
-        }
-        // None of these requests is in the log, so they are treated like new ones.
-        let reads = self.reads.take_all().map(|held| held.request);
-        let held = self.held.take_all().map(|held| held.request);
-        let waiting: Vec<Request> = held.chain(reads).collect();
-        for request in waiting {
-            self.request(consensus, routes, request);
-        }
+        self.seek_lease(consensus);
     }
 
-    /// Redirects the clients of all puts that this replica has added to the log. This is a deliberate mistake for
-    /// tests.
-    fn redirect_taken(&mut self, consensus: &Consensus<Command>) {
-        for put in self.replies.forget_all() {
-            let leader = self.next_to_try(consensus);
-            self.answer(put.client, put.mid.clone(), leader, Outcome::Redirect);
+    /// If gets are waiting for a lease, makes sure that an entry is under way whose commit renews the lease.
+    fn seek_lease(&mut self, consensus: &mut Consensus<Command>) {
+        if consensus.lease_left().is_none() && !self.waiting.reads.is_empty() {
+            consensus.seek_lease().expect("only a leader serves gets");
         }
-    }
-
-    /// Does everything that is due: applies committed entries, serves waiting requests, and proposes puts.
-    pub fn advance(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes) {
-        // Compact the log before entries are applied, so that an entry is removed only in a later step than the one
-        // that applied it. So checks that run after each step can see every applied entry.
-        self.compact(consensus);
-        if self.compactor.install(consensus, &mut self.store).is_some() {
-            self.next_snapshot = None;
-            self.applied = consensus.snapshot_last().index;
-            self.replies.installed(consensus.log());
-        }
-        self.follow(consensus, routes);
-        self.apply(consensus);
-        self.redirect_overwritten(consensus);
-        let mut asked = std::mem::take(&mut self.asked);
-        for request in asked.drain(..) {
-            self.request(consensus, routes, request);
-        }
-        self.asked = asked;
-        if consensus.leads() {
-            self.take_over(consensus, routes);
-            self.serve_reads(consensus);
-            self.admit_puts(consensus, routes);
-            self.follow(consensus, routes);
-            let awaited = self.replies.awaited(consensus, routes);
-            routes.wish(consensus, awaited, self.reads.len());
-        }
-        self.assert_invariants(consensus);
-    }
-
-    /// Takes a snapshot if the log has grown too long, and removes entries that the last one covers.
-    ///
-    /// A snapshot is used only once all puts that it covers are known to be answered. A replica that installs it skips
-    /// these puts, and so would never answer them.
-    fn compact(&mut self, consensus: &mut Consensus<Command>) {
-        let limits = &self.options.limits;
-        let share = u64::from(limits.log_percent) * self.store.bytes() as u64 / 100;
-        let limit = limits
-            .log_floor
-            .max(usize::try_from(share).unwrap_or(usize::MAX));
-        if self.compactor.is_due(consensus, limit)
-            && self.applied > consensus.snapshot_last().index
-            && self.next_snapshot.is_none()
-        {
-            self.next_snapshot = Some((self.applied, self.compactor.copy(&self.store)));
-        }
-        let settled = self.replies.settled_through();
-        let may_cover =
-            |through: Index| through <= settled || self.options.makes(Mistake::SnapshotOfUnsettled);
-        if let Some((through, state)) = self
-            .next_snapshot
-            .take_if(|(through, _)| may_cover(*through))
-        {
-            self.compactor.keep(consensus, through, state);
-        }
-        self.compactor.compact(consensus, limit);
     }
 
     fn serve_put(
@@ -323,10 +414,7 @@ impl Service {
         if self.takes_puts(consensus, routes) {
             return self.propose(consensus, routes, request);
         }
-        let held = self.held_from_now(consensus.now(), request, ());
-        if let Err(request) = self.held.push(held, &self.options.limits) {
-            self.answer_here(consensus, *request, Outcome::Fail);
-        }
+        self.wait(consensus, request, None);
     }
 
     /// Whether a put may enter the log now. Once it is in the log, its client can no longer be redirected. So a leader
@@ -338,8 +426,8 @@ impl Service {
 
     /// Adds waiting puts to the log, in the order of arrival.
     fn admit_puts(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes) {
-        while !self.held.is_empty() && self.takes_puts(consensus, routes) {
-            if let Some(held) = self.held.pop_first() {
+        while !self.waiting.held.is_empty() && self.takes_puts(consensus, routes) {
+            if let Some(held) = self.waiting.held.pop_first() {
                 self.propose(consensus, routes, held.request);
             }
         }
@@ -389,19 +477,39 @@ impl Service {
         }
     }
 
+    /// Redirects clients to other replicas if their requests have waited long enough, because a client may reach
+    /// replicas that this one does not. A leader does so only while it doubts that it can reach a quorum.
+    pub fn pass_on_overdue(&mut self, consensus: &Consensus<Command>, routes: &Routes) {
+        if consensus.leads() && !routes.doubts_quorum(consensus) {
+            return;
+        }
+        while let Some(request) = self.waiting.take_overdue(consensus, &self.options) {
+            let to = self.waiting.next_to_try(consensus);
+            info!("no leader: passing client {} on to {to}", request.client);
+            self.answer(request.client, request.mid, to, Outcome::Redirect);
+        }
+    }
+
     /// The latest time at which the service must be called next; `None` if nothing is scheduled.
     pub fn deadline(&self, consensus: &Consensus<Command>, routes: &Routes) -> Option<Time> {
         if self.is_behind {
             return Some(consensus.now());
         }
-        let ends = [self.held.first_end(), self.reads.first_end()];
-        let first_end = ends.into_iter().flatten().min();
+        let first_end = self.waiting.first_end();
         if !consensus.leads() {
             return first_end;
         }
         let passes_on_at = first_end.and_then(|end| Some(end.max(routes.doubts_from(consensus)?)));
         let takes_over_at = self.replies.take_over_at(consensus, routes, &self.options);
         [passes_on_at, takes_over_at].into_iter().flatten().min()
+    }
+
+    fn answer_get(&mut self, consensus: &Consensus<Command>, request: Request) {
+        let Operation::Get { key } = &request.operation else {
+            unreachable!("only gets are answered from the store");
+        };
+        let value = self.store.get(key).unwrap_or_default().to_owned();
+        self.answer_here(consensus, request, Outcome::Value(value));
     }
 
     fn answer_put(&mut self, consensus: &Consensus<Command>, put: &Put) {
@@ -429,16 +537,15 @@ impl Service {
         match self.stance {
             Stance::Leading(_) => {}
             Stance::Following(_) => assert!(
-                self.held.is_empty() && self.reads.is_empty(),
+                self.waiting.len() == 0,
                 "requests are held although there is a leader to send them to"
             ),
-            Stance::Leaderless => assert!(self.reads.is_empty(), "gets wait at leaders only"),
+            Stance::Leaderless => {
+                assert!(self.waiting.reads.is_empty(), "gets wait at leaders only")
+            }
         }
     }
-}
 
-/// Read-only access to a service.
-impl Service {
     /// The key-value store with all puts that this replica has applied.
     pub fn store(&self) -> &Store {
         &self.store
@@ -457,7 +564,7 @@ impl Service {
 
     /// The number of requests that wait outside of the log: for a leader or, at the leader, for a quorum or a lease.
     pub fn waiting(&self) -> usize {
-        self.held.len() + self.reads.len()
+        self.waiting.len()
     }
 
     /// The constants for serving clients, such as waiting times and size limits.
@@ -478,13 +585,9 @@ impl Service {
             decided,
             replies,
             asked,
-            held,
-            reads,
+            waiting,
             redirects,
             stance,
-            led_at,
-            // Only affects to which replica a client is redirected while there is no leader.
-            passed_on: _,
             answers,
         } = self;
         (applied, is_behind, decided, stance, asked, answers).hash(hasher);
@@ -499,13 +602,7 @@ impl Service {
         }
         replies.fingerprint(matches!(stance, Stance::Leading(_)), hasher);
         let timing = &options.timing;
-        held.fingerprint(measure, timing, hasher);
-        reads.fingerprint(measure, timing, hasher);
+        waiting.fingerprint(measure, timing, hasher);
         redirects.fingerprint(measure, timing.suspicion_window, hasher);
-        // The time since there was a leader matters only if it affects how long requests are held.
-        if timing.client_hold < timing.client_hold_max {
-            let leaderless = measure.age(*led_at, 8 * timing.client_hold_max);
-            leaderless.hash(hasher);
-        }
     }
 }

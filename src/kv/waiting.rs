@@ -1,0 +1,145 @@
+//! Requests that wait outside of the log, how long they wait, and where their clients are sent afterwards.
+//!
+//! These requests have had no effect, so they can always be redirected safely.
+
+use std::hash::{Hash, Hasher};
+
+use super::client::Request;
+use super::command::Command;
+use super::options::{Options, Timing};
+use super::queue::{Held, Queue};
+use super::reads::ReadPoint;
+use crate::consensus::fingerprint::Measure;
+use crate::consensus::{Consensus, Time};
+use crate::id::Id;
+
+/// The requests that wait for a leader or, at the leader, for a quorum or a lease.
+#[derive(Clone, Debug)]
+pub(super) struct Waiting {
+    /// Requests that wait for a leader. At the leader, these are puts that must wait before they enter the log.
+    pub held: Queue<()>,
+    /// Gets that wait at the leader.
+    pub reads: Queue<ReadPoint>,
+    /// The last time at which this replica knew a leader.
+    pub led_at: Time,
+    /// The number of clients that were redirected while there was no leader.
+    passed_on: usize,
+}
+
+impl Waiting {
+    pub(super) fn new(now: Time) -> Waiting {
+        Waiting {
+            held: Queue::default(),
+            reads: Queue::default(),
+            led_at: now,
+            passed_on: 0,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.held.len() + self.reads.len()
+    }
+
+    /// Adds a request, with its `point` if it is a get at the leader. Returns it as an error if there is no room.
+    ///
+    /// The wait grows with the time without a leader, so that many clients are not redirected again and again.
+    pub(super) fn add(
+        &mut self,
+        now: Time,
+        request: Request,
+        point: Option<ReadPoint>,
+        options: &Options,
+    ) -> Result<(), Box<Request>> {
+        let (timing, limits) = (&options.timing, &options.limits);
+        let wait = (now.since(self.led_at) / 8).clamp(timing.client_hold, timing.client_hold_max);
+        match point {
+            Some(point) => self
+                .reads
+                .push(Held::new(request, now, wait, point), limits),
+            None => self.held.push(Held::new(request, now, wait, ()), limits),
+        }
+    }
+
+    /// Removes and returns all requests.
+    pub(super) fn take_all(&mut self) -> Vec<Request> {
+        let reads = self.reads.take_all().map(|held| held.request);
+        let held = self.held.take_all().map(|held| held.request);
+        held.chain(reads).collect()
+    }
+
+    /// The earliest time at which a request has waited long enough.
+    pub(super) fn first_end(&self) -> Option<Time> {
+        let ends = [self.held.first_end(), self.reads.first_end()];
+        ends.into_iter().flatten().min()
+    }
+
+    /// Removes and returns a request that has waited long enough. If a replica without a leader receives messages from
+    /// a quorum, there will be a leader soon, so requests wait for longer.
+    pub(super) fn take_overdue(
+        &mut self,
+        consensus: &Consensus<Command>,
+        options: &Options,
+    ) -> Option<Request> {
+        let now = consensus.now();
+        while let Some(mut held) = self.held.pop_ended(now) {
+            let longest = held.since + options.timing.client_hold_max;
+            if consensus.leads() || now >= longest || !hears_quorum(consensus) {
+                return Some(held.request);
+            }
+            held.until = longest.min(now + options.timing.client_hold);
+            let back = self.held.push(held, &options.limits);
+            back.expect("there was room for it just now");
+        }
+        Some(self.reads.pop_ended(now)?.request)
+    }
+
+    /// Chooses the replica to which a client is redirected while no leader is known. The choice rotates among the
+    /// peers that have recently been silent, because a leader may be among them. If there are none, it rotates among
+    /// all peers.
+    pub(super) fn next_to_try(&mut self, consensus: &Consensus<Command>) -> Id {
+        let peers = consensus.members().peers();
+        let unheard = peers.iter().copied();
+        let unheard: Vec<Id> = unheard
+            .filter(|peer| !heard_lately(consensus, *peer))
+            .collect();
+        let candidates = if unheard.is_empty() { peers } else { &unheard };
+        self.passed_on = self.passed_on.wrapping_add(1);
+        match candidates.len() {
+            0 => consensus.members().own(),
+            count => candidates[self.passed_on % count],
+        }
+    }
+
+    /// Hashes the waiting requests for the model checker.
+    pub(super) fn fingerprint(&self, measure: Measure, timing: &Timing, hasher: &mut impl Hasher) {
+        let Waiting {
+            held,
+            reads,
+            led_at,
+            // Only affects to which replica a client is redirected while there is no leader.
+            passed_on: _,
+        } = self;
+        held.fingerprint(measure, timing, hasher);
+        reads.fingerprint(measure, timing, hasher);
+        // The time since there was a leader matters only if it affects how long requests are held.
+        if timing.client_hold < timing.client_hold_max {
+            measure
+                .age(*led_at, 8 * timing.client_hold_max)
+                .hash(hasher);
+        }
+    }
+}
+
+/// Whether this replica has recently received messages from enough peers to form a quorum with them.
+fn hears_quorum(consensus: &Consensus<Command>) -> bool {
+    let members = consensus.members();
+    let heard = members.peers().iter();
+    let heard = heard.filter(|peer| heard_lately(consensus, **peer));
+    heard.count() + 1 >= members.quorum()
+}
+
+/// Whether a message from a peer has arrived within the last `campaign_timeout`.
+fn heard_lately(consensus: &Consensus<Command>, peer: Id) -> bool {
+    let since = consensus.now() - consensus.options().timing.campaign_timeout;
+    consensus.heard_at(peer).is_some_and(|at| at >= since)
+}
