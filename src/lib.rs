@@ -8,7 +8,7 @@
 //! | module | what it is for | I/O |
 //! | --- | --- | --- |
 //! | [`id`] | the four-digit names of replicas and clients | no |
-//! | [`text`] | reading text files: encodings and line endings | no |
+//! | [`text`] | text from outside: encodings, line ends and control characters | no |
 //! | [`consensus`] | Raft on opaque commands | no |
 //! | [`routes`] | how the course's replica sends entries with few messages | no |
 //! | [`kv`] | the course's store and its clients: what commands mean, and which replica answers | no |

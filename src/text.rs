@@ -1,4 +1,5 @@
-//! Reads text files, tolerating a byte order mark, Unix and Windows line endings, and blank lines.
+//! Reads text files, tolerating a byte order mark, Unix and Windows line endings, and blank lines. Also makes text from
+//! outside safe to print.
 //!
 //! UTF-16 is refused with a message that names it, because a message about an invalid first character would be
 //! misleading.
@@ -7,6 +8,19 @@ use std::io::{self, BufRead, ErrorKind, Read};
 
 /// The longest line that [`Lines`] reads, in bytes, including its end.
 pub const MAX_LINE_BYTES: usize = 1 << 20;
+
+/// Replaces control characters, which could disturb a terminal.
+pub fn printable(text: &str) -> String {
+    text.replace(char::is_control, "\u{FFFD}")
+}
+
+/// Like [`printable`], but text after `max_characters` is replaced by an ellipsis.
+pub fn excerpt(text: &str, max_characters: usize) -> String {
+    match text.char_indices().nth(max_characters) {
+        Some((end, _)) => printable(&text[..end]) + "…",
+        None => printable(text),
+    }
+}
 
 /// Returns the text of a whole file, without its byte order mark.
 ///
@@ -102,6 +116,12 @@ mod tests {
 
     fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
         text.encode_utf16().flat_map(bytes).collect()
+    }
+
+    #[test]
+    fn an_excerpt_is_marked_exactly_if_something_is_left_out() {
+        assert_eq!(excerpt("ä\u{1b}c", 3), "ä\u{FFFD}c");
+        assert_eq!(excerpt("ä\u{1b}cd", 3), "ä\u{FFFD}c…");
     }
 
     #[test]

@@ -3,37 +3,19 @@
 use serde_json::Value;
 
 use super::section::{ConfigError, Section};
+use leasekv::machine::disk::DiskFaults;
 
 /// The key in the config file that this module reads.
 pub(super) const KEY: &str = "disk";
 
-/// The faults of each replica's simulated disk. Each value is the share of the disk's syncs, or of the replica's
-/// starts, in which the fault occurs.
-#[derive(Clone, Debug, PartialEq)]
-pub struct DiskFaults {
-    /// The share of syncs that take 5 to 60 ms.
-    pub slow: f64,
-    /// The share of syncs that take 1 to 4 s.
-    pub stuck: f64,
-    /// The share of syncs in which a write or the sync itself fails. The replica then ends.
-    pub fail: f64,
-    /// The share of syncs that find the disk full. The replica then ends.
-    pub full: f64,
-    /// The share of starts that read a flipped bit. The replica then does not start.
-    pub flip: f64,
-}
-
-impl Default for DiskFaults {
-    fn default() -> Self {
-        DiskFaults {
-            slow: 0.02,
-            stuck: 0.0,
-            fail: 0.0,
-            full: 0.0,
-            flip: 0.0,
-        }
-    }
-}
+/// The faults of a simulated disk unless the config sets others.
+pub const USUAL_DISK: DiskFaults = DiskFaults {
+    slow: 0.02,
+    stuck: 0.0,
+    fail: 0.0,
+    full: 0.0,
+    flip: 0.0,
+};
 
 /// Reads the disk faults from the config file. Returns `None` if the file has no such section.
 pub(super) fn read(top: &Section<'_>) -> Result<Option<DiskFaults>, ConfigError> {
@@ -50,12 +32,11 @@ pub(super) fn read(top: &Section<'_>) -> Result<Option<DiskFaults>, ConfigError>
         map,
     };
     section.only(&["slow", "stuck", "fail", "full", "flip"])?;
-    let default = DiskFaults::default();
     Ok(Some(DiskFaults {
-        slow: section.fraction("slow", default.slow)?,
-        stuck: section.fraction("stuck", default.stuck)?,
-        fail: section.fraction("fail", default.fail)?,
-        full: section.fraction("full", default.full)?,
-        flip: section.fraction("flip", default.flip)?,
+        slow: section.fraction("slow", USUAL_DISK.slow)?,
+        stuck: section.fraction("stuck", USUAL_DISK.stuck)?,
+        fail: section.fraction("fail", USUAL_DISK.fail)?,
+        full: section.fraction("full", USUAL_DISK.full)?,
+        flip: section.fraction("flip", USUAL_DISK.flip)?,
     }))
 }

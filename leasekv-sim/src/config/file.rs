@@ -19,13 +19,14 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::disk::{self, DiskFaults};
+use super::disk;
 use super::events::{self, PlannedEvent};
 use super::faults::{self, Faults};
 use super::metric::Metric;
 use super::section::{ConfigError, Section, quoted};
 use crate::input;
 use crate::protocol::roster::{CLIENTS, Roster};
+use leasekv::machine::disk::DiskFaults;
 use leasekv::text;
 
 /// The largest config file, in bytes.

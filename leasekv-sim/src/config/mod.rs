@@ -23,7 +23,7 @@ mod metric;
 mod section;
 pub mod suite;
 
-pub use disk::DiskFaults;
+pub use disk::USUAL_DISK;
 pub use events::{EventKind, PlannedEvent, Stop, Who};
 pub use faults::{DRIFT_BOUND_PPM, Faults, Latency};
 pub use file::Config;

@@ -150,15 +150,7 @@ pub fn write(request: &ClientRequest, to: Id) -> Vec<u8> {
 
 /// Returns the beginning of `text`, without control characters, for one line of output.
 fn quoted(text: &str) -> String {
-    let mut short: String = text
-        .chars()
-        .take(QUOTED_CHARACTERS)
-        .map(|c| if c.is_control() { '\u{FFFD}' } else { c })
-        .collect();
-    if short.len() < text.len() {
-        short.push('…');
-    }
-    short
+    leasekv::text::excerpt(text, QUOTED_CHARACTERS)
 }
 
 /// The fields of a message that the simulator reads. If a field occurs twice, the last one counts.

@@ -19,6 +19,7 @@ use crate::trace::Violation;
 use crate::verdict::causes::Cause;
 use crate::verdict::history_check::Linearizability;
 use crate::verdict::report::Report;
+use leasekv::text::printable;
 
 /// Formats a time in milliseconds, or as `-` if there is none.
 pub fn milliseconds(time: Option<Duration>) -> String {
@@ -315,13 +316,6 @@ fn by_type(report: &Report) -> String {
         true => "none".to_owned(),
         false => texts.join(", "),
     }
-}
-
-/// Replaces control characters, which could disturb a terminal.
-fn printable(text: &str) -> String {
-    text.chars()
-        .map(|c| if c.is_control() { '\u{FFFD}' } else { c })
-        .collect()
 }
 
 fn write_errors(

@@ -116,13 +116,5 @@ pub(super) fn write_costs(text: &mut String, report: &Report, metric: Metric) ->
 
 /// Replaces control characters, which could disturb a terminal, and cuts long texts.
 pub(super) fn shown(text: &str) -> String {
-    let mut shown: String = text
-        .chars()
-        .take(MAX_CHARACTERS)
-        .map(|c| if c.is_control() { '\u{FFFD}' } else { c })
-        .collect();
-    if text.chars().count() > MAX_CHARACTERS {
-        shown.push('…');
-    }
-    shown
+    leasekv::text::excerpt(text, MAX_CHARACTERS)
 }

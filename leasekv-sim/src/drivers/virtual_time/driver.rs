@@ -22,6 +22,7 @@ use super::speaker;
 use super::transcript::Transcript;
 use super::translate::{self, Posted};
 use super::waits::Waits;
+use crate::config::USUAL_DISK;
 use crate::protocol::message::{Body, Envelope};
 use crate::protocol::roster::Roster;
 use crate::record::journal::{Fate, Number};
@@ -32,7 +33,7 @@ use leasekv::consensus::mistakes::Mistake;
 use leasekv::consensus::{Index, Members, Storage, Time};
 use leasekv::id::Id;
 use leasekv::kv::store::Store;
-use leasekv::machine::disk::{Disk, DiskFaults, Found, Work};
+use leasekv::machine::disk::{Disk, Found, Work};
 use leasekv::replica::{Input as CoreInput, Options, Output, Restored};
 use leasekv::stored::codec;
 
@@ -111,7 +112,7 @@ impl Driver {
                     &mut rates,
                 );
                 if options.consensus.storage == Storage::Stable {
-                    let faults = faults_of(order);
+                    let faults = order.config.disk.unwrap_or(USUAL_DISK);
                     let members = Members::new(id, &peers);
                     let settings = order.directories.clone();
                     core.disk = Some(Disk::new(members, faults, settings, &mut disks));
@@ -623,17 +624,6 @@ fn options_of(order: &Order) -> Options {
         options.consensus.storage = Storage::Stable;
     }
     options
-}
-
-fn faults_of(order: &Order) -> DiskFaults {
-    let faults = order.config.disk.clone().unwrap_or_default();
-    DiskFaults {
-        slow: faults.slow,
-        stuck: faults.stuck,
-        fail: faults.fail,
-        full: faults.full,
-        flip: faults.flip,
-    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use super::cause::{Cause, Evidence, Seen, list, milliseconds, plural, seconds};
 use crate::record::observed::SeenType;
+use leasekv::text::printable;
 
 /// The shortest time without messages from a leader that counts as a silence, in milliseconds.
 const SILENT_MS: u128 = 50;
@@ -195,11 +196,4 @@ fn times(count: u64) -> String {
         1 => "once".to_owned(),
         _ => format!("{count} times"),
     }
-}
-
-/// Replaces control characters, which could disturb a terminal.
-fn printable(text: &str) -> String {
-    text.chars()
-        .map(|c| if c.is_control() { '\u{FFFD}' } else { c })
-        .collect()
 }
