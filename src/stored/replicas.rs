@@ -1,4 +1,4 @@
-//! Stable storage for a [`Replica`](crate::replica::Replica): encodes its commands, and the index through which all
+//! Stable storage for a [`Replica`]: encodes its commands, and the index through which all
 //! puts are known to have been answered.
 
 use std::path::Path;
