@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
 
+use rayon::prelude::*;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -68,7 +69,7 @@ fn a_seed_repeats_the_run_of_each_style_of_replica() {
     if !has_python() {
         return;
     }
-    for name in STYLES {
+    STYLES.into_par_iter().for_each(|name| {
         let run = |seed: &str| {
             let arguments = ["--seed", seed, "--trace", "t.jsonl", "--json", "r.jsonl"];
             let (output, folder) = play(name, &arguments);
@@ -80,7 +81,7 @@ fn a_seed_repeats_the_run_of_each_style_of_replica() {
         let [first, again, other] = ["7", "7", "8"].map(run);
         assert!(first == again, "{name}: the same seed gave another trace");
         assert!(first != other, "{name}: another seed gave the same trace");
-    }
+    });
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! history together must be linearizable, so no acknowledged put may be lost.
 
 #[allow(dead_code, reason = "the other tests use the rest")]
-#[path = "../../tests/net/mod.rs"]
+#[path = "../../../tests/net/mod.rs"]
 mod net;
 
 use std::fs::{self, File};
@@ -40,7 +40,7 @@ fn what_is_acknowledged_survives_twelve_kills() {
 }
 
 #[test]
-#[ignore = "takes three minutes: `cargo test --test durable -- --ignored --nocapture`"]
+#[ignore = "takes three minutes: `cargo test --test real_time durable -- --ignored --nocapture`"]
 fn what_is_acknowledged_survives_two_hundred_kills() {
     survives(200);
 }

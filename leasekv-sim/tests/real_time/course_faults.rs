@@ -1,4 +1,4 @@
-//! Tests of the whole bench: real replicas as processes, in real time, with short configs.
+//! Short runs with the faults of the course's tests: lost messages, kills and partitions.
 
 use std::fs;
 use std::process::Command;
