@@ -9,15 +9,15 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use leasekv::disk::directory::{Beside, Directory, Recovered};
+use leasekv::disk::directory::{Directory, Recovered, ValidLog};
 use leasekv::disk::found::Found;
-use leasekv::disk::header::Whose;
+use leasekv::disk::header::DirectoryOwner;
 use leasekv::disk::inspect::inspect;
 use leasekv::disk::real::RealFiles;
 use leasekv::disk::{About, Batch, HardState, Job, OpenError, Settings, Writer};
 use leasekv::id::Id;
 
-const WHOSE: Whose = Whose {
+const WHOSE: DirectoryOwner = DirectoryOwner {
     seed: None,
     cluster: 0xABC,
     replica: Id(3),
@@ -102,7 +102,7 @@ fn fill(path: &Path) {
     directory.begin_snapshot(&about).expect("written");
     directory.add_piece(&[1; 3_000]).expect("written");
     directory
-        .finish_snapshot(Beside::EntriesBehind)
+        .finish_snapshot(ValidLog::EntriesBehind)
         .expect("written");
 }
 
@@ -140,12 +140,12 @@ fn another_replicas_or_clusters_directory_is_refused() {
         let opened = Directory::open(place.path(), whose, Settings::default(), |_| Ok(()));
         line_of(&opened.expect_err("it is refused"))
     };
-    let said = refused(Whose {
+    let said = refused(DirectoryOwner {
         replica: Id(4),
         ..WHOSE
     });
     assert!(said.contains("replica 0003, and replica 0004"), "{said}");
-    let said = refused(Whose {
+    let said = refused(DirectoryOwner {
         cluster: 0xABD,
         ..WHOSE
     });

@@ -5,14 +5,14 @@ use std::path::Path;
 use std::process::Command;
 
 use leasekv::disk::directory::Directory;
-use leasekv::disk::header::Whose;
+use leasekv::disk::header::DirectoryOwner;
 use leasekv::disk::real::RealFiles;
 use leasekv::disk::{Batch, Settings};
 use leasekv::id::Id;
 
 /// Opens a replica's directory, and creates it if necessary.
 fn open(path: &Path) -> Directory<RealFiles> {
-    let whose = Whose {
+    let whose = DirectoryOwner {
         seed: None,
         cluster: 0xABC,
         replica: Id(3),

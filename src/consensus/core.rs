@@ -343,14 +343,14 @@ impl<C: Command> Core<C> {
         if self.options.storage == Storage::Memory || !is_news && !self.log.is_unwritten() {
             return None;
         }
-        let number = self.port.hand_over(self.now, present);
+        let number = self.port.begin_write(self.now, present);
         let last = self.log.last_index();
         let extent = self.log.extent_mut().expect("it is kept on stable storage");
         let News {
             is_replaced,
             truncate_after,
             first,
-        } = extent.hand_over(number, last);
+        } = extent.begin_write(number, last);
         Some(Write {
             number,
             snapshot: self.snapshot.clone().filter(|_| is_replaced),

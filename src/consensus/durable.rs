@@ -209,7 +209,7 @@ impl Extent {
     }
 
     /// Returns the changes since the last write, and records that write `number` contains the log up to `last`.
-    pub(super) fn hand_over(&mut self, number: u64, last: Index) -> News {
+    pub(super) fn begin_write(&mut self, number: u64, last: Index) -> News {
         let first = self.handed.next();
         self.handed = last;
         self.under_way.push_back((number, last));
@@ -317,7 +317,7 @@ impl Port {
     }
 
     /// Starts the next write, which contains the hard state `present`, and returns its number.
-    pub(super) fn hand_over(&mut self, now: Time, present: Changeable) -> u64 {
+    pub(super) fn begin_write(&mut self, now: Time, present: Changeable) -> u64 {
         self.written = Some(present);
         self.handed += 1;
         self.timed.get_or_insert((self.handed, now));
@@ -359,7 +359,7 @@ impl Port {
     }
 
     /// Removes and returns the next receipt whose write is durable.
-    pub(super) fn take_payable(&mut self) -> Option<OwedReceipt> {
+    pub(super) fn take_sendable(&mut self) -> Option<OwedReceipt> {
         let durable = self.durable;
         self.owed.pop_front_if(|owed| owed.after <= durable)
     }
@@ -412,11 +412,11 @@ mod tests {
     #[test]
     fn what_is_cut_is_not_durable_any_more_though_its_write_ends_later() {
         let mut extent = Extent::default();
-        assert_eq!(extent.hand_over(1, Index(5)), news(None, 1));
+        assert_eq!(extent.begin_write(1, Index(5)), news(None, 1));
         extent.truncate_after(Index(3));
         assert!(extent.is_behind(Index(3)));
         // The entry at index 4 has been replaced by another one, which is part of the second write.
-        assert_eq!(extent.hand_over(2, Index(4)), news(Some(3), 4));
+        assert_eq!(extent.begin_write(2, Index(4)), news(Some(3), 4));
         extent.note_durable(1);
         assert_eq!(extent.durable(), Index(3));
         extent.note_durable(2);
@@ -430,16 +430,16 @@ mod tests {
         let mut extent = Extent::restored(Index(2));
         extent.truncate_after(Index(2));
         assert!(!extent.is_behind(Index(2)));
-        assert_eq!(extent.hand_over(1, Index(3)), news(None, 3));
+        assert_eq!(extent.begin_write(1, Index(3)), news(None, 3));
     }
 
     #[test]
     fn a_snapshot_in_the_place_of_the_log_is_durable_with_its_own_write() {
         let mut extent = Extent::default();
-        extent.hand_over(1, Index(5));
+        extent.begin_write(1, Index(5));
         extent.replace(Index(9));
         assert!(extent.is_behind(Index(9)));
-        let news = extent.hand_over(2, Index(9));
+        let news = extent.begin_write(2, Index(9));
         assert!(news.is_replaced);
         assert_eq!(news.first, Index(10));
         extent.note_durable(1);

@@ -105,9 +105,9 @@ pub(super) fn commits_from<C: Command>(core: &Core<C>) -> Time {
     if log.last_index() == Index::ZERO || core.released == Some(log.last().term) {
         return now;
     }
-    let held_since = log.held_since(log.last_index()).expect(
-        "since when the last entry is held must be known: a deposed leader's lease may rest on it",
-    );
+    let held_since = log
+        .held_since(log.last_index())
+        .expect("the age of the last entry must be known: a deposed leader's lease may rest on it");
     held_since
         + core
             .options

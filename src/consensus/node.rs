@@ -572,11 +572,11 @@ impl<C: Command> Consensus<C> {
     fn change(&mut self, transition: Option<Transition>) {
         let mut next = transition;
         while let Some(transition) = next {
-            next = self.become_what(transition);
+            next = self.enter_role(transition);
         }
     }
 
-    fn become_what(&mut self, transition: Transition) -> Option<Transition> {
+    fn enter_role(&mut self, transition: Transition) -> Option<Transition> {
         let core = &mut self.core;
         match transition {
             Transition::AskForPreVotes { .. } | Transition::Stand { .. } if !core.may_stand() => {

@@ -32,6 +32,7 @@
 //! | `snapshot_response` | `last`, `have`, `sent_ns` |
 //! | `pre_vote`, `vote` | `last` (`[index, term]`), `suspicion` |
 //! | `pre_vote_response`, `vote_response` | `granted`, `last` |
+//! | `timeout_now` | none |
 //!
 //! An entry is `[term, "noop"]`, or `[term, command]` with a command `{"put": {…}}` or `{"take_over": {…}}`.
 //! A receipt is `[follower, life, {"matched": index}]` or

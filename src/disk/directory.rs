@@ -13,7 +13,7 @@ use super::files::Files;
 use super::found::About;
 use super::found::Found;
 use super::frame::{self, Owner};
-use super::header::{self, LATEST_FORMAT, Whose};
+use super::header::{self, DirectoryOwner, LATEST_FORMAT};
 use super::item::{HardState, Item};
 use super::listing::Listing;
 use super::log::{self, Bounds, Log, Segment};
@@ -40,7 +40,7 @@ pub struct Recovered {
 
 /// The part of the log that stays valid after a new snapshot was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Beside {
+pub enum ValidLog {
     /// Only the entries after the snapshot stay valid, because the snapshot was made from this log.
     EntriesBehind,
     /// No entry that was written before stays valid: the snapshot came from another replica, and this log does not
@@ -52,7 +52,7 @@ pub enum Beside {
 #[derive(Debug)]
 pub struct Directory<F: Files> {
     access: Access<F>,
-    whose: Whose,
+    whose: DirectoryOwner,
     format: u32,
     /// The segments of the log. Frames are appended to the last one.
     segments: VecDeque<Segment>,
@@ -84,7 +84,7 @@ impl Directory<RealFiles> {
     /// or if the file system reports an error.
     pub fn open(
         path: &Path,
-        whose: Whose,
+        whose: DirectoryOwner,
         settings: Settings,
         take: impl FnMut(Found<'_>) -> Result<(), String>,
     ) -> Result<(Self, Recovered), OpenError> {
@@ -101,7 +101,7 @@ impl<F: Files> Directory<F> {
     /// reports an error.
     pub fn open_in(
         files: F,
-        whose: Whose,
+        whose: DirectoryOwner,
         settings: Settings,
         mut take: impl FnMut(Found<'_>) -> Result<(), String>,
     ) -> Result<(Self, Recovered), OpenError> {
@@ -285,8 +285,8 @@ impl<F: Files> Directory<F> {
     /// # Panics
     ///
     /// If no snapshot was begun.
-    pub fn finish_snapshot(&mut self, beside: Beside) -> Result<(), Failure> {
-        self.end_snapshot(beside)?;
+    pub fn finish_snapshot(&mut self, valid: ValidLog) -> Result<(), Failure> {
+        self.end_snapshot(valid)?;
         self.remove_needless()
     }
 
@@ -300,14 +300,14 @@ impl<F: Files> Directory<F> {
     /// # Panics
     ///
     /// If no snapshot was begun.
-    pub fn end_snapshot(&mut self, beside: Beside) -> Result<(), Failure> {
+    pub fn end_snapshot(&mut self, valid: ValidLog) -> Result<(), Failure> {
         let unfinished = self.unfinished.take().expect("a snapshot was begun");
         let index = unfinished.index;
         let bounds = Bounds {
             through: index,
-            log_from: match beside {
-                Beside::EntriesBehind => self.bounds.log_from,
-                Beside::Nothing => self.next_frame,
+            log_from: match valid {
+                ValidLog::EntriesBehind => self.bounds.log_from,
+                ValidLog::Nothing => self.next_frame,
             },
         };
         if self.access.settings.makes(Mistake::LogCutBeforeSnapshot) {
@@ -317,7 +317,7 @@ impl<F: Files> Directory<F> {
         unfinished.end(&mut self.access, bounds.log_from)?;
         self.bounds = bounds;
         self.snapshots.push(index);
-        if beside == Beside::Nothing {
+        if valid == ValidLog::Nothing {
             self.last_index = index;
         }
         Ok(())
@@ -417,7 +417,7 @@ fn write_begin(segment: &Segment, previous_bytes: u64, to: &mut Vec<u8>) {
 fn create<F: Files>(
     access: &mut Access<F>,
     listing: &Listing,
-    whose: Whose,
+    whose: DirectoryOwner,
 ) -> Result<(), OpenError> {
     let segment = Segment {
         number: 1,
@@ -457,7 +457,7 @@ fn create<F: Files>(
 }
 
 /// Returns the directory's format if the directory belongs to this cluster and replica.
-fn check_owner<F: Files>(access: &Access<F>, whose: Whose) -> Result<u32, OpenError> {
+fn check_owner<F: Files>(access: &Access<F>, whose: DirectoryOwner) -> Result<u32, OpenError> {
     let (its, format) = header::read(access)?;
     let foreign = |what, found: String, expected: String| {
         let place = access.place(names::HEADER);

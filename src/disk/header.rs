@@ -18,7 +18,7 @@ pub const FIRST_FORMAT: u32 = 2;
 /// The latest format that this program can write and read. The formats differ in the possible contents of log entries
 /// and snapshots.
 pub const LATEST_FORMAT: u32 = 4;
-/// The first format whose header can contain [`Whose::seed`].
+/// The first format whose header can contain [`DirectoryOwner::seed`].
 const SEEDED_FORMAT: u32 = 4;
 
 const TITLE: &str = "leasekv directory, format ";
@@ -30,7 +30,7 @@ fn frame_number(format: u32) -> u64 {
 
 /// The replica to which a directory belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Whose {
+pub struct DirectoryOwner {
     /// The cluster's ID.
     pub cluster: u128,
     /// The replica's ID in the cluster.
@@ -43,7 +43,7 @@ pub struct Whose {
 /// Writes or replaces the header. After a crash, either the old header or the new one is there, complete.
 pub(super) fn write<F: Files>(
     access: &mut Access<F>,
-    whose: Whose,
+    whose: DirectoryOwner,
     format: u32,
 ) -> Result<(), Failure> {
     let mut text = format!("{TITLE}{format}\n").into_bytes();
@@ -77,7 +77,7 @@ pub(super) fn write<F: Files>(
 /// # Errors
 ///
 /// If the header cannot be read, is damaged, or has an unknown format.
-pub fn owner(files: impl Files) -> Result<Whose, OpenError> {
+pub fn owner(files: impl Files) -> Result<DirectoryOwner, OpenError> {
     Ok(read(&Access::to(files, Settings::default()))?.0)
 }
 
@@ -86,7 +86,7 @@ pub fn owner(files: impl Files) -> Result<Whose, OpenError> {
 /// # Errors
 ///
 /// If the header cannot be read, is damaged, or has an unknown format.
-pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(Whose, u32), OpenError> {
+pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32), OpenError> {
     let place = access.place(names::HEADER);
     let bytes = access.read(names::HEADER)?;
     let known = (FIRST_FORMAT..=LATEST_FORMAT).map(|format| (format, format!("{TITLE}{format}\n")));
@@ -119,7 +119,7 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(Whose, u32), OpenErr
         (Ok(Some(Item::Owner { cluster, replica })), Ok(None)) if frame.end() == bytes.len() => {
             let replica = Id(replica);
             Ok((
-                Whose {
+                DirectoryOwner {
                     cluster,
                     replica,
                     seed,

@@ -8,7 +8,7 @@ use super::access::Access;
 use super::errors::{OpenError, TornTail};
 use super::files::Files;
 use super::found::{Entry, Found};
-use super::header::{self, Whose};
+use super::header::{self, DirectoryOwner};
 use super::item::HardState;
 use super::listing::Listing;
 use super::log::{self, Bounds};
@@ -24,7 +24,7 @@ pub struct Contents {
     /// The directory's path.
     pub place: String,
     /// The directory's owner, if the header can be read.
-    pub whose: Option<Whose>,
+    pub whose: Option<DirectoryOwner>,
     /// The directory's format, if the header can be read.
     pub format: Option<u32>,
     /// The last hard state, if there is one.
@@ -176,7 +176,7 @@ impl fmt::Display for Contents {
         write!(f, "{}: ", self.place)?;
         match (self.whose, self.format) {
             (
-                Some(Whose {
+                Some(DirectoryOwner {
                     cluster, replica, ..
                 }),
                 Some(format),

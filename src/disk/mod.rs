@@ -49,11 +49,11 @@ pub mod writer;
 mod tests;
 
 pub use batch::Batch;
-pub use directory::{Beside, Directory, Recovered};
+pub use directory::{Directory, Recovered, ValidLog};
 pub use errors::{Damage, Failure, OpenError, TornTail};
 pub use files::Files;
 pub use found::{About, Entry, Found};
-pub use header::Whose;
+pub use header::DirectoryOwner;
 pub use item::HardState;
 pub use settings::Settings;
 pub use writer::{Job, Writer};

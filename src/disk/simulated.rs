@@ -256,7 +256,7 @@ impl SimulatedDisk {
     }
 
     fn disk(&self) -> MutexGuard<'_, Disk> {
-        self.0.lock().expect("nobody panics while having it")
+        self.0.lock().expect("no thread panics with the lock")
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 
 use super::batch::Batch;
-use super::directory::{Beside, Directory};
+use super::directory::{Directory, ValidLog};
 use super::errors::Failure;
 use super::files::Files;
 use super::found::About;
@@ -112,7 +112,7 @@ struct Copy {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nobody panics while having it")
+        self.state.lock().expect("no thread panics with the lock")
     }
 
     /// Wakes the writing thread. The lock is released first, because the thread would otherwise wake up only to wait
@@ -162,7 +162,7 @@ impl Writer {
         let is_full =
             |it: &mut State| it.bytes >= MAX_WAITING_BYTES && it.progress.failure.is_none();
         let state = self.shared.room.wait_while(self.shared.state(), is_full);
-        let mut state = state.expect("nobody panics while having it");
+        let mut state = state.expect("no thread panics with the lock");
         if state.progress.failure.is_some() {
             return;
         }
@@ -332,7 +332,7 @@ impl<W: Fn()> End<W> {
                 return Some(state.next());
             }
             let woken = self.shared.news.wait(state);
-            state = woken.expect("nobody panics while having it");
+            state = woken.expect("no thread panics with the lock");
         }
     }
 
@@ -351,7 +351,7 @@ impl<W: Fn()> End<W> {
             for piece in pieces {
                 directory.add_piece(&piece)?;
             }
-            directory.end_snapshot(Beside::Nothing)?;
+            directory.end_snapshot(ValidLog::Nothing)?;
             self.tell_snapshot(directory, turn.copy.is_some());
         }
         if !turn.batches.is_empty() {
@@ -387,7 +387,7 @@ impl<W: Fn()> End<W> {
                 continue;
             }
             if self.shared.state().progress.durable >= *after {
-                directory.end_snapshot(Beside::EntriesBehind)?;
+                directory.end_snapshot(ValidLog::EntriesBehind)?;
                 *copy = None;
                 self.tell_snapshot(directory, false);
             }

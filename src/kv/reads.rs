@@ -29,7 +29,7 @@ impl ReadPoint {
         options: &Options,
     ) -> ReadPoint {
         ReadPoint {
-            through: key(get, options).map_or(Index::ZERO, |key| replies.limbo(key)),
+            through: key(get, options).map_or(Index::ZERO, |key| replies.needed_for_get(key)),
             barrier: consensus.log().last_index().next(),
         }
     }

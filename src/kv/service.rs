@@ -164,7 +164,7 @@ impl Service {
             self.admit_puts(consensus, routes);
             self.follow(consensus, routes);
             let awaited = self.replies.awaited(consensus, routes);
-            routes.wish(consensus, awaited, self.waiting.reads.len());
+            routes.set_awaited(consensus, awaited, self.waiting.reads.len());
         }
         self.assert_invariants(consensus);
     }

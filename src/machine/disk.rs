@@ -15,7 +15,9 @@ use crate::consensus::image::Image;
 use crate::consensus::snapshot::Snapshot;
 use crate::consensus::{Members, Restored, Write};
 use crate::disk::simulated::{Faults, SimulatedDisk};
-use crate::disk::{About, Batch, Beside, Directory, Failure, Job, OpenError, Settings, Whose};
+use crate::disk::{
+    About, Batch, Directory, DirectoryOwner, Failure, Job, OpenError, Settings, ValidLog,
+};
 use crate::stored::codec::Recorded;
 use crate::stored::jobs;
 use crate::stored::opening::{self, Memory, Rebuilt, Starting};
@@ -149,7 +151,7 @@ impl<C: Recorded> Disk<C> {
         Directory::open_in(files, self.whose(), settings, |_| Ok(()))
     }
 
-    fn whose(&self) -> Whose {
+    fn whose(&self) -> DirectoryOwner {
         opening::whose(self.members.own(), self.members.peers())
     }
 
@@ -276,7 +278,7 @@ impl<C: Recorded> Disk<C> {
                         directory,
                         &jobs::about(snapshot),
                         jobs::pieces(snapshot),
-                        Beside::EntriesBehind,
+                        ValidLog::EntriesBehind,
                     )?;
                     continue;
                 }
@@ -288,7 +290,7 @@ impl<C: Recorded> Disk<C> {
                 match job {
                     Job::Write(batch) => batches.push(batch),
                     Job::Replace(about, pieces) => {
-                        copy(directory, &about, pieces, Beside::Nothing)?
+                        copy(directory, &about, pieces, ValidLog::Nothing)?
                     }
                     Job::RaiseFormat(format) => directory.raise_format(format)?,
                 }
@@ -458,13 +460,13 @@ fn copy(
     directory: &mut Directory<SimulatedDisk>,
     about: &About,
     pieces: impl Iterator<Item = Vec<u8>>,
-    beside: Beside,
+    valid: ValidLog,
 ) -> Result<(), Failure> {
     directory.begin_snapshot(about)?;
     for piece in pieces {
         directory.add_piece(&piece)?;
     }
-    directory.finish_snapshot(beside)
+    directory.finish_snapshot(valid)
 }
 
 /// Whether the recovered state `found` matches the expected `image`. Recovery may have folded committed entries into

@@ -1,5 +1,5 @@
 //! The leader's current attempt to replicate. It lasts while entries that were sent lack a quorum, or while the
-//! follower that has to answer puts has not reported that it has applied them ([`Routes::wish`](super::Routes::wish)).
+//! follower that has to answer puts has not reported that it has applied them (`Routes::set_awaited`).
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;

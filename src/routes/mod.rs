@@ -180,7 +180,7 @@ impl Routes {
     /// the first index that it has not yet reported as applied. `reads` is the number of reads that wait for a lease
     /// or a commit. Routes end at the awaited follower, and the leader keeps asking it for its report until it seems
     /// to have failed.
-    pub fn wish<C: Command>(
+    pub fn set_awaited<C: Command>(
         &mut self,
         consensus: &Consensus<C>,
         awaited: Option<(Id, Index)>,

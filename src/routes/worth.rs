@@ -20,11 +20,11 @@ use super::delivery::{DEATH, Delivery, power};
 /// The cost of a second in which only the leader holds an entry, relative to a second of ordinary waiting. If the
 /// leader fails in that time, the entry is lost and its request is never answered. The value assumes that a leader
 /// fails about every ten seconds, and counts an unanswered request as a wait of three minutes.
-const PERIL: f64 = 18.0;
+const SINGLE_COPY_COST: f64 = 18.0;
 
 /// The weight of a waiting read compared with a waiting entry. A read weighs more because only the leader knows of it:
 /// if the leader fails, the read never gets an answer.
-const READ: f64 = 1.0 + PERIL;
+const READ: f64 = 1.0 + SINGLE_COPY_COST;
 
 /// The facts about an unacknowledged attempt on which the decision is based.
 #[derive(Clone, Copy, Debug)]
@@ -109,7 +109,7 @@ impl Unanswered {
     pub(crate) fn copy(&self) -> Offer {
         Offer {
             messages: 1.0,
-            for_entry: PERIL * self.chance_alone() * self.arrival,
+            for_entry: SINGLE_COPY_COST * self.chance_alone() * self.arrival,
             for_read: 0.0,
         }
     }

@@ -16,7 +16,9 @@ use crate::consensus::{
 };
 use crate::disk::found::CUT_PIECE_BYTES;
 use crate::disk::real::RealFiles;
-use crate::disk::{self, Directory, Files, Found, Recovered, Settings, TornTail, Whose, Writer};
+use crate::disk::{
+    self, Directory, DirectoryOwner, Files, Found, Recovered, Settings, TornTail, Writer,
+};
 use crate::id::Id;
 
 /// The length in bytes of the committed entries that stay in the log. If all members restart, a member that lacks only
@@ -70,7 +72,7 @@ pub trait Rebuilt<C>: Restorable {
 #[derive(Debug)]
 pub struct Starting<S> {
     /// The owner of the directory.
-    pub whose: Whose,
+    pub whose: DirectoryOwner,
     /// The initial members, which apply until the log contains a configuration.
     pub members: Members,
     /// An empty store.
@@ -130,7 +132,7 @@ pub fn read<F: Files, C: Recorded, S: Rebuilt<C>>(
 }
 
 /// Derives a directory's owner from a list of members: the cluster's ID is a hash of their IDs.
-pub fn whose(id: Id, peers: &[Id]) -> Whose {
+pub fn whose(id: Id, peers: &[Id]) -> DirectoryOwner {
     const START: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
     let mut members: Vec<Id> = peers.iter().copied().chain([id]).collect();
@@ -140,7 +142,7 @@ pub fn whose(id: Id, peers: &[Id]) -> Whose {
     let cluster = bytes.fold(START, |hash, byte| {
         (hash ^ u128::from(byte)).wrapping_mul(PRIME)
     });
-    Whose {
+    DirectoryOwner {
         cluster,
         replica: id,
         seed: None,

@@ -104,13 +104,13 @@ struct Attempt {
 }
 
 /// The faults of the network.
-struct Sky {
+struct NetworkFaults {
     rng: Xoshiro256PlusPlus,
     loss: f64,
     is_slow: bool,
 }
 
-impl Sky {
+impl NetworkFaults {
     fn fate(&mut self) -> Vec<Duration> {
         if self.rng.random_bool(self.loss) {
             return Vec::new();
@@ -130,7 +130,7 @@ struct Chaos {
     seed: u64,
     rng: Xoshiro256PlusPlus,
     cluster: Cluster<Replica>,
-    sky: Rc<RefCell<Sky>>,
+    network_faults: Rc<RefCell<NetworkFaults>>,
     promises: Promises,
     attempts: BTreeMap<String, Attempt>,
     asked: usize,
@@ -158,18 +158,18 @@ impl Chaos {
             })
             .collect();
         let losses = [0.0, 0.05, 0.15, 0.3];
-        let sky = Rc::new(RefCell::new(Sky {
+        let network_faults = Rc::new(RefCell::new(NetworkFaults {
             loss: *losses.choose(&mut rng).expect("not empty"),
             is_slow: rng.random_bool(0.3),
             rng: Xoshiro256PlusPlus::seed_from_u64(rng.random()),
         }));
-        let weather = Rc::clone(&sky);
+        let weather = Rc::clone(&network_faults);
         let weather = Box::new(move |_, _| weather.borrow_mut().fate());
         Chaos {
             seed,
             rng,
             cluster: Cluster::new(&clocks, &options, weather),
-            sky,
+            network_faults,
             promises: Promises::new(usize::from(size)),
             attempts: BTreeMap::new(),
             asked: 0,
@@ -195,8 +195,8 @@ impl Chaos {
         }
         self.cluster.cut.clear();
         {
-            let mut sky = self.sky.borrow_mut();
-            (sky.loss, sky.is_slow) = (0.0, false);
+            let mut network_faults = self.network_faults.borrow_mut();
+            (network_faults.loss, network_faults.is_slow) = (0.0, false);
         }
         self.run_until(RUN + CALM);
         let alive: BTreeSet<Id> = self.cluster.living().into_iter().collect();

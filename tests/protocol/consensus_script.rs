@@ -82,7 +82,7 @@ impl goldenscript::Runner for ConsensusScript {
                 "wish" => {
                     let (awaited, reads) = wishes(command)?;
                     act(story, id, move |it| {
-                        it.routes.wish(&it.consensus, awaited, reads)
+                        it.routes.set_awaited(&it.consensus, awaited, reads)
                     });
                 }
                 other => return Err(format!("unknown command {other}").into()),

@@ -87,7 +87,7 @@ impl Batch {
     fn records(&self) -> impl Iterator<Item = Record> {
         let mut rest = &*self.requests;
         std::iter::from_fn(move || {
-            let (record, behind) = Record::unpack(rest).expect("it was checked when it came")?;
+            let (record, behind) = Record::unpack(rest).expect("it was checked on arrival")?;
             rest = behind;
             Some(record)
         })
@@ -119,7 +119,7 @@ impl Batch {
     /// If the records are invalid. Batches from other members are [checked](consensus::Command::check) on arrival.
     pub fn writes(&self) -> &[u8] {
         let mut rest = &*self.requests;
-        while let Some((_, behind)) = Record::unpack(rest).expect("it was checked when it came") {
+        while let Some((_, behind)) = Record::unpack(rest).expect("it was checked on arrival") {
             rest = behind;
         }
         rest
@@ -137,7 +137,7 @@ impl Batch {
             if rest.is_empty() {
                 return None;
             }
-            let (args, behind) = unpack(rest).expect("it was checked when it came");
+            let (args, behind) = unpack(rest).expect("it was checked on arrival");
             rest = behind;
             Some(args)
         })

@@ -52,7 +52,7 @@ impl Member {
             }
             Err(unreached) => {
                 // Force a new entry to find out which followers are alive: they do not respond to heartbeats.
-                self.requests.gathered.needs_time = true;
+                self.requests.gathered.needs_entry = true;
                 Err(unreached)
             }
         }

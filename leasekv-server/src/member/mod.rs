@@ -70,7 +70,7 @@ pub use options::Options;
 pub use peers::Peers;
 pub use replies::{Answer, Connection};
 pub use requests::Request;
-pub use store::run_unheard;
+pub use store::run_without_replies;
 
 /// The number of bytes of requests after which a step stops applying entries, because each step must be short. The next
 /// step, which follows immediately, applies the rest.
@@ -371,7 +371,7 @@ impl Member {
                 match keyspace.is_due(request.spec, args, self.log_ms()) {
                     false => self.read(&request, args),
                     true => {
-                        self.requests.gathered.needs_time = true;
+                        self.requests.gathered.needs_entry = true;
                         self.requests.gather(request, args);
                     }
                 }
@@ -549,7 +549,7 @@ impl Member {
                 match group {
                     Some(group) => self.store.run(batch, &group, now_ms, &mut self.requests),
                     None => {
-                        run_unheard(&mut self.store.keyspace, batch);
+                        run_without_replies(&mut self.store.keyspace, batch);
                         // Drop published messages while catching up after a start: they may predate the subscriptions.
                         if self.age(self.consensus.now()).is_none() {
                             self.store.keyspace.channels().messages.clear();
@@ -602,13 +602,13 @@ impl Member {
     fn can_hand_over(&self) -> bool {
         self.leadership.term().is_some()
             && self.requests.proposed().len() == 0
-            && !self.must_inform_heir()
+            && !self.must_inform_successor()
     }
 
     /// Whether this member must create an entry with the present time before it hands over the leadership. Its
     /// successor continues the log's time from the last entry, and cannot determine how old that entry was when it
     /// arrived.
-    fn must_inform_heir(&self) -> bool {
+    fn must_inform_successor(&self) -> bool {
         let consensus = &self.consensus;
         let has_peers = !consensus.members().votes_alone();
         let last_at = consensus.log().held_since(consensus.log().last_index());

@@ -21,7 +21,7 @@ impl Member {
         let gathered = &self.requests.gathered;
         let is_idle = self.requests.proposed().len() == 0;
         let changes_something =
-            !gathered.writes.is_empty() || gathered.needs_time || self.must_switch();
+            !gathered.writes.is_empty() || gathered.needs_entry || self.must_switch();
         if !changes_something && !gathered.is_empty() {
             // Reads alone need a new entry only if no entry is in flight and there is no lease. The new entry then
             // renews the lease.
@@ -34,7 +34,7 @@ impl Member {
                     self.serve(*request, &args);
                 }
                 // A key that is read has expired since the last entry, so the read needs an entry with a later time.
-                if self.requests.gathered.needs_time {
+                if self.requests.gathered.needs_entry {
                     self.propose();
                 }
                 return;
@@ -58,7 +58,7 @@ impl Member {
     pub(super) fn can_propose(&self) -> bool {
         let may_lead_on = match self.leadership {
             Leadership::Leading(_) => true,
-            Leadership::Doubting(_) => self.must_inform_heir(),
+            Leadership::Doubting(_) => self.must_inform_successor(),
             Leadership::Following(_) | Leadership::Leaderless => false,
         };
         may_lead_on && self.requests.proposed().len() < self.options.max_under_way
@@ -93,7 +93,7 @@ impl Member {
     fn must_tell_time(&self) -> bool {
         let has_jumped = || self.log_time.has_day_jumped(self.consensus.now());
         let is_due = |at_ms| at_ms <= self.log_ms() || has_jumped();
-        self.must_inform_heir() || self.ends_at_ms().is_some_and(is_due)
+        self.must_inform_successor() || self.ends_at_ms().is_some_and(is_due)
     }
 
     /// The log's time at which the next entry is needed even without requests, so that keys expire; `None` if no key

@@ -59,7 +59,7 @@ pub(super) struct Group {
     gap_bytes: usize,
     /// Whether a log entry is needed even without writes: to advance the log's time for a read of a key that has just
     /// expired, or to find out which followers respond.
-    pub needs_time: bool,
+    pub needs_entry: bool,
 }
 
 impl Group {
@@ -228,7 +228,7 @@ impl Requests {
             return;
         }
         let gathered = take(&mut self.gathered);
-        self.gathered.needs_time = gathered.needs_time;
+        self.gathered.needs_entry = gathered.needs_entry;
         let once: [&[u8]; 2] = [b"once", b""];
         for (request, args) in gathered.each(&gathered.writes) {
             let mut request = *request;
@@ -376,7 +376,7 @@ impl Requests {
             }
         }
         let gathered = take(&mut self.gathered);
-        self.gathered.needs_time = gathered.needs_time;
+        self.gathered.needs_entry = gathered.needs_entry;
         for (request, args) in gathered.each(&gathered.writes) {
             if !connections.contains(&request.connection) {
                 self.gathered.add(*request, &args);

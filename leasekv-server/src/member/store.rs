@@ -95,10 +95,10 @@ impl Store {
 }
 
 /// Runs the requests of a batch without sending replies.
-pub fn run_unheard(keyspace: &mut Keyspace, batch: &Batch) {
+pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
     set_clock(keyspace, batch);
     let requests = batch.requests().map(|args| {
-        let spec = find_write(split(&args).1[0]).expect("it was checked when it came");
+        let spec = find_write(split(&args).1[0]).expect("it was checked on arrival");
         (spec, args, ())
     });
     let mut unheard = Vec::new();
@@ -191,6 +191,6 @@ impl Rebuilt<Batch> for Keyspace {
     }
 
     fn apply(&mut self, batch: &Batch) {
-        run_unheard(self, batch);
+        run_without_replies(self, batch);
     }
 }

@@ -59,7 +59,7 @@ fn info(spec: &Spec, reply: &mut Reply) {
     reply.set(words(spec.tips).count());
     words(spec.tips).for_each(|tip| reply.bulk(tip.as_bytes()));
     match first {
-        _ if spec.counts_keys() => counted_keys(spec, reply),
+        _ if spec.has_movable_keys() => counted_keys(spec, reply),
         0 => reply.set(0),
         _ => key_specs(spec, reply),
     }
@@ -239,7 +239,7 @@ fn keys<'a>(args: &'a [&'a [u8]]) -> Result<Vec<&'a [u8]>, Error> {
         .ok()
         .or(find(args[0]))
         .ok_or(error("ERR Invalid command specified"))?;
-    if spec.keys.0 == 0 && !spec.counts_keys() {
+    if spec.keys.0 == 0 && !spec.has_movable_keys() {
         return Err(error("ERR The command has no key arguments"));
     }
     look_up(args).map_err(|_| error("ERR Invalid number of arguments specified for command"))?;

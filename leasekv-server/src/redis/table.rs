@@ -157,7 +157,7 @@ pub struct Spec {
     /// Redis' flags, separated by spaces.
     pub flags: &'static str,
     /// The fixed positions of keys in a request: the first, the last and the step. A negative last position counts from
-    /// the end. The first position is 0 if no key has a fixed position: see [`counts_keys`](Self::counts_keys).
+    /// the end. The first position is 0 if no key has a fixed position: see [`has_movable_keys`](Self::has_movable_keys).
     pub keys: (i8, i8, i8),
     /// Redis' flags for the use of the keys, separated by spaces. If the flags differ between the keys, there is a `|`
     /// between the flags of one key and those of the next.
@@ -303,7 +303,7 @@ impl Spec {
 
     /// The keys whose positions depend on other arguments.
     fn movable_keys<'a>(&self, args: &'a [&'a [u8]]) -> Option<&'a [&'a [u8]]> {
-        if !self.counts_keys() {
+        if !self.has_movable_keys() {
             return None;
         }
         let Some(at) = self.count_at() else {
@@ -324,7 +324,7 @@ impl Spec {
     }
 
     /// Whether the positions of the keys depend on other arguments, as in EVAL and XREAD.
-    pub fn counts_keys(&self) -> bool {
+    pub fn has_movable_keys(&self) -> bool {
         self.flags.ends_with("movablekeys")
     }
 

@@ -9,7 +9,7 @@ use super::dump::files::ReadOnly;
 use super::settings::Settings;
 use crate::member;
 use crate::redis::Keyspace;
-use leasekv::disk::{Whose, header};
+use leasekv::disk::{DirectoryOwner, header};
 use leasekv::id::Id;
 use leasekv::stored::opening::{self, LOG_BYTES, Starting};
 
@@ -68,7 +68,7 @@ impl Identity {
     /// Returns the parameters for opening the data directory.
     pub fn starting(&self) -> Starting<Keyspace> {
         Starting {
-            whose: Whose {
+            whose: DirectoryOwner {
                 cluster: self.cluster,
                 replica: self.id,
                 seed: Some(self.seed),

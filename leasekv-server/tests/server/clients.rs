@@ -61,7 +61,7 @@ fn one_client_too_many_is_told_so() {
 
 /// If a client does not read its replies, the server stops reading its requests. It continues when the client reads.
 #[test]
-fn who_reads_slowly_gets_everything_in_the_end() {
+fn a_slow_reader_gets_everything_in_the_end() {
     const COUNT: usize = 3_000;
     let cluster = Cluster::start(1, &[]);
     let mut client = cluster.leaders_client();
@@ -89,7 +89,7 @@ fn who_reads_slowly_gets_everything_in_the_end() {
 
 /// A client is disconnected if its unread replies exceed the limit for all clients together.
 #[test]
-fn who_never_reads_is_cut_off() {
+fn a_client_that_never_reads_is_cut_off() {
     let cluster = Cluster::start(1, &["--max-buffers", "2000000"]);
     let mut client = cluster.leaders_client();
     assert_eq!(

@@ -106,7 +106,7 @@ fn all_servers_may_be_killed_at_once() {
 }
 
 #[test]
-fn who_is_asked_to_end_hands_the_office_over_and_ends_well() {
+fn a_stopped_leader_hands_over_and_exits_cleanly() {
     let mut cluster = Cluster::start(3, &[]);
     let acknowledged = push_during(&mut cluster, |cluster, count| {
         await_more(count, 200);

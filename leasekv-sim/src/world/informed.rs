@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_a_put_is_known_only_by_messages_that_lead_back() {
+    fn the_holders_of_a_put_are_known_only_by_messages_that_lead_back() {
         let mut puts = Puts::default();
         puts.ask(7, 0, 5);
         puts.pass_on(3, 4);

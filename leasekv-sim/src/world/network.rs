@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_named_on_no_side_is_alone() {
+    fn a_replica_that_is_named_on_no_side_is_alone() {
         let mut network = network(5, 0.0);
         network.split_into(&[vec![0, 1, 2]]);
         assert_eq!(network.majority().unwrap(), [Id(0), Id(1), Id(2)]);

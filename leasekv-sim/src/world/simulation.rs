@@ -105,7 +105,7 @@ impl<P: Clone> Simulation<P> {
     pub fn step(&mut self, now: Duration, input: Input<'_, P>) {
         self.output.now = self.output.now.max(now);
         match input {
-            Input::Died(replica, how) => self.bury(replica, &how),
+            Input::Died(replica, how) => self.note_exit(replica, &how),
             Input::LastWords(replica, words) => self.output.observer.last_words(replica, &words),
             _ if self.finished => return,
             Input::HadToBeKilled(replica) => self.note_stubborn(replica),
@@ -754,7 +754,7 @@ impl<P: Clone> Simulation<P> {
     // The next functions handle replicas that end although no planned event ended them.
 
     /// Handles a replica whose process has ended by itself.
-    fn bury(&mut self, replica: usize, how: &str) {
+    fn note_exit(&mut self, replica: usize, how: &str) {
         if self.standings.has_died(replica) {
             return;
         }
@@ -764,7 +764,7 @@ impl<P: Clone> Simulation<P> {
             true => "on its own",
             false => "before its hello",
         };
-        self.standings.bury(replica);
+        self.standings.note_exit(replica);
         self.note_death(
             replica,
             how,

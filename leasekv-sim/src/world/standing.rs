@@ -98,14 +98,14 @@ impl Standings {
     }
 
     /// Handles the end of a replica's process. Messages that it sent before still count.
-    pub fn bury(&mut self, replica: usize) {
+    pub fn note_exit(&mut self, replica: usize) {
         self.alive[replica] = false;
         self.all[replica].dead = true;
     }
 
     /// Handles the kill of a replica. Its messages are ignored from now on.
     pub fn kill(&mut self, replica: usize) {
-        self.bury(replica);
+        self.note_exit(replica);
         self.all[replica].silenced = true;
         self.all[replica].paused_until = None;
     }

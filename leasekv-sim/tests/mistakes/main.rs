@@ -224,7 +224,7 @@ fn mistakes_in_elections() {
             (
                 "IgnoresClients",
                 "unanswered",
-                &["who does not lead must answer, too, with `redirect`"],
+                &["a follower must answer, too, with `redirect`"],
             ),
             ("ErrorInSecondElection", "crash", &["KeyError: 'lastTerm'"]),
         ],

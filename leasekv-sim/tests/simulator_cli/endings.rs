@@ -227,7 +227,7 @@ const ESCAPING: &str = r#"setsid "$ECHO" "$@" "$0"
 exit"#;
 
 #[test]
-fn who_left_the_replicas_group_is_found_however_the_simulator_ends() {
+fn a_process_outside_the_replicas_group_is_found_however_the_simulator_ends() {
     for signal in ["-TERM", "-9"] {
         let bench = Bench::new(json!({"start_wait": 60}));
         let escaping = bench.script("escaping", ESCAPING);

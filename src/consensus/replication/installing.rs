@@ -24,7 +24,7 @@ use std::sync::Arc;
 pub(crate) fn take_part<C: Command>(core: &mut Core<C>, leader: Id, part: &SnapshotPart) {
     let last = part.last;
     if last.index == Index::ZERO || last.term > core.term {
-        return error!("ignoring a snapshot through {last} from {leader}: there is none such");
+        return error!("ignoring a snapshot through {last} from {leader}: no such entry can exist");
     }
     if !is_needed(core, last) {
         core.incoming.take_if(|incoming| incoming.last() == last);

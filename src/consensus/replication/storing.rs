@@ -105,7 +105,7 @@ fn answer_later<C: Command>(
 /// Sends the receipts whose entries are now durable, and commits the entries that a quorum holds according to these
 /// receipts. A receipt is only sent in the term of its append.
 pub(crate) fn give_receipts<C: Command>(core: &mut Core<C>) {
-    while let Some(owed) = core.port.take_payable() {
+    while let Some(owed) = core.port.take_sendable() {
         let OwedReceipt {
             after: _,
             term,

@@ -1,7 +1,7 @@
 //! Power losses at every point of a scenario, with several random outcomes for each point.
 
 use super::model::{self, Change, State, batch};
-use crate::disk::directory::{Beside, Directory};
+use crate::disk::directory::{Directory, ValidLog};
 use crate::disk::files::Files;
 use crate::disk::found::About;
 use crate::disk::item::HardState;
@@ -39,7 +39,7 @@ fn scenario(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
         changes.iter().for_each(|change| state.change(change));
         directory.write([&batch(&changes)]).expect("written");
     }
-    take(&mut directory, &mut state, 5, Beside::EntriesBehind).expect("written");
+    take(&mut directory, &mut state, 5, ValidLog::EntriesBehind).expect("written");
     (directory, state)
 }
 
@@ -47,7 +47,7 @@ fn take(
     directory: &mut Directory<SimulatedDisk>,
     state: &mut State,
     index: u64,
-    beside: Beside,
+    valid: ValidLog,
 ) -> Result<(), crate::disk::Failure> {
     let about = About {
         index,
@@ -55,17 +55,17 @@ fn take(
         extra: vec![1, 2],
     };
     let bytes = vec![7; 2_000];
-    state.snapshot(about.clone(), bytes.clone(), beside);
+    state.snapshot(about.clone(), bytes.clone(), valid);
     directory.begin_snapshot(&about)?;
     bytes
         .chunks(700)
         .try_for_each(|piece| directory.add_piece(piece))?;
-    directory.finish_snapshot(beside)
+    directory.finish_snapshot(valid)
 }
 
 /// Loses power at every point while a snapshot is written. The recovered state must be the one before the snapshot or
 /// the one after it.
-fn lose_power_everywhere(index: u64, beside: Beside) {
+fn lose_power_everywhere(index: u64, valid: ValidLog) {
     let (mut before_found, mut after_found) = (0, 0);
     for stop_at in 1.. {
         let mut was_stopped = false;
@@ -77,7 +77,7 @@ fn lose_power_everywhere(index: u64, beside: Beside) {
                 stop_at: Some(stop_at),
                 ..Faults::default()
             });
-            let result = take(&mut directory, &mut after, index, beside);
+            let result = take(&mut directory, &mut after, index, valid);
             was_stopped = disk.is_stopped();
             disk.lose_power();
             let (mut directory, found) = open(&disk);
@@ -106,18 +106,18 @@ fn lose_power_everywhere(index: u64, beside: Beside) {
 
 #[test]
 fn power_may_be_lost_at_every_point_of_a_snapshot() {
-    lose_power_everywhere(20, Beside::EntriesBehind);
+    lose_power_everywhere(20, ValidLog::EntriesBehind);
 }
 
 #[test]
 fn power_may_be_lost_at_every_point_of_a_snapshot_of_more_than_the_log() {
-    lose_power_everywhere(35, Beside::EntriesBehind);
+    lose_power_everywhere(35, ValidLog::EntriesBehind);
 }
 
 #[test]
 fn power_may_be_lost_at_every_point_of_a_snapshot_that_replaces_the_log() {
-    lose_power_everywhere(20, Beside::Nothing);
-    lose_power_everywhere(50, Beside::Nothing);
+    lose_power_everywhere(20, ValidLog::Nothing);
+    lose_power_everywhere(50, ValidLog::Nothing);
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn what_a_snapshot_makes_needless_is_removed() {
             .count()
     };
     let many = segments(&disk);
-    take(&mut directory, &mut state, 29, Beside::EntriesBehind).expect("written");
+    take(&mut directory, &mut state, 29, ValidLog::EntriesBehind).expect("written");
     assert!(
         many > 4 && segments(&disk) <= 2,
         "{many} before, {:?}",

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::model::{self, Change, State, batch};
-use crate::disk::directory::{Beside, Directory};
+use crate::disk::directory::{Directory, ValidLog};
 use crate::disk::errors::{Damage, OpenError};
 use crate::disk::files::Files;
 use crate::disk::found::About;
@@ -44,11 +44,11 @@ fn small(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
                 term: 3,
                 extra: vec![0; 9],
             };
-            let beside = Beside::EntriesBehind;
-            state.snapshot(about.clone(), b"all that".to_vec(), beside);
+            let valid = ValidLog::EntriesBehind;
+            state.snapshot(about.clone(), b"all that".to_vec(), valid);
             directory.begin_snapshot(&about).expect("written");
             directory.add_piece(b"all that").expect("written");
-            directory.finish_snapshot(beside).expect("written");
+            directory.finish_snapshot(valid).expect("written");
         }
     }
     (directory, state)

@@ -2,7 +2,7 @@
 
 use super::model::{self, Change, State, batch};
 use crate::disk::directory::Directory;
-use crate::disk::header::{self, LATEST_FORMAT, Whose};
+use crate::disk::header::{self, DirectoryOwner, LATEST_FORMAT};
 use crate::disk::inspect::inspect_in;
 use crate::disk::settings::Settings;
 use crate::disk::simulated::{Faults, SimulatedDisk};
@@ -65,7 +65,7 @@ fn a_format_is_never_lowered() {
 #[test]
 fn the_header_has_the_seed_from_format_4_on() {
     let disk = SimulatedDisk::new(0);
-    let whose = Whose {
+    let whose = DirectoryOwner {
         seed: Some(7),
         ..model::WHOSE
     };
@@ -76,7 +76,7 @@ fn the_header_has_the_seed_from_format_4_on() {
         directory.raise_format(format).expect("the disk works");
         assert_eq!(
             header::owner(disk.clone()).expect("a header"),
-            Whose { seed, ..whose }
+            DirectoryOwner { seed, ..whose }
         );
     }
 }

@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::model::{self, Change, State, batch};
 use crate::disk::batch::Batch;
-use crate::disk::directory::{Beside, Directory};
+use crate::disk::directory::{Directory, ValidLog};
 use crate::disk::errors::OpenError;
 use crate::disk::found::About;
 use crate::disk::item::HardState;
@@ -269,15 +269,15 @@ impl Lives {
                 directory.add_piece(&piece)
             }
             kind => {
-                let beside = match kind {
-                    3 => Beside::Nothing,
-                    _ => Beside::EntriesBehind,
+                let valid = match kind {
+                    3 => ValidLog::Nothing,
+                    _ => ValidLog::EntriesBehind,
                 };
                 let mut state = self.sure.clone();
                 let (about, written) = self.writing.take().expect("it was begun");
-                state.snapshot(about, written, beside);
+                state.snapshot(about, written, valid);
                 self.maybe = Some(state.clone());
-                directory.finish_snapshot(beside)?;
+                directory.finish_snapshot(valid)?;
                 self.counts.snapshots += 1;
                 self.sure = state;
                 self.maybe = None;

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use crate::disk::batch::Batch;
-use crate::disk::directory::{Beside, Directory};
+use crate::disk::directory::{Directory, ValidLog};
 use crate::disk::errors::{OpenError, TornTail};
 use crate::disk::found::About;
 use crate::disk::found::{Entry, Found};
-use crate::disk::header::Whose;
+use crate::disk::header::DirectoryOwner;
 use crate::disk::item::HardState;
 use crate::disk::settings::Settings;
 use crate::disk::simulated::SimulatedDisk;
 use crate::id::Id;
 
 /// The owner of the directories in these tests.
-pub(super) const WHOSE: Whose = Whose {
+pub(super) const WHOSE: DirectoryOwner = DirectoryOwner {
     seed: None,
     cluster: 0xC1,
     replica: Id(2),
@@ -83,10 +83,10 @@ impl State {
         }
     }
 
-    pub(super) fn snapshot(&mut self, about: About, bytes: Vec<u8>, beside: Beside) {
-        self.log = match beside {
-            Beside::EntriesBehind => self.log.split_off(&(about.index + 1)),
-            Beside::Nothing => BTreeMap::new(),
+    pub(super) fn snapshot(&mut self, about: About, bytes: Vec<u8>, valid: ValidLog) {
+        self.log = match valid {
+            ValidLog::EntriesBehind => self.log.split_off(&(about.index + 1)),
+            ValidLog::Nothing => BTreeMap::new(),
         };
         self.snapshot = Some((about, bytes));
     }

@@ -384,7 +384,7 @@ impl Replies {
 
     /// The index through which this replica must have applied the log before it answers a get of `key`. Another
     /// replica may already have answered a put to the key at that index.
-    pub(in crate::kv) fn limbo(&self, key: &str) -> Index {
+    pub(in crate::kv) fn needed_for_get(&self, key: &str) -> Index {
         let last = self.ledger.of_key(key).next_back();
         let last = last.map_or(Index::ZERO, |(index, _)| index);
         // Applied puts delay no gets. Return zero for all of them, so that equivalent states have equal fingerprints.

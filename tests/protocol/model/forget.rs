@@ -51,19 +51,19 @@ fn not_introduced() -> Bounded {
 }
 
 #[test]
-fn who_has_forgotten_is_not_listened_to() {
+fn a_wiped_replica_is_not_listened_to() {
     check("forgotten, introduced", introduced());
 }
 
 #[test]
-fn who_has_forgotten_refuses_its_vote() {
+fn a_wiped_replica_refuses_its_vote() {
     check("forgotten, not introduced", not_introduced());
 }
 
 /// A replica that campaigns with an empty log assumes that it has never had a longer one. Then it votes for a candidate
 /// that lacks an entry which it has helped to commit.
 #[test]
-fn who_has_forgotten_and_has_stood_for_election_votes() {
+fn a_wiped_replica_that_has_stood_for_election_votes() {
     let bounded = Bounded {
         active: vec![Id(1), Id(2)],
         ..not_introduced()
@@ -74,7 +74,7 @@ fn who_has_forgotten_and_has_stood_for_election_votes() {
 /// An old append from the leader arrives late, from a time when nothing was committed. The restarted replica concludes
 /// from it that it has all committed entries.
 #[test]
-fn who_has_forgotten_believes_an_old_letter() {
+fn a_wiped_replica_believes_an_old_letter() {
     let mut old = beginning(&coarse()).elect(0, &[1, 2]);
     let letters = old.post().filter(|it| it.to == Id(1));
     let letters = letters.cloned().collect();
@@ -88,7 +88,7 @@ fn who_has_forgotten_believes_an_old_letter() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn who_has_forgotten_does_no_harm_widely() {
+fn a_wiped_replica_does_no_harm_widely() {
     let wide = |bounded| check_widely("forgotten", bounded);
     wide(Bounded {
         timeouts: 3,

@@ -53,7 +53,7 @@ impl Keyspace {
                 group.extend(reading.reader.unwrap_or_default().0);
                 reading.timeout?
             }
-            _ if spec.counts_keys() => timeout(args[1]).ok()?,
+            _ if spec.has_movable_keys() => timeout(args[1]).ok()?,
             _ => timeout(args.last()?).ok()?,
         };
         let mut words = addressed[..addressed.len() - ids.len()].to_vec();

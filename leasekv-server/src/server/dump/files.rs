@@ -4,7 +4,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::Path;
 
-use crate::member::{Memory, run_unheard};
+use crate::member::{Memory, run_without_replies};
 use crate::redis::Keyspace;
 use crate::server::identity::{self, Identity};
 use crate::server::settings::Settings;
@@ -50,7 +50,7 @@ pub(super) fn open(settings: &Settings) -> Result<Option<Keyspace>, String> {
     let mut keyspace = memory.store;
     for entry in &memory.consensus.entries {
         if let Some(batch) = entry.command() {
-            run_unheard(&mut keyspace, batch);
+            run_without_replies(&mut keyspace, batch);
         }
     }
     Ok(Some(keyspace))

@@ -10,7 +10,7 @@ use crate::server::remote::{Server, Trouble};
 use crate::server::settings::{Settings, read_address, read_id};
 use leasekv::disk::header::LATEST_FORMAT;
 use leasekv::disk::real::RealFiles;
-use leasekv::disk::{self, Directory, Whose};
+use leasekv::disk::{self, Directory, DirectoryOwner};
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(40);
@@ -103,9 +103,9 @@ pub fn join(settings: &Settings) -> Result<(), String> {
     Ok(())
 }
 
-fn read_owner(reply: &str) -> Option<Whose> {
+fn read_owner(reply: &str) -> Option<DirectoryOwner> {
     let mut words = reply.split(' ');
-    Some(Whose {
+    Some(DirectoryOwner {
         replica: read_id(words.next()?)?,
         cluster: u128::from_str_radix(words.next()?, 16).ok()?,
         seed: Some(u64::from_str_radix(words.next()?, 16).ok()?),

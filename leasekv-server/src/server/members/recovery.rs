@@ -5,7 +5,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::member::{Batch, Memory, Options, run_unheard};
+use crate::member::{Batch, Memory, Options, run_without_replies};
 use crate::redis::Keyspace;
 use crate::server::identity::{self, Identity};
 use crate::server::settings::Settings;
@@ -57,7 +57,7 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
         }
     }
     for batch in log.entries.iter().filter_map(Entry::command) {
-        run_unheard(&mut store, batch);
+        run_without_replies(&mut store, batch);
     }
     let mut report = format!(
         "Member {} is now the only member of the new cluster {cluster:032x}.\n\

@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_dead_before_a_kill_died_on_its_own() {
+    fn a_replica_that_is_dead_before_a_kill_died_on_its_own() {
         let (watchdog, _told) = Watchdog::stand_in();
         let mut children = Children::new(&watchdog, Place::Nowhere).unwrap();
         start(&mut children, "false");
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_end_when_asked_to_is_killed() {
+    fn a_replica_that_does_not_end_when_asked_to_is_killed() {
         let outer = tempfile::tempdir().unwrap();
         let program = program(
             outer.path(),
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn who_starts_again_finds_its_directory_as_it_was_or_empty() {
+    fn a_replica_that_starts_again_finds_its_directory_as_it_was_or_empty() {
         let outer = tempfile::tempdir().unwrap();
         let text = "echo life >>\"$REPLICA_DIRECTORY/lives\"\nexec sleep 60";
         let program = program(outer.path(), text);

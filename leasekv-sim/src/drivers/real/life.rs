@@ -154,7 +154,7 @@ impl Life {
     pub(super) fn look_after(&mut self, now: Instant, watchdog: &Watchdog) -> Vec<Ending> {
         let mut endings = Vec::new();
         let ended = match self.phase {
-            Phase::Running | Phase::Asked(_) | Phase::Killed => self.bury_if_dead(watchdog),
+            Phase::Running | Phase::Asked(_) | Phase::Killed => self.reap_if_dead(watchdog),
             Phase::Ended(_) | Phase::Over => None,
         };
         match (self.phase, ended) {
@@ -197,7 +197,7 @@ impl Life {
     }
 
     /// If the child has died, kills the rest of its process group and reaps the child.
-    fn bury_if_dead(&mut self, watchdog: &Watchdog) -> Option<ExitStatus> {
+    fn reap_if_dead(&mut self, watchdog: &Watchdog) -> Option<ExitStatus> {
         // Kill the group before reaping the child: until then, no other process can get the group's number.
         if !self.is_dead() {
             return None;

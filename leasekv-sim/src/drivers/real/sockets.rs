@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn who_starts_again_is_heard_on_the_same_port_and_what_it_had_sent_is_lost() {
+    fn a_replica_that_starts_again_is_heard_on_the_same_port_and_what_it_had_sent_is_lost() {
         let mut sockets = Sockets::bind(1).unwrap();
         let before = &replicas(&sockets)[0];
         let (other, _far) = UnixStream::pair().unwrap();

@@ -33,7 +33,7 @@ pub(super) fn envelope(roster: &Roster, src: Id, output: Output) -> Envelope<'st
         }
         Output::Answer(answer) => {
             let Party::Client(client) = roster.party(answer.client) else {
-                unreachable!("a core only answers who asked");
+                unreachable!("a replica answers only clients");
             };
             let (kind, value) = outcome(answer.outcome);
             Envelope {

@@ -150,7 +150,7 @@ fn a_crash_is_named_by_the_last_line_and_quoted_in_whole() {
 }
 
 #[test]
-fn who_says_no_hello_or_says_it_late_is_told_before_what_came_of_it() {
+fn a_missing_or_late_hello_is_reported_before_its_consequences() {
     let silent = after(|scene| {
         let replica = &mut scene.observed.replicas[4];
         replica.hello = None;
@@ -180,7 +180,7 @@ fn who_says_no_hello_or_says_it_late_is_told_before_what_came_of_it() {
 }
 
 #[test]
-fn who_does_not_come_back_is_named_if_it_had_the_time() {
+fn a_replica_that_does_not_come_back_is_named_if_it_had_the_time() {
     let silent = |started: u64| {
         after(|scene| {
             let replica = &mut scene.observed.replicas[1];
@@ -201,7 +201,7 @@ fn who_does_not_come_back_is_named_if_it_had_the_time() {
 }
 
 #[test]
-fn who_has_to_be_killed_is_named() {
+fn a_replica_that_has_to_be_killed_is_named() {
     let found = after(|scene| scene.observed.replicas[3].stubborn = Some(s(7)));
     assert_eq!(kinds(&found), ["ignores_sigterm?"]);
     assert!(

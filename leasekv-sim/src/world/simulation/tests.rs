@@ -208,7 +208,7 @@ fn nothing_reaches_a_replica_before_its_hello() {
 }
 
 #[test]
-fn who_is_named_leader_is_believed_unless_the_speaker_is_in_the_minority() {
+fn a_replica_that_is_named_leader_is_believed_unless_the_speaker_is_in_the_minority() {
     let mut stage = stage(events(&[("part_easy", 0.0), ("part_end", 1.0)])).ready();
     stage.elect(Id(2));
     assert_eq!(stage.simulation.leader, Id(2));
@@ -240,7 +240,7 @@ fn a_hello_tells_nothing_about_the_leader() {
 }
 
 #[test]
-fn who_was_killed_is_silent_at_once() {
+fn a_replica_that_was_killed_is_silent_at_once() {
     let mut stage = stage(events(&[("kill_leader", 0.1)])).ready();
     stage.elect(Id(2));
     let (_, put) = requests(&stage.until(1.0)).remove(0);

@@ -286,7 +286,7 @@ fn a_one_way_cut_lets_the_other_way_through() {
 /// A replica whose disk was emptied has lost data that it had acknowledged. The checks must not report this as a broken
 /// promise, neither after its restart nor after another crash.
 #[test]
-fn who_has_lost_its_disk_may_crash_and_come_back() {
+fn a_replica_that_has_lost_its_disk_may_crash_and_come_back() {
     let events = json!([
         {"type": "wipe", "time": 5, "replica": "0003", "down": 0.1},
         {"type": "crash", "time": 8, "replica": "0003", "down": 0.1}

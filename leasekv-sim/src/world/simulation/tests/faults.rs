@@ -213,7 +213,7 @@ fn stops(actions: &[Action<u32>]) -> Vec<(&'static str, usize)> {
 }
 
 #[test]
-fn who_is_stopped_starts_again_in_time_and_clients_know() {
+fn a_replica_that_is_stopped_starts_again_in_time_and_clients_know() {
     let mut stage = led(json!([
         {"type": "crash", "time": 1, "replica": "leader", "down": 0.5},
         {"type": "crash", "time": 1.2, "replica": "0002", "down": 9},
@@ -253,7 +253,7 @@ fn who_is_stopped_starts_again_in_time_and_clients_know() {
 }
 
 #[test]
-fn who_dies_before_its_second_hello_ends_the_run() {
+fn a_replica_that_dies_before_its_second_hello_ends_the_run() {
     let crash = json!([{"type": "crash", "time": 1, "replica": "0001", "down": 0.5}]);
     let mut stage = led(crash);
     stage.until(2.0);

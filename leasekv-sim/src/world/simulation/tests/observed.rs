@@ -11,7 +11,7 @@ fn asked(stage: &mut Stage, seconds: f64) -> Vec<ClientRequest> {
 }
 
 #[test]
-fn who_answers_twice_and_what_is_never_answered_is_known() {
+fn duplicate_and_missing_answers_are_recorded() {
     let mut stage = stage(json!({})).ready();
     stage.elect(Id(0));
     let first = asked(&mut stage, 1.0).remove(0);

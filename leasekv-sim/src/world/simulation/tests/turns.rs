@@ -162,7 +162,7 @@ fn what_clients_lose_is_not_doomed_for_nobody_got_it() {
 }
 
 #[test]
-fn who_is_sent_a_message_before_its_hello_is_taken_for_dead_but_goes_on() {
+fn a_replica_that_is_sent_a_message_before_its_hello_is_taken_for_dead_but_goes_on() {
     let mut stage = stage(json!({"events": [{"type": "kill_non_leader", "time": 0}]}));
     for replica in 0..4 {
         stage.send(replica, Id::UNKNOWN, Body::Hello);
@@ -200,7 +200,7 @@ fn a_lost_or_cut_message_makes_nobody_dead() {
 }
 
 #[test]
-fn who_is_asked_before_its_hello_is_taken_for_dead_and_the_request_stays_unanswered() {
+fn a_replica_that_is_asked_before_its_hello_is_taken_for_dead_and_the_request_stays_unanswered() {
     let mut stage = stage(json!({"requests": 5}));
     let asked = requests(&stage.until(6.0));
     assert_eq!(asked, []);
@@ -225,7 +225,7 @@ fn a_leader_that_is_taken_for_dead_can_be_killed_and_counts_as_died_all_the_same
 }
 
 #[test]
-fn who_sends_what_is_no_text_is_closed_and_counts_as_died() {
+fn a_replica_that_sends_what_is_no_text_is_closed_and_counts_as_died() {
     let mut stage = stage(json!({})).ready();
     stage.elect(Id(2));
     let (_, put) = requests(&stage.until(1.0)).remove(0);
