@@ -134,7 +134,8 @@ fn killed_followers_are_not_missed() {
     ]);
     // The leader answers the puts that a killed replica should have answered. If messages are lost, the leader first
     // waits for some time (see the option `answerer_doubt`), so the run must not end too early.
-    let changes = json!({"events": events, "drops": 0.05, "end_wait": 6});
+    // The long `start_wait` lets every follower receive heartbeats before its kill, even if some are lost.
+    let changes = json!({"events": events, "drops": 0.05, "start_wait": 6, "end_wait": 6});
     let (result, history) = run(&changes);
     assert_eq!(result["unanswered"], 0);
     assert_eq!(count_ok(&history), 200);
