@@ -329,10 +329,10 @@ impl Spec {
     }
 
     /// Whether the command may increase the memory that the keyspace takes. Redis refuses such commands when memory
-    /// is short. A script counts if its text names such a command.
+    /// is short. A script counts if its text or one of its arguments names such a command.
     pub fn needs_memory(&self, args: &[&[u8]]) -> bool {
         match (self.command, args) {
-            (Command::Eval, [_, script, ..]) => may_need_memory(script),
+            (Command::Eval, [_, script, rest @ ..]) => may_need_memory(script, rest),
             _ => self.flags.contains("denyoom"),
         }
     }
@@ -383,10 +383,12 @@ impl Spec {
     }
 }
 
-/// Whether the text of a script has the name of a command that may increase the memory for keys.
-fn may_need_memory(script: &[u8]) -> bool {
-    let mut words = script.split(|byte| !byte.is_ascii_alphanumeric());
-    words.any(|word| find(word).is_some_and(|spec| spec.flags.contains("denyoom")))
+/// Whether the text of a script or one of its arguments names a command that may increase the memory for keys.
+fn may_need_memory(script: &[u8], args: &[&[u8]]) -> bool {
+    let words = script.split(|byte| !byte.is_ascii_alphanumeric());
+    words
+        .chain(args.iter().copied())
+        .any(|word| find(word).is_some_and(|spec| spec.flags.contains("denyoom")))
 }
 
 #[cfg(test)]

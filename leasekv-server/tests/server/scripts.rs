@@ -128,9 +128,14 @@ fn locks_can_be_released_when_memory_is_full() {
         client.ask(&["SET", "large", &"x".repeat(1 << 20)]),
         Value::ok()
     );
-    let set = "return redis.call('set', KEYS[1], ARGV[1])";
-    let reply = client.ask(&["EVAL", set, "1", "a", "1"]);
-    assert!(reply.text().starts_with("OOM "), "{reply:?}");
+    for set in [
+        "return redis.call('set', KEYS[1], ARGV[2])",
+        "return redis.call(ARGV[1], KEYS[1], ARGV[2])",
+        "local run = redis.pcall return run(ARGV[1], KEYS[1], ARGV[2])",
+    ] {
+        let reply = client.ask(&["EVAL", set, "1", "a", "SET", "1"]);
+        assert!(reply.text().starts_with("OOM "), "{set}: {reply:?}");
+    }
     let release = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
     assert_eq!(
         client.ask(&["EVAL", release, "1", "lock", "me"]),
