@@ -328,8 +328,11 @@ impl Member {
     /// Handles a client's request. If the request [may block](Spec::may_block), the driver must hold back the
     /// connection's later requests until this one is answered.
     pub fn ask(&mut self, request: Request, args: &[&[u8]]) {
-        self.consensus.set_clock(request.arrived_at);
-        self.follow_leadership();
+        // A leader only gathers a write. `advance` checks the leadership before any gathered write enters the log.
+        if !(request.writes() && matches!(self.leadership, Leadership::Leading(_))) {
+            self.consensus.set_clock(request.arrived_at);
+            self.follow_leadership();
+        }
         if request.spec.may_block() {
             self.requests.blocked.expect(&request);
         }
