@@ -22,7 +22,7 @@ use crate::{path_of, runs};
 const JOBS: usize = 10;
 
 /// A job queue library, and its expected behaviour when a worker loses its connection. Workers run one job at a time.
-/// `docs/server.md` explains why jobs are lost or repeated.
+/// `docs/clients.md` explains why jobs are lost or repeated.
 #[derive(Clone, Copy)]
 struct Library {
     package: &'static str,

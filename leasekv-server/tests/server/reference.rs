@@ -1,11 +1,11 @@
-//! Checks the table of commands in `docs/server.md` against the server's own table.
+//! Checks the table of commands in `docs/commands.md` against the server's own table.
 
 use std::collections::BTreeMap;
 use std::{env, fs};
 
 use leasekv_server::redis::table;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/server.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/commands.md");
 const HEAD: &str = "| group | commands |\n| --- | --- |\n";
 
 #[test]
