@@ -9,12 +9,12 @@
 //! | --- | --- | --- |
 //! | [`id`] | the four-digit names of replicas and clients | no |
 //! | [`text`] | text from outside: encodings, line ends and control characters | no |
-//! | [`consensus`] | Raft on opaque commands | no |
+//! | [`consensus`] | Raft for both stores: elections, replication, the lease, members, and when to take snapshots | no |
 //! | [`routes`] | how the course's replica sends entries with few messages | no |
 //! | [`kv`] | the course's store and its clients: what commands mean, and which replica answers | no |
 //! | [`replica`] | consensus, routes and the store together: a replica of the course | no |
 //! | [`options`] | all options of a replica as text | no |
-//! | [`disk`] | a log, a hard state and snapshots in a directory | yes |
+//! | [`disk`] | the files of a data directory: their format, checksums, syncs and recovery | yes |
 //! | [`stored`] | a replica's state in such a directory | no |
 //! | [`course`] | a replica behind a UDP socket, as the course's simulator starts it | yes |
 //! | [`linearizability`] | checking that a history of gets and puts is linearizable | no |
