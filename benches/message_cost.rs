@@ -20,8 +20,8 @@ const CLIENT: Id = Id(0x20);
 /// Every Nth request is a get, and the others are puts. The tests of the university course have similar shares of gets.
 const GET_EVERY: u64 = 4;
 
-/// The number of requests before the measurement. The numbering of requests continues in the measurement, because the
-/// number is a request's `MID`, and replicas do not answer a put whose `MID` was used before.
+/// The number of warm-up requests. The measured requests continue their numbering: a request's number is its message ID
+/// (`MID`), and replicas do not answer a put that reuses an ID.
 const WARM_UP: u64 = 1_000;
 
 /// A phase of handling a message.

@@ -1,6 +1,6 @@
 //! A minimal replica in Rust. It answers clients from its own memory and replicates nothing, so every test fails.
 //!
-//! Its answers take almost no time, so the latencies of a run with it are those of the bench itself.
+//! Its answers take almost no time, so the latencies of a run with it are the overhead of the test harness.
 
 use std::collections::HashMap;
 use std::net::UdpSocket;
@@ -19,7 +19,7 @@ fn main() {
         .connect(("127.0.0.1", port))
         .expect("a connection to the bench");
     let send = |message: Value| {
-        // An error means that the message is lost, which any network can cause.
+        // A failed send is ignored: it is just a lost message, as on any network.
         let _ = socket.send(message.to_string().as_bytes());
     };
     send(json!({"src": own, "dst": "FFFF", "leader": "FFFF", "type": "hello"}));
@@ -27,7 +27,7 @@ fn main() {
 
     let mut map: HashMap<String, Value> = HashMap::new();
     let mut buffer = vec![0; 65_536];
-    // Receiving fails when the run is over and the bench has closed its socket.
+    // Receiving fails when the run is over and the test harness has closed its socket.
     while let Ok(length) = socket.recv(&mut buffer) {
         let Ok(request) = serde_json::from_slice::<Value>(&buffer[..length]) else {
             continue;

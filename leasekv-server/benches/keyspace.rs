@@ -13,12 +13,12 @@ use leasekv_server::redis::{
 
 /// The number of requests that are parsed and run together, as if one read from a socket had returned them.
 const TOGETHER: u64 = 256;
-/// The number of keys whose data is loaded into the processor's cache together, before the commands that use them.
+/// The number of keys that are prefetched into the CPU cache together, before their commands run.
 const FETCHED: usize = 16;
 /// The size of a part of the snapshot, in bytes.
 const PART_BYTES: usize = 1 << 20;
 
-/// Returns the key with the given number. `jump` is a prime: multiplying by it leads to an order without a pattern.
+/// Returns the key with the given number. The number is multiplied by the prime `jump` to scramble the key order.
 fn key(number: u64, keys: u64, jump: u64) -> String {
     format!("key:{:012}", number * jump % keys)
 }

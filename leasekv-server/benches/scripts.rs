@@ -1,6 +1,6 @@
 //! Measures scripts without a server: `cargo bench --bench scripts`.
 //!
-//! Runs typical scripts many times, and then scripts that do as much work in their budget of steps as possible.
+//! Runs typical scripts many times, and then scripts that run as long as the execution budget allows.
 
 use std::hint::black_box;
 use std::time::Instant;
@@ -10,7 +10,7 @@ use leasekv_server::redis::{Keyspace, Protocol, Reply, find};
 /// The number of runs of a typical script.
 const RUNS: u32 = 20_000;
 
-/// Scripts that libraries send.
+/// Typical scripts of Redis client libraries, as (name, source).
 const TYPICAL: [(&str, &str); 3] = [
     ("return", "return 1"),
     (
@@ -24,7 +24,7 @@ const TYPICAL: [(&str, &str); 3] = [
     ),
 ];
 
-/// Scripts that are stopped because they have used all steps of their budget.
+/// Scripts that run until their execution budget is exhausted, as (name, source).
 const LONGEST: [(&str, &str); 12] = [
     ("an empty loop", "while true do end"),
     ("additions", "local n = 0 while true do n = n + 1.5 end"),

@@ -15,7 +15,7 @@ use crate::{ROUNDS, figures};
 /// The number of distinct elements, which is the number of keys that [`crate::language::key`] can generate.
 const ELEMENTS: u64 = 1_000_000_000_000;
 
-/// A command that replaces `SET` in a load. The load's keys are the fields or members.
+/// The type of collection to add to. Where the load generator would `SET` a key, it adds the key as an element instead.
 #[derive(Clone, Copy)]
 enum Add {
     Hash,

@@ -13,16 +13,15 @@ use crate::table::Table;
 use crate::{compare, figures};
 
 const MILLION: u64 = 1_000_000;
-/// The number of keys when the start of a server is measured.
+/// The number of stored keys when the startup time is measured.
 const AT_START: u64 = 3 * MILLION;
 /// The number of keys with which memory, throughput and latency are measured.
 const MOST: u64 = 10 * MILLION;
 /// A pause in which the servers finish their work in the background.
 const REST: Duration = Duration::from_secs(5);
-/// The longest latency is measured for this number of seconds while a snapshot is written, and for as many seconds
-/// without a snapshot.
+/// The number of one-second latency samples to take in each case: while a snapshot is being written, and while none is.
 const SLICES: usize = 20;
-/// The maximum number of seconds for measuring the longest latency, with and without a snapshot together.
+/// The limit on the total number of one-second latency samples, with or without a snapshot in progress.
 const MAX_SLICES: usize = 240;
 
 pub(crate) fn measure(systems: &mut [System], seconds: Duration, table: &mut Table) {

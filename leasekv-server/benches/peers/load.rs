@@ -46,7 +46,7 @@ pub(crate) struct Measured {
     pub tail_ms: f64,
     /// The longest latency in milliseconds.
     pub longest_ms: f64,
-    /// The processor time of all servers of the system for each request, in microseconds.
+    /// The CPU time per request, summed over all servers, in microseconds.
     pub cost_us: f64,
 }
 
@@ -171,8 +171,7 @@ pub(crate) fn run(
     let mut requests = Requests { load, next: 0 };
     let mut connections = Vec::new();
     for place in 0..load.connections {
-        // Each connection is opened before the next one, so that the server's queue of new connections does not
-        // overflow.
+        // Connect one at a time, so that the server's listen backlog does not overflow.
         let socket = std::net::TcpStream::connect_timeout(&address, PATIENCE);
         let socket = socket.and_then(|socket| {
             socket.set_nodelay(true)?;

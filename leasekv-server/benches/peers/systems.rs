@@ -93,7 +93,7 @@ pub(crate) struct System {
 impl System {
     /// Starts the servers, and waits until there is a leader.
     pub(crate) fn start(kind: Kind) -> System {
-        // The temporary directory is on the disk of the target directory, because the usual one may be in memory.
+        // Use Cargo's target directory, because the system's temporary directory may be in memory rather than on disk.
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"));
         let mut system = System {
             kind,
@@ -240,7 +240,7 @@ impl System {
         panic!("{} cannot be measured", self.kind.name());
     }
 
-    /// Sets this number of keys.
+    /// Fills the store with `keys` keys.
     pub(crate) fn fill(&mut self, keys: u64) {
         let pipeline = if self.kind == Kind::Etcd { 1 } else { 16 };
         self.load(&Load {

@@ -107,8 +107,8 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
             let state = state(server, &seen);
             let rate = |name| {
                 let more = seen.number(name).saturating_sub(last.number(name));
-                // The rate is calculated from the previous status and the present one. If the previous status could not
-                // be read, it has no term, and the rate is shown as 0.
+                // A rate needs the previous status as well. If that could not be read (its term is 0), show a rate of
+                // 0.
                 let is_known = last.number("term") > 0;
                 if is_known {
                     (more as f64 / seconds).round()

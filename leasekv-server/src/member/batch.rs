@@ -1,9 +1,9 @@
 //! The command in a log entry: the requests that the leader received in one iteration of its event loop.
 //!
-//! From version 2 of the log's contents on, a batch may begin with *records*, which are packed in the same way as
-//! requests. A record's name begins with `#`, and no command's name does. So programs that can only read version 1
-//! refuse batches with records. They also refuse requests for [databases](crate::redis::database) other than 0, because
-//! these requests begin with `#`, too.
+//! From version 2 of the log format on, a batch may begin with *records*, which are packed in the same way as requests.
+//! A record's name begins with `#`, and no command's name does. So programs that can only read version 1 refuse batches
+//! with records. They also refuse requests for [databases](crate::redis::database) other than 0, because these requests
+//! begin with `#`, too.
 
 use std::sync::Arc;
 
@@ -15,18 +15,18 @@ use crate::redis::{Args, Command, find_write, pack, transaction, unpack};
 use leasekv::consensus::{self, Index, Members, bytes};
 use leasekv::stored::codec::Recorded;
 
-/// The maximum size of an encoded batch in a message, in bytes, without its requests.
+/// An upper bound on the encoding overhead of a batch in a message, in bytes.
 const FRAME_BYTES: usize = 32;
 
 /// Write requests that share a log entry, and the entry's time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Batch {
-    /// The log's time in milliseconds. Keys expire by this time, so they expire at the same entry on all members. In
-    /// version 1 of the log's contents, this is the leader's time of day since 1970. If it is earlier than in a
-    /// previous entry, the log's time does not change.
+    /// The entry's timestamp in milliseconds. It advances the replicated clock by which keys expire, so they expire at
+    /// the same entry on all members. A timestamp below that of an earlier entry leaves the clock unchanged. In version
+    /// 1 of the log format, it is the leader's Unix time.
     pub at_ms: u64,
-    /// The records followed by the requests, all [packed](crate::redis::pack). If there are none, the entry only
-    /// advances the log's time or renews the lease.
+    /// Metadata records followed by the requests, all [packed](crate::redis::pack). If this is empty, the entry only
+    /// advances the expiry clock or renews the lease.
     #[serde(with = "bytes")]
     pub requests: Arc<[u8]>,
 }
@@ -34,7 +34,7 @@ pub struct Batch {
 /// Data in a batch other than requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// The version of the log's contents from this batch on.
+    /// The version of the log format from this batch on.
     Version(u32),
     /// The leader's time of day at the time of the batch, in milliseconds since 1970.
     Day(u64),
@@ -83,7 +83,7 @@ impl Record {
 }
 
 impl Batch {
-    /// Returns the records in order.
+    /// Returns the batch's metadata records in order.
     fn records(&self) -> impl Iterator<Item = Record> {
         let mut rest = &*self.requests;
         std::iter::from_fn(move || {
@@ -93,7 +93,7 @@ impl Batch {
         })
     }
 
-    /// Advances the log's clock from its state before this batch to its state after it.
+    /// Applies this batch's timestamp and metadata records to `clock`, the replicated clock by which keys expire.
     pub fn set(&self, clock: &mut Clock) {
         clock.go_on(self.at_ms);
         for record in self.records() {
@@ -104,7 +104,7 @@ impl Batch {
         }
     }
 
-    /// The version of the log's contents to which this batch switches; `None` if the version stays the same.
+    /// The version of the log format to which this batch switches; `None` if the version stays the same.
     pub fn version(&self) -> Option<u32> {
         self.records().find_map(|record| match record {
             Record::Version(version) => Some(version),
@@ -112,7 +112,7 @@ impl Batch {
         })
     }
 
-    /// Returns the packed requests without the records.
+    /// Returns the packed requests without the metadata records that precede them.
     ///
     /// # Panics
     ///
@@ -223,8 +223,8 @@ mod tests {
 
     #[test]
     fn a_request_of_many_words_is_taken_for_no_record() {
-        // In a packed request of 200 words, the number of words takes two bytes. So the third byte is the length of the
-        // first word: 35, which is the code of `#`.
+        // A request must not be mistaken for a metadata record, whose third byte is `#`. Here the word count (200)
+        // takes two bytes, so the third byte is the first word's length: 35, the ASCII code of `#`.
         let name = [b'x'; 35];
         let mut words = vec![&name[..]];
         words.resize(200, b"");

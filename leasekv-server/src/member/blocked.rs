@@ -28,8 +28,8 @@ struct Waiter {
 /// The blocking requests that wait for a change of their keys.
 #[derive(Debug, Default)]
 pub(super) struct Blocked {
-    /// The queue position and arrival time of each connection's latest blocking request. Kept while the request is
-    /// served again, and removed when the wait is cancelled.
+    /// The queue position and arrival time of each connection's latest blocking request. Kept across retries of the
+    /// request, and removed when the wait is cancelled.
     turns: BTreeMap<Connection, (Turn, Time)>,
     last_turn: Turn,
     waiters: BTreeMap<Turn, Waiter>,
@@ -37,7 +37,7 @@ pub(super) struct Blocked {
     by_timeout: BTreeSet<(Time, Turn)>,
     /// The keys whose waiting requests must be checked again.
     changed: BTreeSet<KeyMark>,
-    /// The keys that woken requests are about to pop from, each with the expected log index of the pop.
+    /// The keys that newly unblocked requests are about to pop from, each with the expected log index of the pop.
     pub popping: BTreeMap<KeyMark, Index>,
 }
 
@@ -62,7 +62,7 @@ impl Blocked {
     /// Notes that a blocking request has run, and queues the request if its result is empty and its wait was not
     /// cancelled. Returns whether the request was queued.
     pub(super) fn note_run(&mut self, request: Request, wait: Wait, is_empty: bool) -> bool {
-        // The request may have left behind the element that woke it, so check the other waiters again.
+        // The request may not have consumed the element that unblocked it, so check the other waiters again.
         self.note_changes(wait.keys.iter().copied().map(Some));
         let Some(&(turn, since)) = self.turns.get(&request.connection).filter(|_| is_empty) else {
             return false;
@@ -120,8 +120,9 @@ impl Blocked {
             let (mut woken_by_group, mut unserved) = (BTreeMap::new(), None);
             for (_, turn) in self.by_key.range((key, 0)..=(key, Turn::MAX)) {
                 let Waiter { request, wait, .. } = &self.waiters[turn];
-                // Skip a request that was already checked for another of its keys. Also skip one that equals the last
-                // request without data, which is common among the idle workers of a job queue.
+                // Skip a request that was already checked for another of its keys. Also skip one that is identical to
+                // the last request that found no data; such duplicates are common among the idle workers of a job
+                // queue.
                 if wait.keys.len() > 1 && !examined.insert(*turn) || unserved == Some(&wait.request)
                 {
                     continue;

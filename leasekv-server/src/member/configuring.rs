@@ -11,7 +11,8 @@ use leasekv::consensus::{Change, Configuration};
 use leasekv::id::Id;
 
 impl Member {
-    /// Takes the next step towards a goal, and returns the ID of the new or removed member once the goal is reached.
+    /// Takes the next step towards a requested membership change (`goal`), and returns the ID of the new or removed
+    /// member once the goal is reached.
     ///
     /// # Errors
     ///
@@ -34,7 +35,8 @@ impl Member {
                     "member {old} runs an older release, or with --hold-version: upgrade it first"
                 )));
             }
-            // Force the switch: a failed member never reports its version, so it could otherwise never be replaced.
+            // Force the upgrade of the log format. A failed member never reports which format it supports, so waiting
+            // for it would make it impossible to replace.
             self.required_version = CONFIGURED_VERSION;
             return waiting("the cluster switches to the present data format");
         };
@@ -86,8 +88,8 @@ impl Member {
         }
     }
 
-    /// Logs the first configuration as soon as the log's version allows it, and later adapts the lease to the time
-    /// that commits take.
+    /// Logs the first configuration as soon as the log format supports configurations. Afterwards, adapts the lease
+    /// duration to the commit latency.
     pub(super) fn tend_configuration(&mut self) {
         if self.version() < CONFIGURED_VERSION || !self.may_configure() {
             return;

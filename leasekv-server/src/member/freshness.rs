@@ -1,17 +1,18 @@
-//! The age of the keys on this member: the maximum time by which they are behind the leader's keys.
+//! Tracks staleness: how far, in time, this member's data may lag behind the leader's.
 
 use std::time::Duration;
 
 use super::batch::Batch;
 use leasekv::consensus::{Consensus, Time};
 
-/// The maximum age of keys that are read on `READONLY` connections. It is longer than an election on a slow disk.
+/// The maximum staleness of data served on `READONLY` connections. It exceeds the duration of an election on a slow
+/// disk.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(5);
 /// The interval at which a leader without readers checks that it still leads. Each check costs a log entry, and so a
 /// sync.
 const IDLE_RENEWAL: Duration = Duration::from_secs(5);
 
-/// The maximum time by which this member's keys are behind the leader's.
+/// Tracks how far, in time, this member's data may lag behind the leader's.
 #[derive(Debug, Default)]
 pub(super) struct Freshness {
     /// The last time at which this member's keys were known to be up to date with the leader's.
@@ -38,9 +39,9 @@ impl Freshness {
             .is_some_and(|at| now.since(at) >= IDLE_RENEWAL)
     }
 
-    /// The maximum time by which this member's keys are behind the leader's at `now`; `None` if they were not up to
-    /// date since this member's start. An idle leader renews its lease only every few seconds. In between, the age of
-    /// its keys is zero, unless it doubts that it can reach a quorum.
+    /// An upper bound on the staleness of this member's data at `now`; `None` if it has not caught up since it started.
+    /// An idle leader renews its lease only every few seconds. Between renewals it reports zero, unless it suspects
+    /// that it has lost its quorum.
     pub(super) fn age(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
         let age = self.fresh_at.map(|at| now.since(at))?;
         let has_no_doubt = consensus.leads() && !consensus.doubts_quorum();

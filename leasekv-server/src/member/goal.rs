@@ -38,11 +38,11 @@ pub enum Health {
     Current,
     /// The member responds, but has not stored a recent entry yet.
     Behind,
-    /// The member cannot be reached, is refused, or does not respond.
+    /// The member cannot be reached, does not respond, or has had its connection rejected by the leader.
     Lost,
 }
 
-/// The reason why a goal is not reached, for the operator.
+/// The reason why a requested membership change is not complete, as a message for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unreached {
     /// The request should be retried shortly.
@@ -51,10 +51,10 @@ pub enum Unreached {
     Refused(String),
 }
 
-/// The next step towards a goal.
+/// The next step towards a requested membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// The goal is reached. The ID is that of the new member, or else of the removed one.
+    /// The change is complete. The ID is that of the added member or, if none was added, of the removed one.
     Reached(Id),
     /// This configuration must be logged.
     Configure(Configuration),
@@ -215,7 +215,7 @@ mod tests {
         present
     }
 
-    /// Takes all steps to a goal, and returns the number of voters after each.
+    /// Applies configuration changes until `goal` is reached, and returns the number of voters after each change.
     fn reach(
         present: &mut Configuration,
         goal: &Goal,

@@ -11,8 +11,9 @@ use leasekv::id::Id;
 /// The largest difference between two clocks that can result from rounding, because they are read in whole
 /// milliseconds.
 const ROUNDING_MS: u64 = 1;
-/// The difference between the leader's wall clock and the logged time of day, in milliseconds, above which an extra
-/// entry corrects the log, provided that any key has an expiry time. Smaller corrections wait for the next write.
+/// The threshold for a jump of the leader's wall clock, in milliseconds. If the clock differs from the time of day in
+/// the log by more than this, and any key has a TTL, an extra entry logs the new time. Smaller corrections wait for the
+/// next write.
 const JUMP_MS: u64 = 1_000;
 
 /// A clock's reading, and the monotonic time at which it was taken.
@@ -35,20 +36,21 @@ impl Reading {
 /// this clock; between entries, it advances with the machine's own clocks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogTime {
-    /// The state of the log's clock after the last entry if this member leads, and after the last applied entry
-    /// otherwise.
+    /// The replicated expiry clock: as of the last log entry on a leader, and of the last applied entry on other
+    /// members.
     clock: Clock,
-    /// The log's time at some moment, with the reading of this machine's monotonic clock at that moment. `None` until
-    /// this member leads or applies an entry that it has received since its start.
+    /// A reading of the replicated expiry clock, paired with the local monotonic time, from which later readings are
+    /// extrapolated. `None` after a start, until this member becomes leader or applies a newly received entry.
     log: Option<Reading>,
     /// The time of day of this machine.
     day: Reading,
-    /// The term in which this member leads and determines the log's time; `None` if it does not lead.
+    /// The term in which this member leads; `None` if it does not lead.
     term: Option<Term>,
     /// The ID of the last log entry that this member had at its start.
     restored: LogId,
-    /// For each peer, this member's last log index when it became leader or last lost the peer's connection. A peer
-    /// that acknowledges a later entry has received the log's time since it last started.
+    /// For each peer, the highest log index that it may have restored from disk: this member's last index when it
+    /// became leader or last lost the connection to the peer. A peer that acknowledges a later entry has received a
+    /// fresh timestamp since it last started.
     restored_by_peers: BTreeMap<Id, Index>,
 }
 
@@ -60,12 +62,12 @@ impl LogTime {
         }
     }
 
-    /// The version of the log's contents after the entry that has set `clock`.
+    /// The log format version: as of the last log entry on a leader, and of the last applied entry on other members.
     pub(super) fn version(&self) -> u32 {
         self.clock.version()
     }
 
-    /// The log's time at `now`, in milliseconds.
+    /// Estimates the reading of the replicated expiry clock at `now`, in milliseconds.
     pub(super) fn ms_at(&self, now: Time) -> u64 {
         let day_ms = self.day.ms_at(now);
         match (self.version(), self.log) {
@@ -75,8 +77,8 @@ impl LogTime {
         }
     }
 
-    /// Whether this machine's wall clock deviates so much from the logged time of day that this should be logged soon.
-    /// The logged time of day is used to convert absolute expiry times.
+    /// Whether this machine's wall clock is so far from the time of day in the log that a correction should be logged
+    /// soon. The logged value is used to convert absolute expiry times.
     pub(super) fn has_day_jumped(&self, now: Time) -> bool {
         self.is_off(now, JUMP_MS)
     }
@@ -87,8 +89,8 @@ impl LogTime {
         self.version() > FIRST_VERSION && told.abs_diff(self.day.ms_at(now)) > tolerated_ms
     }
 
-    /// Continues the log's time from an entry that another member created. `clock` is the log's clock after the
-    /// entry, and `held_since` the time at which this member received the entry.
+    /// Synchronizes with the timestamp of an entry that another member created. `clock` is the expiry clock after the
+    /// entry, and `held_since` is when this member received the entry.
     fn hear(&mut self, clock: Clock, entry: LogId, held_since: Time) {
         self.clock = clock;
         self.log = (entry > self.restored).then_some(Reading {
@@ -97,9 +99,9 @@ impl LogTime {
         });
     }
 
-    /// Creates the next batch from packed write requests. If `version` is later than the present version of the log's
-    /// contents, the batch begins with a record of it. If this machine's wall clock deviates from the logged time of
-    /// day, the batch also has a record of the time of day.
+    /// Creates the next batch from packed write requests. If `version` is later than the present version of the log
+    /// format, the batch begins with a record of it. If this machine's wall clock deviates from the logged time of day,
+    /// the batch also has a record of the time of day.
     pub(super) fn stamp(&mut self, now: Time, version: u32, writes: &[u8]) -> Batch {
         let mut requests = Vec::new();
         if version > self.version() {
@@ -131,16 +133,16 @@ impl LogTime {
             .insert(peer, consensus.log().last_index());
     }
 
-    /// Whether another member may have restarted and not yet received an entry with the log's time since then. Always
-    /// `false` if this member does not lead.
+    /// Whether a peer may have restarted and not received a timestamped entry since. Always `false` if this member does
+    /// not lead.
     pub(super) fn has_uninformed_peer(&self, consensus: &Consensus<Batch>) -> bool {
         let is_uninformed = |(peer, matched)| Some(&matched) <= self.restored_by_peers.get(&peer);
         self.version() > FIRST_VERSION && consensus.matched().any(is_uninformed)
     }
 
-    /// Stores this machine's time of day, `day_ms`. If this member has just begun to lead, also sets the log's time to
-    /// that of the last entry, from where it goes on. `clock` is the log's clock after the last applied entry, whose
-    /// index is `applied`.
+    /// Records this machine's wall-clock time, `day_ms`. A newly elected leader also resumes the expiry clock from the
+    /// timestamp of its last log entry. `clock` is the expiry clock as of the last applied entry, whose index is
+    /// `applied`.
     pub(super) fn keep(
         &mut self,
         consensus: &Consensus<Batch>,
@@ -182,8 +184,8 @@ impl LogTime {
         }
     }
 
-    /// Notes the log's clock after an entry was applied. Does nothing if this member leads, because then it
-    /// determines the log's time itself.
+    /// Synchronizes with `clock`, the expiry clock after a newly applied entry. Does nothing on a leader, which is the
+    /// source of the timestamps.
     pub(super) fn note_applied(
         &mut self,
         consensus: &Consensus<Batch>,

@@ -72,11 +72,10 @@ pub use replies::{Answer, Connection};
 pub use requests::Request;
 pub use store::run_without_replies;
 
-/// The number of bytes of requests after which a step stops applying entries, because each step must be short. The next
-/// step, which follows immediately, applies the rest.
+/// One call of `advance` stops applying entries after this many bytes of requests, so that it returns quickly. The next
+/// call follows immediately and continues.
 const APPLIED_AT_ONCE: usize = 1 << 20;
-/// The time after which a leader that is about to stop tries again to hand over the leadership. Usually the successor
-/// is elected by then.
+/// The retry interval for the leadership transfer during a shutdown. The successor is usually elected within this time.
 const HANDOVER_PATIENCE: Duration = Duration::from_millis(30);
 
 /// The reply to a write that needs disk space while too many members are short of it. The text is Redis' error for an
@@ -85,7 +84,7 @@ const DISK_FULL: Error =
     Error::constant("MISCONF Errors writing to the AOF file: No space left on device");
 const MEMORY_FULL: Error =
     Error::constant("OOM command not allowed when used memory > 'maxmemory'.");
-/// The reply to a read on a `READONLY` connection if this member's keys are too old.
+/// The reply to a read on a `READONLY` connection if this member's data is too stale.
 const LOADING: Error = Error::constant("LOADING Redis is loading the dataset in memory");
 
 /// The state that a restarted member reads from its directory.
@@ -124,18 +123,18 @@ pub struct Member {
     pub max_memory: Option<usize>,
     /// Whether writes must be refused because too many members are short of disk space.
     lacks_disk: bool,
-    /// The latest version of the log's contents that all members can read.
+    /// The latest version of the log format that all members can read.
     allowed_version: u32,
-    /// The version to which the log must switch, even if unreachable members may be unable to read it.
+    /// The log format version to upgrade to in any case, even if unreachable members may be unable to read it.
     required_version: u32,
-    /// The highest log version among the entries that are stored or were passed to the driver for storage.
+    /// The highest log format version among the entries that are on disk or on their way there.
     stored_version: u32,
     /// Whether a read was answered since the last entry was proposed.
     has_readers: bool,
     /// The time of the next attempt to hand over the leadership; `None` unless this member is about to stop or to
     /// be removed. While this is set, new writes are held, because the successor will serve them.
     resigns_at: Option<Time>,
-    /// The time at which a leader that is to be removed stops leading, even if no successor has taken over.
+    /// The deadline for a leader that is being removed from the cluster. It then steps down even without a successor.
     steps_down_at: Option<Time>,
 }
 
@@ -235,8 +234,8 @@ impl Member {
         })
     }
 
-    /// Handles a message that arrived at `now`. The driver must read the clock after the message has arrived, because
-    /// the lease is checked against this time.
+    /// Handles a message that arrived at `now`. The event loop must read the clock after the message has arrived,
+    /// because the lease is checked against this time.
     pub fn receive(&mut self, now: Time, from: Id, message: Message<Batch>) {
         self.consensus.receive(now, from, message);
     }
@@ -257,7 +256,8 @@ impl Member {
         }
     }
 
-    /// Exchanges information with `peers`. The driver calls this before each [`advance`](Self::advance).
+    /// Passes the consensus state to `peers`, and reads back the other members' versions, disk space and addresses.
+    /// Must be called before each [`advance`](Self::advance).
     pub fn consult(&mut self, now: Time, peers: &mut Peers) {
         self.consensus.set_clock(now);
         peers.follow(&self.consensus);
@@ -267,7 +267,7 @@ impl Member {
         self.follow_addresses(peers);
     }
 
-    /// Sets the latest version of the log's contents that all members are known to read.
+    /// Sets the latest version of the log format that all members are known to read.
     pub fn allow_version(&mut self, latest: u32) {
         self.allowed_version = latest.clamp(self.required_version, LATEST_VERSION);
     }
@@ -292,12 +292,12 @@ impl Member {
         }
     }
 
-    /// Returns the error for a request that would exceed the limit of memory or disk space. The driver must not pass
-    /// such a request to [`ask`](Self::ask). Only the leader refuses requests; the other members redirect clients to
-    /// it. Reads are always accepted, and so are writes that delete keys or let them expire, so that clients can free
-    /// space.
+    /// Returns the error for a request that would exceed the limit of memory or disk space. The event loop must not
+    /// pass such a request to [`ask`](Self::ask). Only the leader refuses requests; the other members redirect clients
+    /// to it. Reads are always accepted, and so are writes that delete keys or let them expire, so that clients can
+    /// free space.
     pub fn refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
-        // Whether `ONCE` and transactions need memory depends on the commands that they run.
+        // Transactions and `ONCE` (an at-most-once wrapper) need memory only if the commands inside them do.
         let needs_memory = |spec: &Spec, args: &[&[u8]]| {
             let (spec, args) = spec.inner(args);
             spec.needs_memory(args)
@@ -325,10 +325,11 @@ impl Member {
         (used > max_memory).then_some(MEMORY_FULL)
     }
 
-    /// Handles a client's request. If the request [may block](Spec::may_block), the driver must hold back the
+    /// Handles a client's request. If the request [may block](Spec::may_block), the event loop must hold back the
     /// connection's later requests until this one is answered.
     pub fn ask(&mut self, request: Request, args: &[&[u8]]) {
-        // A leader only gathers a write. `advance` checks the leadership before any gathered write enters the log.
+        // A write on the leader needs no leadership check here: it is only queued, and `advance` checks before logging
+        // it.
         if !(request.writes() && matches!(self.leadership, Leadership::Leading(_))) {
             self.consensus.set_clock(request.arrived_at);
             self.follow_leadership();
@@ -361,7 +362,7 @@ impl Member {
         }
     }
 
-    /// Depending on `leadership`, answers a request, gathers it for the next log entry, holds it until a leader is
+    /// Depending on `leadership`, answers a request, queues it for the next log entry, holds it until a leader is
     /// known, or redirects the client.
     fn serve(&mut self, request: Request, args: &[&[u8]]) {
         // A read must not be answered before earlier requests of its connection.
@@ -399,8 +400,8 @@ impl Member {
         }
     }
 
-    /// Whether a woken request is about to pop from one of the read's keys. The read must then wait for the pop: in
-    /// Redis, other clients never see an element that is pushed for a blocked client.
+    /// Whether a newly unblocked request is about to pop from one of the read's keys. The read must then wait for the
+    /// pop: in Redis, other clients never see an element that is pushed for a blocked client.
     fn is_popped(&self, read: &Request, args: &[&[u8]]) -> bool {
         let popping = &self.requests.blocked.popping;
         !popping.is_empty()
@@ -412,8 +413,8 @@ impl Member {
                 .any(|key| popping.contains_key(&key))
     }
 
-    /// Returns the redirect to the leader for a command of a transaction. So the command can be refused immediately,
-    /// and not only after `EXEC`. Returns `None` if this member leads, or no leader is known.
+    /// Returns the `MOVED` error for a command inside `MULTI`, so that the client is redirected at once rather than at
+    /// `EXEC`. Returns `None` if this member leads, or no leader is known.
     pub fn redirect(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
         match self.leadership {
             Leadership::Following(leader) => Some(self.moved(leader, spec, args)),
@@ -494,7 +495,7 @@ impl Member {
         self.hand_over();
         self.pace.measure(&self.consensus);
         self.consensus.flush(now);
-        // `flush` has sent messages. As a result, this leader may now doubt that it can reach a quorum.
+        // Check again: after sending messages in `flush`, a leader may suspect that it has lost its quorum.
         self.follow_leadership();
         self.freshness.note(&self.consensus, self.is_behind());
         self.assert_invariants();
@@ -533,8 +534,8 @@ impl Member {
         self.store.applied < self.consensus.log().commit()
     }
 
-    /// Applies committed entries in order, and answers the clients that wait for them, until all are applied or their
-    /// requests have [`APPLIED_AT_ONCE`] bytes.
+    /// Applies committed entries in order, and answers the clients that wait for them. Stops early after
+    /// [`APPLIED_AT_ONCE`] bytes of requests.
     fn apply(&mut self) {
         let mut bytes = 0;
         while self.is_behind() && bytes < APPLIED_AT_ONCE {
@@ -576,7 +577,7 @@ impl Member {
         }
     }
 
-    /// This member's estimate of the log's present time, in milliseconds.
+    /// This member's estimate of the current time on the replicated expiry clock, in milliseconds.
     fn log_ms(&self) -> u64 {
         self.log_time.ms_at(self.consensus.now())
     }
@@ -600,17 +601,16 @@ impl Member {
         }
     }
 
-    /// Whether this leader can hand over the leadership: all requests in the log are answered, and a successor can
-    /// continue the log's time.
+    /// Whether this leader can hand over the leadership: all requests in the log are answered, and the last entry has a
+    /// recent timestamp from which a successor can resume the expiry clock.
     fn can_hand_over(&self) -> bool {
         self.leadership.term().is_some()
             && self.requests.proposed().len() == 0
             && !self.must_inform_successor()
     }
 
-    /// Whether this member must create an entry with the present time before it hands over the leadership. Its
-    /// successor continues the log's time from the last entry, and cannot determine how old that entry was when it
-    /// arrived.
+    /// Whether this leader must log a fresh timestamp before it hands over the leadership. The successor resumes the
+    /// expiry clock from the last entry's timestamp, and cannot tell how old that entry was on arrival.
     fn must_inform_successor(&self) -> bool {
         let consensus = &self.consensus;
         let has_peers = !consensus.members().votes_alone();
@@ -663,7 +663,7 @@ impl Member {
         self.requests.replies.take(give);
     }
 
-    /// Returns the changes since the last call that must be stored, if there are any. The driver calls this after
+    /// Returns the changes since the last call that must be stored, if there are any. The event loop calls this after
     /// each [`advance`](Self::advance).
     pub fn writes(&mut self) -> Option<Write<Batch>> {
         let write = self.consensus.writes()?;
@@ -675,7 +675,7 @@ impl Member {
         Some(write)
     }
 
-    /// Returns the newest snapshot if it was not returned before. The driver stores it in addition to the log.
+    /// Returns the newest snapshot if it was not returned before. The event loop stores it in addition to the log.
     pub fn snapshot_to_store(&mut self) -> Option<Snapshot> {
         self.consensus.snapshot_to_store()
     }
@@ -687,10 +687,10 @@ impl Member {
         self.consensus.snapshot_to_store()
     }
 
-    /// Whether this member has memory for more requests. While this is `false`, the driver should not read from
+    /// Whether this member has memory for more requests. While this is `false`, the event loop should not read from
     /// clients.
     pub fn has_room(&self) -> bool {
-        // The replies count as well, because a short request may have a long reply.
+        // Pending replies count towards the limit too, because a short request may have a long reply.
         self.requests.bytes() < self.options.max_gathered_bytes
     }
 
@@ -723,21 +723,21 @@ impl Member {
         self.store.keyspace.clock().version()
     }
 
-    /// The directory format that is needed for everything that [`writes`](Self::writes) and
-    /// [`snapshot_to_store`](Self::snapshot_to_store) have returned. It never decreases.
+    /// The version of the data directory's format that is needed to store the output of [`writes`](Self::writes) and
+    /// [`snapshot_to_store`](Self::snapshot_to_store) so far. It never decreases.
     pub fn disk_format(&self) -> u32 {
         // Log version 1 uses directory format 2, and each later version uses the next format.
         self.stored_version.max(self.version()) + 1
     }
 
-    /// Whether this member has an entry or a snapshot with a later version of the log's contents than the first. Then
-    /// the first version cannot be used again, whatever [`allow_version`](Self::allow_version) sets.
+    /// Whether this member has an entry or a snapshot in a log format newer than version 1. If so, it cannot return to
+    /// version 1, whatever is passed to [`allow_version`](Self::allow_version).
     pub fn has_switched(&self) -> bool {
         self.stored_version.max(self.version()) > FIRST_VERSION
     }
 
-    /// The maximum time by which this member's keys are behind the leader's at `now`; `None` if they were not up to
-    /// date since this member's start.
+    /// An upper bound on how far this member's data lags behind the leader's at `now`; `None` if it has not caught up
+    /// since it started.
     pub fn age(&self, now: Time) -> Option<Duration> {
         self.freshness.age(&self.consensus, now)
     }

@@ -17,15 +17,14 @@ pub struct Options {
     /// error before that.
     pub leader_patience: Duration,
     /// The maximum time that a request in the log waits to be committed. It is longer than `leader_patience` for two
-    /// reasons. A slow disk may need several syncs. And if a write is given up, its client cannot tell whether it took
+    /// reasons. A slow disk may need several syncs. And if a write times out, its client cannot tell whether it took
     /// effect.
     pub commit_patience: Duration,
     /// The maximum number of log entries that are proposed and not applied yet. Requests that arrive in the meantime
     /// share the next entry. With a higher limit, each entry and each sync would serve fewer requests.
     pub max_under_way: usize,
-    /// The maximum size in bytes of the requests that wait for the next log entry, and of the replies that the driver
-    /// has not taken yet. While it is exceeded, [`has_room`](super::Member::has_room) returns `false`, and the driver
-    /// does not read from clients.
+    /// The limit on buffered bytes: requests queued for the next log entry, plus pending replies. While it is exceeded,
+    /// [`has_room`](super::Member::has_room) returns `false`, and the server does not read from clients.
     pub max_gathered_bytes: usize,
     /// The maximum number of requests that are held until there is a leader. Beyond it, the oldest one is refused.
     pub max_held_requests: usize,
@@ -62,8 +61,8 @@ fn consensus_options() -> consensus::Options {
         timing: Timing {
             heartbeat_interval: Duration::from_millis(100),
             // A frozen machine does not close its connections, so its failure is only noticed by missing heartbeats.
-            // With this timeout, the outage lasts less than a second, including the election. Members of release
-            // 3f83848 send a heartbeat every 200 ms, so the timeout is three of their intervals.
+            // With this timeout, the outage lasts less than a second, including the election. Members of the old
+            // release 3f83848 send a heartbeat every 200 ms, so the timeout is three of their intervals.
             election_timeout: Duration::from_millis(600),
             first_election_timeout: Duration::from_millis(300),
             leaderless_patience: Duration::from_millis(100),
@@ -73,7 +72,7 @@ fn consensus_options() -> consensus::Options {
             // A voter does not respond to other candidates while it stores its vote, so candidates soon repeat their
             // requests.
             campaign_retry_max: Duration::from_millis(250),
-            // An append without a response for this time is sent again. Most disks need less time for a sync.
+            // An append is resent if it gets no response within this time. Most disks sync faster than that.
             retry_min: Duration::from_millis(200),
             quorum_doubt: Duration::from_millis(500),
             ..Timing::default()

@@ -6,14 +6,14 @@ use super::{Leadership, Member};
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use leasekv::consensus::Time;
 
-/// The minimum interval between two entries that are created only to let keys expire, in milliseconds of the log's
-/// time.
+/// Some entries are logged only to advance the clock, so that keys expire. This is the minimum interval between them,
+/// in milliseconds.
 const MS_BETWEEN_TIMES: u64 = 1_000;
 
 impl Member {
-    /// Creates a log entry from the gathered requests, unless the maximum number of entries is in flight. Without
-    /// requests, an entry is created only if it is needed for the lease, for the log's time, or for a new version of
-    /// the log's contents.
+    /// Creates a log entry from the queued requests, unless the maximum number of entries is in flight. Without
+    /// requests, an entry is created only to renew the lease, to advance the expiry clock, or to upgrade the log
+    /// format.
     pub(super) fn propose(&mut self) {
         if !self.can_propose() {
             return;
@@ -64,7 +64,7 @@ impl Member {
         may_lead_on && self.requests.proposed().len() < self.options.max_under_way
     }
 
-    /// Whether this leader must now log the switch to a later version of the log's contents. Before that, it must have
+    /// Whether this leader must now log the switch to a later version of the log format. Before that, it must have
     /// committed an entry of its own term, which proves that a quorum has accepted its log. A sole voter need not wait
     /// for this, so it logs the switch before any request.
     pub(super) fn must_switch(&self) -> bool {
@@ -85,20 +85,22 @@ impl Member {
             || has_peers && self.freshness.must_renew(self.consensus.now())
     }
 
-    /// Whether an entry is needed only because it contains the log's time. There are three possible reasons:
+    /// Whether an entry is needed only for its timestamp. There are three possible reasons:
     ///
     /// - Keys are due to expire.
     /// - There are keys that expire, and the time of day has jumped.
-    /// - This leader is about to hand over the leadership, and its successor needs the log's time.
+    /// - This leader is about to hand over the leadership, and its successor needs a fresh timestamp.
     fn must_tell_time(&self) -> bool {
         let has_jumped = || self.log_time.has_day_jumped(self.consensus.now());
         let is_due = |at_ms| at_ms <= self.log_ms() || has_jumped();
         self.must_inform_successor() || self.ends_at_ms().is_some_and(is_due)
     }
 
-    /// The log's time at which the next entry is needed even without requests, so that keys expire; `None` if no key
-    /// expires. While a restarted member has not received the log's time, the entry is needed soon. If that member
-    /// became the leader, it would have to calculate the log's time from its time of day, which may be wrong.
+    /// When the next entry is due even without requests, so that keys expire, in milliseconds on the replicated expiry
+    /// clock. `None` if no key has a TTL.
+    ///
+    /// The entry is due early if a restarted peer has not received a timestamp yet. If elected, that peer would have to
+    /// rely on its own wall clock, which may be wrong.
     fn ends_at_ms(&self) -> Option<u64> {
         let keyspace = &self.store.keyspace;
         let next_end_ms = keyspace.next_end_ms()?;

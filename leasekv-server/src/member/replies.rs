@@ -1,4 +1,4 @@
-//! Replies to clients, gathered until the driver takes them.
+//! Replies to clients, buffered until the server's event loop takes them.
 
 use crate::redis::{Protocol, Reply};
 

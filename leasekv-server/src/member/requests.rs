@@ -36,7 +36,7 @@ pub struct Request {
     pub is_readonly: bool,
     /// The command, which reads or writes keys.
     pub spec: &'static Spec,
-    /// The time at which the request arrived. The driver must read the clock after the request has arrived, because
+    /// The time at which the request arrived. The event loop must read the clock after the request has arrived, because
     /// the lease is checked against this time.
     pub arrived_at: Time,
 }
@@ -55,10 +55,10 @@ pub(super) struct Group {
     pub writes: Vec<u8>,
     /// The packed arguments of the reads.
     reads: Vec<u8>,
-    /// The memory that the writes need in addition to their length, in bytes: see [`gap_bytes`].
+    /// The bytes of zero padding that SETRANGE writes in this group may add: see [`gap_bytes`].
     gap_bytes: usize,
-    /// Whether a log entry is needed even without writes: to advance the log's time for a read of a key that has just
-    /// expired, or to find out which followers respond.
+    /// Whether a log entry is needed even without writes: to advance the replicated expiry clock for a read of a key
+    /// that has just expired, or to find out which followers respond.
     pub needs_entry: bool,
 }
 
@@ -116,7 +116,7 @@ fn packed(request: Request, args: &[&[u8]]) -> Packed {
     (request, bytes)
 }
 
-/// All requests that wait for a reply, and the replies that the driver has not taken yet.
+/// All requests that wait for a reply, and the replies that the event loop has not taken yet.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     /// Requests for the next log entry.
@@ -146,7 +146,7 @@ impl Requests {
         requests + self.replies.bytes()
     }
 
-    /// The memory that the gathered and proposed writes need in addition to their length, in bytes.
+    /// The bytes of zero padding that queued and proposed SETRANGE writes may add.
     pub(super) fn gap_bytes(&self) -> usize {
         let proposed = self.proposed.iter().map(|(_, group)| group.gap_bytes);
         proposed.sum::<usize>() + self.gathered.gap_bytes
@@ -168,8 +168,8 @@ impl Requests {
         self.proposed.iter().map(|(entry, _)| *entry)
     }
 
-    /// Gathers a request for the next log entry. A write becomes a part of that entry; a read is answered when the
-    /// entry is applied.
+    /// Queues a request for the next log entry. A write becomes a part of that entry; a read is answered when the entry
+    /// is applied.
     pub(super) fn gather(&mut self, request: Request, args: &[&[u8]]) {
         *self.waiting.entry(request.connection).or_default() += 1;
         self.gathered.add(request, args);
@@ -212,9 +212,9 @@ impl Requests {
             });
     }
 
-    /// Makes the gathered writes fail that need a later log version than `version`. Older releases reject log entries
-    /// with unknown commands, so each such write is wrapped in `ONCE`, which all releases know. Applying the wrapped
-    /// write gives an error and changes nothing.
+    /// Makes queued writes fail if they need a newer log format than `version`. Older releases reject log entries with
+    /// unknown commands, so each such write is wrapped in `ONCE`, the at-most-once command that all releases know.
+    /// Applying the wrapped write gives an error and changes nothing.
     pub(super) fn refuse_later_writes(&mut self, version: u32) {
         let is_later = |request: &Request, args: &[&[u8]]| {
             request.writes() && request.spec.version_for(args) > version
@@ -234,8 +234,8 @@ impl Requests {
             let mut request = *request;
             match is_later(&request, &args) {
                 true => {
-                    // A transaction is put into `ONCE` without its commands. The error in the reply is the same, and
-                    // the log entry is shorter.
+                    // The transaction will be rejected anyway, so omit its commands. The error is the same, and the log
+                    // entry is shorter.
                     let args = match request.spec.command {
                         Command::Exec => &args[..1],
                         _ => &args,
@@ -387,7 +387,7 @@ impl Requests {
         self.held_bytes = self.held.iter().map(|(_, args)| args.len()).sum();
     }
 
-    /// Subtracts these requests from their connections' numbers of waiting requests.
+    /// Decrements the per-connection count of waiting requests for each of these requests.
     fn forget<'r>(&mut self, requests: impl IntoIterator<Item = &'r Request>) {
         for request in requests {
             if let Some(count) = self.waiting.get_mut(&request.connection) {

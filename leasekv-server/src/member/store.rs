@@ -17,11 +17,11 @@ use leasekv::consensus::{Compactor, Consensus, Index};
 use leasekv::stored::codec;
 use leasekv::stored::opening::Rebuilt;
 
-/// The log in memory may take 1/16 of the memory for keys, if that is more than the configured limit. After a
-/// snapshot, the first write to each part of the keyspace has to copy that part. So the more keys there are, the
-/// rarer snapshots must be.
+/// The in-memory log may grow to 1/16 of the keyspace's size before a snapshot is taken, if that exceeds the configured
+/// limit. Larger keyspaces need rarer snapshots, because after each one the first write to each part of the keyspace
+/// has to copy that part.
 const SHARE_OF_KEYS: usize = 16;
-/// The number of tree branches of deleted collections that are freed per step.
+/// Deleted collections are freed gradually. Each call of `compact` frees this many branches of their trees.
 const FREED_AT_ONCE: usize = 16;
 /// The number of requests whose keys are prefetched together.
 const FETCHED_AT_ONCE: usize = 16;
@@ -46,8 +46,8 @@ impl Store {
     }
 
     /// Applies a batch to the keyspace. `group` contains the clients' requests that wait for this batch: its writes and
-    /// the reads between them. They are run in order, and their replies are added to `all`. Reads use the log's
-    /// time `now_ms` as the present time.
+    /// the reads between them. They are run in order, and their replies are added to `all`. Reads calculate TTLs
+    /// relative to `now_ms`.
     pub(super) fn run(&mut self, batch: &Batch, group: &Group, now_ms: u64, all: &mut Requests) {
         set_clock(&mut self.keyspace, batch);
         let requests = group.each(batch.writes());
@@ -128,8 +128,8 @@ fn run_each<'r, W>(
         if some.is_empty() {
             return;
         }
-        // Requests that arrive together are usually for the same database. For the others, this prefetches the wrong
-        // data, which does no harm.
+        // Assume that all requests use the first one's database, as they usually do. A wrong guess only wastes a
+        // prefetch.
         let (database, _) = split(&some[0].1);
         let keys = some.iter().filter_map(|(spec, args, _)| {
             let (_, args) = split(args);

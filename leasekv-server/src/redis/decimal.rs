@@ -10,12 +10,12 @@ use super::errors::Error;
 const SIGNIFICANT_BITS: i64 = 64;
 /// The number of decimals to which a result is rounded.
 const DECIMALS: usize = 17;
-/// Numbers must be less than 2 to the power of this, like 64-bit floating-point numbers.
+/// The magnitude of a number must be below `2^MAX_BITS`, as for an `f64`.
 const MAX_BITS: u64 = 1024;
 /// The maximum length of a number in a request or a value, in bytes. All results are shorter.
 const MAX_TEXT_BYTES: usize = 400;
-/// The limit to which exponents in requests are reduced. Beyond it, a number is too large anyway, or so small that it
-/// is rounded to zero.
+/// Exponents in requests are clamped to this magnitude. Beyond it, a number is too large anyway, or so small that it is
+/// rounded to zero.
 const MAX_EXPONENT: i64 = 1000;
 
 pub(super) const INVALID: Error = Error::constant("ERR value is not a valid float");
@@ -130,7 +130,7 @@ mod tests {
         sum.unwrap_or_else(|error| error.to_string())
     }
 
-    /// Random numbers are compared with a real Redis in `tests/redis`.
+    /// This test has fixed examples. `tests/redis` also compares the sums of random numbers with a real Redis.
     #[test]
     fn sums_are_rounded_like_80_bit_floating_point_numbers() {
         assert_eq!(sum_of("10.50", "0.1"), "10.6");

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-/// The maximum length of the part of a request that an error repeats, in bytes.
+/// An error message quotes at most this many bytes of the request.
 const MAX_REPEATED_BYTES: usize = 128;
 
 /// The text of an error reply: a code in capital letters, a space and a sentence, without line ends.

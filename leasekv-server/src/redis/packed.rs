@@ -19,8 +19,8 @@ pub fn pack(args: &[&[u8]], to: &mut Vec<u8>) {
 /// Unpacks the first request, and returns it with the remaining bytes. A request has at least one word.
 ///
 /// # Errors
-/// A description of the problem if the bytes do not begin with a complete request. The memory that is allocated is
-/// limited by the number of bytes, whatever number of arguments they announce.
+/// A description of the problem if the bytes do not begin with a complete request. Allocation is bounded by the input's
+/// length, even if the input claims a huge number of arguments.
 pub fn unpack(bytes: &[u8]) -> Result<(Args<'_>, &[u8]), String> {
     read(bytes).ok_or_else(|| {
         let start = &bytes[..bytes.len().min(16)];

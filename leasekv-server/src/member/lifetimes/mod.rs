@@ -1,5 +1,5 @@
-//! Tests of expiry times on machines whose wall clocks are wrong or jump. Also tests the switch to version 2 of the
-//! log's contents, which makes expiry independent of wall clocks.
+//! Tests of expiry times on machines whose wall clocks are wrong or jump. Also tests the switch to version 2 of the log
+//! format, which makes expiry independent of wall clocks.
 
 mod machines;
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use machines::{HOUR, Machines, SECOND};
 
-/// Starts members, and waits until all of them have switched to the latest version of the log's contents.
+/// Starts members, and waits until all of them have switched to the latest version of the log format.
 fn switched(count: usize) -> Machines {
     let mut machines = Machines::new(count);
     machines.allow_version(LATEST_VERSION);
@@ -45,7 +45,7 @@ fn the_switch_waits_for_permission_and_reaches_every_member() {
     assert_eq!(machines.versions(), [LATEST_VERSION; 3]);
     assert_eq!(machines.formats(), [4; 3]);
     assert_eq!(machines.ask("ttl a"), ":99");
-    // After the switch to the latest version of the log's contents, an earlier allowed version has no effect.
+    // The upgrade of the log format is permanent: limiting the members to the first version afterwards has no effect.
     machines.allow_version(FIRST_VERSION);
     machines.restart_all(SECOND);
     assert_eq!(machines.formats(), [4; 3]);
@@ -54,8 +54,8 @@ fn the_switch_waits_for_permission_and_reaches_every_member() {
     assert_eq!(machines.versions(), [LATEST_VERSION; 3]);
 }
 
-/// Release 3f83848 rejects log entries with commands that it does not know. So before the cluster switches to version 2
-/// of the log's contents, the log must not have such commands.
+/// The old release 3f83848 rejects log entries with commands that it does not know. So before the cluster switches to
+/// version 2 of the log format, the log must not have such commands.
 #[test]
 fn writes_that_the_last_release_does_not_know_wait_for_the_switch() {
     const LATER: [&str; 6] = [
@@ -109,7 +109,7 @@ fn restarted_members_know_which_watched_keys_have_changed() {
     }
 }
 
-/// The first log entry of a new server also switches to the latest version of the log's contents. The requests in this
+/// The first log entry of a new server also switches to the latest version of the log format. The requests in this
 /// entry must already be able to use that version.
 #[test]
 fn a_single_server_accepts_all_writes_from_the_start() {
@@ -142,8 +142,8 @@ fn keys_from_before_the_switch_live_as_long_as_they_should_behind_it() {
     machines.ask("set a 1");
     machines.set_walls(0);
     machines.ask("set lock 1 ex 2");
-    // In version 1 of the log's contents, the log's time does not advance while the leader's wall clock is behind it.
-    // Here this lasts for an hour.
+    // In version 1 of the log format, the expiry clock stands still until the leader's wall clock has caught up with
+    // it. Here that takes an hour.
     machines.run(5 * SECOND);
     assert_eq!(machines.ask("get lock"), "$1 1");
     machines.allow_version(LATEST_VERSION);

@@ -1,44 +1,43 @@
-//! The history of a member's directory, which distinguishes the directory from older copies of it.
+//! The history of a member's data directory. It reveals when the directory is replaced by an older copy.
 //!
-//! For each start of the member, the history has a random mark, and a counter that increases while the member writes.
-//! Both are sent to the other members once they are durable. In the history of an older copy, the same start has a
-//! lower count or another mark, or is missing.
+//! For each start of the member, the history has a random ID (the *mark*), and a counter that increases while the
+//! member writes. Both are sent to the other members once they are durable. In an older copy, that start is missing, or
+//! has a lower count or a different mark.
 
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of starts in a history. Older starts are removed. Then it is no longer possible to check whether
-/// the history includes a moment after such a start.
+/// The maximum number of process starts that a history records. The oldest are dropped, and history positions that
+/// refer to them can no longer be verified.
 pub const MAX_STARTS: usize = 200;
 
-/// One start of a member.
+/// The record of one run of the member's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Start {
-    /// A random number that identifies the start.
+    /// A random ID for this run of the process.
     mark: u32,
-    /// The last value of the counter that increases while the member writes to its directory.
+    /// A counter that increases during this run as the member writes to its data directory.
     count: u64,
 }
 
-/// A moment in the history of a directory.
+/// A position in the history of a data directory: a run of the member's process, and how far its writes had progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moment {
-    /// The number of the member's latest start at this moment. The first start has the number 1.
+    /// The sequence number of the process's run: 1 after the first start, 2 after the second, and so on.
     start: u64,
-    /// The random number that identifies the latest start.
+    /// The random ID of that run of the process.
     mark: u32,
-    /// The value of the counter that has increased since the latest start while the member was writing to its
-    /// directory.
+    /// The write counter: it is reset at each process start, and increases as the member writes to its data directory.
     count: u64,
 }
 
 impl Moment {
-    /// Whether both moments belong to the same start of the member.
+    /// Whether both history positions belong to the same run of the member's process.
     pub fn is_of_same_start(&self, other: &Moment) -> bool {
         (self.start, self.mark) == (other.start, other.mark)
     }
 }
 
-/// The history of a directory.
+/// A record of the process starts and write progress in a data directory, used to detect outdated copies of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     /// The number of starts that were removed from `starts`.
@@ -47,7 +46,7 @@ pub struct History {
 }
 
 impl History {
-    /// Adds a start of the member. `mark` is a random number that identifies the start.
+    /// Records that the member's process has started. `mark` is a random ID for this run.
     pub fn begin(&mut self, mark: u32) {
         if self.starts.len() == MAX_STARTS {
             self.starts.remove(0);
@@ -63,7 +62,7 @@ impl History {
         }
     }
 
-    /// The latest moment of this history; `None` before the first start.
+    /// The current position in this history; `None` if no process start is recorded yet.
     pub fn now(&self) -> Option<Moment> {
         let last = self.starts.last()?;
         Some(Moment {
@@ -73,8 +72,8 @@ impl History {
         })
     }
 
-    /// Whether this history includes `moment`. Always `true` if `moment` belongs to a start that was removed from the
-    /// history, because this can no longer be checked.
+    /// Whether this history has passed through the position `moment`. Also `true` if the position is so old that its
+    /// record was dropped, because it can then no longer be checked.
     pub fn includes(&self, moment: &Moment) -> bool {
         if moment.start <= self.forgotten {
             return true;
@@ -96,8 +95,7 @@ mod tests {
         original.count(5);
         let copy = original.clone();
         assert!(copy.includes(&original.now().expect("it has begun")));
-        // The copy was made while the member was running, so the last start is the same in the copy and in the
-        // original.
+        // Case 1: the directory was copied while the member was running, so only the write counter differs.
         original.count(6);
         let heard = original.now().expect("it has begun");
         assert!(!copy.includes(&heard));
@@ -105,7 +103,7 @@ mod tests {
         started.begin(12);
         started.count(100);
         assert!(!started.includes(&heard));
-        // The copy was made while the member was stopped, and both directories are used afterwards.
+        // Case 2: the directory was copied while the member was stopped, and both directories are used afterwards.
         let mut copy = original.clone();
         original.begin(13);
         let heard = original.now().expect("it has begun");

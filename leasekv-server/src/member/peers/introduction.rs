@@ -1,6 +1,7 @@
 //! The messages in which members describe themselves to each other.
 //!
-//! Members of release 3f83848 do not send them. Later releases may add fields at the end, which older ones ignore.
+//! Members of the old release 3f83848 do not send them. Later releases may add fields at the end, which older ones
+//! ignore.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,9 +10,10 @@ use super::history::{History, Moment};
 /// The first message on a connection, sent by the member that has opened it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Introduction {
-    /// The latest version of the log's contents that the sender can read. It can also read all earlier versions.
+    /// The latest version of the log format that the sender can read. It can also read all earlier versions.
     pub version: u32,
-    /// The history of the sender's directory.
+    /// The history of the sender's data directory, from which the receiver can tell if the directory is an outdated
+    /// copy.
     pub history: History,
     /// The sender's present state.
     pub state: State,
@@ -40,7 +42,7 @@ pub struct State {
     pub lacks_room: bool,
 }
 
-/// The response to an introduction.
+/// The response to an `Introduction`, the handshake message on a connection between members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
     /// The reason to refuse the introduced member; `None` if it is accepted.
@@ -58,11 +60,11 @@ pub enum Refusal {
     Removed,
 }
 
-/// A message on an open connection that reports changes of the sender.
+/// A status update that a member sends to its peers after the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// The latest moment in the history of the sender's directory; `None` while the sender does not take part in
-    /// consensus.
+    /// The current position in the history of the sender's data directory, which peers remember to detect a later
+    /// rollback. `None` while the sender does not take part in consensus.
     pub moment: Option<Moment>,
     /// The sender's present state.
     pub state: State,

@@ -45,19 +45,19 @@ use leasekv::id::Id;
 pub use problem::Problem;
 use storing::Storing;
 
-/// The maximum time after a start that a member waits until the other members have accepted or refused it. A closed
-/// port is noticed immediately, but a machine that is switched off never responds.
+/// How long a starting member waits for its peers to accept or reject its handshake. A closed port is noticed
+/// immediately, but a machine that is switched off never responds.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The delay before a new [`Moment`] of another member is stored. The first moment after a restart of that member is
-/// stored without delay.
+/// Peers report the write progress of their data directories as [`Moment`]s. A report is stored after this delay,
+/// except that the first one after a peer's restart is stored at once.
 const STORING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A member's information about the other members.
 #[derive(Debug)]
 pub struct Peers {
-    /// The latest version of the log's contents that this member can read, or is allowed to use.
+    /// The latest version of the log format that this member can read, or is allowed to use.
     version: u32,
-    /// The durable history of this member's directory.
+    /// The durable record of process starts and write progress in this member's data directory.
     history: History,
     /// This member's state.
     state: State,
@@ -73,13 +73,13 @@ pub struct Peers {
     is_configured: bool,
     /// Information about each other member, including those that have connected and are not in this member's log yet.
     peers: BTreeMap<Id, Peer>,
-    /// Whether any other member was ever known to have a log. It is stored, and never becomes `false` again.
+    /// Whether any other member was ever known to have a non-empty log. The flag is persisted and never reset.
     is_founded: bool,
-    /// The time at which this start of the member was durably recorded in `history`; `None` before that.
+    /// The time at which this process's start was durably recorded in `history`; `None` until then.
     started_at: Option<Time>,
     /// The schedule for storing this information in the member's directory.
     storing: Storing,
-    /// The last notice that was sent to the other members; `None` if a connection has opened since then.
+    /// The last status update that was sent to the other members; `None` if a connection has opened since then.
     told: Option<Notice>,
 }
 
@@ -90,22 +90,22 @@ struct Peer {
     link: Link,
     /// The address at which the connection to the member was last opened.
     linked_at: String,
-    /// The address in the member's last introduction.
+    /// The address in the member's last handshake.
     address: Option<String>,
-    /// The latest version of the log's contents that the member can read; `None` if it has not introduced itself.
-    /// Members of release 3f83848 never introduce themselves.
+    /// The latest version of the log format that the member can read; `None` if it has not introduced itself. Members
+    /// of the old release 3f83848 never introduce themselves.
     version: Option<u32>,
-    /// The last state that the member has reported. Members of release 3f83848 report none, so theirs is derived from
-    /// their consensus messages.
+    /// The last state that the member has reported. Members of the old release 3f83848 report none, so theirs is
+    /// derived from their consensus messages.
     state: Option<State>,
-    /// The latest moment in the history of the member's directory, as reported while the member took part in consensus.
+    /// The write progress of the peer's data directory, as last reported while the peer took part in consensus. Used to
+    /// detect a rollback of the directory.
     moment: Option<Moment>,
-    /// The last log entry that the other member has acknowledged while this member led, and the term in which this
-    /// member led.
+    /// The last log index that the peer acknowledged to this member as its leader, with this member's term at the time.
     acknowledged: LogEnd,
-    /// Whether this member refuses the other member.
+    /// Whether this member has rejected the peer's handshake.
     is_refused: bool,
-    /// The reason why the other member refuses this member; `None` if it does not.
+    /// The reason why the peer has rejected this member's handshake; `None` if it has not.
     refusal: Option<Refusal>,
 }
 
@@ -123,21 +123,22 @@ pub enum Link {
     Sought,
     /// The member cannot be reached.
     Absent,
-    /// The member can be reached, but has not accepted this one yet.
+    /// The peer is reachable, but has not accepted this member's handshake yet.
     Silent,
-    /// The member has accepted this one, so messages can be sent.
+    /// The peer has accepted this member's handshake, so messages can be sent.
     Open,
 }
 
-/// The values to store in the member's directory, with their numbers. Each value replaces the stored one with the same
-/// number.
+/// Encoded values to store in the member's data directory, by numeric storage key. Each replaces the key's previous
+/// value.
 pub type Kept = BTreeMap<u8, Vec<u8>>;
 
-/// The number under which the `history` and `is_founded` of [`Peers`] are stored.
+/// The storage key for the fields `history` and `is_founded` of [`Peers`].
 const HISTORY: u8 = 3;
-/// The number under which the history's counter is stored. It changes more often than the rest of the history.
+/// The storage key for the write counter of the directory's history. It is stored separately because it changes more
+/// often.
 const COUNT: u8 = 4;
-/// The number under which the latest [`Moment`]s of the other members are stored.
+/// The storage key for the write progress ([`Moment`]) that each peer last reported.
 const MOMENTS: u8 = 5;
 
 impl Peers {
@@ -182,15 +183,15 @@ impl Peers {
         })
     }
 
-    /// Adds the member's present start to the history, with a random mark. The member must not send anything to the
-    /// other members until the values that [`to_keep`](Self::to_keep) returns next are durable.
+    /// Records this process's start in the data directory's history, with the random ID `mark`. The member must not
+    /// send anything to the other members until the values that [`to_keep`](Self::to_keep) returns next are durable.
     pub fn begin(&mut self, mark: u32) {
         self.history.begin(mark);
         self.storing.has_new_history = true;
         self.storing.has_written = true;
     }
 
-    /// Returns the introduction of this member.
+    /// Returns the handshake message that this member sends on a new connection.
     pub fn introduction(&self) -> Introduction {
         Introduction {
             version: self.version,
@@ -234,15 +235,15 @@ impl Peers {
         self.peers.keys().copied()
     }
 
-    /// Whether `id` is among [`ids`](Self::ids). If not, the driver must close all connections with that member, and
-    /// must not report their events.
+    /// Whether `id` is among [`ids`](Self::ids). If not, the event loop must close all connections with that member,
+    /// and must not report their events.
     pub fn knows(&self, id: Id) -> bool {
         self.peers.contains_key(&id)
     }
 
-    /// Whether the sender of an introduction may be a present or removed member, and can be [greeted](Self::greet). A
-    /// limited number of unknown senders are accepted if their logs have a configuration: this member may not have
-    /// received the entries that added them yet.
+    /// Whether the sender of a handshake may be a current or former member, and so can be passed to
+    /// [`greet`](Self::greet). A limited number of unknown senders qualify if their logs have a configuration: this
+    /// member may not have received the entries that added them yet.
     pub fn may_be_member(&self, from: Id, its: Option<&Introduction>) -> bool {
         let is_other = from != self.members.own() && !from.is_unknown();
         let has_room = self.peers.len() < 2 * MAX_MEMBERS;
@@ -295,8 +296,8 @@ impl Peers {
         self.peer(by).acknowledged = log;
     }
 
-    /// Checks a member that has opened a connection, and returns the answer to its introduction. Members of release
-    /// 3f83848 do not introduce themselves; they are accepted, and get no answer.
+    /// Checks a member that has opened a connection, and returns the answer to its introduction. Members of the old
+    /// release 3f83848 do not introduce themselves; they are accepted, and get no answer.
     pub fn greet(&mut self, from: Id, its: Option<&Introduction>) -> Option<Answer> {
         if self.removed.contains(&from) {
             return Some(Answer {
@@ -324,8 +325,8 @@ impl Peers {
             return None;
         }
         let lacks_moment = peer.moment.is_some_and(|it| !its.history.includes(&it));
-        // Only a leader of a later term can have removed entries. So a shorter log without a later term has lost
-        // entries.
+        // Only a leader of a later term can truncate acknowledged entries. So if they are missing and the peer has seen
+        // no later term, it has lost data.
         let lacks_entries =
             its.log.term <= peer.acknowledged.term && its.log.index < peer.acknowledged.index;
         (lacks_moment || lacks_entries).then_some(match its.state.has_log {
@@ -334,8 +335,8 @@ impl Peers {
         })
     }
 
-    /// Handles the answer of a member to which this one has opened a connection. Members of release 3f83848 accept
-    /// every connection, and send no answer.
+    /// Handles a peer's response to this member's handshake. Members of the old release 3f83848 accept every
+    /// connection, and send no answer.
     ///
     /// # Errors
     ///
@@ -346,12 +347,12 @@ impl Peers {
         if let Some(refusal) = refusal {
             return Err(Problem::Refused(from, refusal).to_string());
         }
-        // Sends the notice again, because the newly connected member has not received it.
+        // Have the status update sent again, because the newly connected peer has not received it.
         self.told = None;
         Ok(())
     }
 
-    /// Handles a notice from another member.
+    /// Handles a status update from another member.
     pub fn hear(&mut self, now: Time, from: Id, notice: Notice) {
         self.peer(from).state = Some(notice.state);
         self.note_log(notice.state.has_log);
@@ -366,8 +367,8 @@ impl Peers {
         }
     }
 
-    /// Notes whether the sender of a consensus message has a log. Does nothing if the sender has introduced itself,
-    /// because such members report this in their notices.
+    /// Notes whether the sender of a consensus message has a non-empty log. This only matters for old releases, which
+    /// send no handshake; other peers report it in their status updates.
     pub fn note_message(&mut self, from: Id, has_log: bool) {
         let peer = self.peer(from);
         if peer.version.is_none() {
@@ -400,7 +401,7 @@ impl Peers {
         self.peers.get_mut(&id).expect("only members are met")
     }
 
-    /// Whether messages can be sent to another member, and this member does not refuse it.
+    /// Whether the connection to a peer is open, and this member has not rejected the peer's handshake.
     pub fn is_reachable(&self, peer: Id) -> bool {
         self.peers.get(&peer).is_some_and(Peer::is_reachable)
     }
@@ -411,7 +412,8 @@ impl Peers {
             .is_quorum(|id| id == self.members.own() || self.is_reachable(id))
     }
 
-    /// Returns a member that this member has refused, if this member and the reachable ones are not a majority.
+    /// If this member cannot reach a majority, returns a peer whose handshake it has rejected, if any. Otherwise
+    /// `None`.
     pub fn missed(&self) -> Option<Id> {
         let mut peers = self.peers.iter();
         let refused = peers.find(|(_, peer)| peer.is_refused);
@@ -420,20 +422,20 @@ impl Peers {
             .filter(|_| !self.reaches_majority())
     }
 
-    /// Whether another member can be reached, but has not accepted this one.
+    /// Whether a peer is reachable, but has not accepted this member's handshake.
     pub fn is_silent(&self, peer: Id) -> bool {
         let peer = self.peers.get(&peer);
         peer.is_some_and(|peer| peer.link == Link::Silent)
     }
 
-    /// The latest version of the log's contents that all members are known to support.
+    /// The latest version of the log format that all members are known to support.
     pub fn version(&self) -> u32 {
         let others = self.peers.values();
         let others = others.map(|peer| peer.version.unwrap_or(FIRST_VERSION));
         others.fold(self.version, u32::min)
     }
 
-    /// Returns a member that is known not to support `version` of the log's contents.
+    /// Returns a member that is known not to support `version` of the log format.
     pub(super) fn below_version(&self, version: u32) -> Option<Id> {
         let is_below = |peer: &Peer| {
             peer.version
@@ -454,7 +456,7 @@ impl Peers {
         self.awaited(now).is_none()
     }
 
-    /// Returns a member that has data or may have some, and so prevents this one from founding a cluster.
+    /// Returns a member that has data or may have some, and so prevents this one from bootstrapping a new cluster.
     fn awaited(&self, now: Time) -> Option<(Id, &Peer)> {
         let has_patience = self.has_patience(now);
         let peers = self.peers.iter().map(|(id, peer)| (*id, peer));
@@ -483,8 +485,8 @@ impl Peers {
             && !self.members.is_quorum(|id| is_short(id) == Some(false))
     }
 
-    /// The reason why this member does not take part in consensus, or does not found a cluster yet; `None` if there
-    /// is no such reason.
+    /// The reason why this member does not take part in consensus, or cannot bootstrap a new cluster yet; `None` if
+    /// there is no such reason.
     pub fn problem(&self, now: Time) -> Option<Problem> {
         if let Some(refused) = self.refused() {
             return Some(refused);
@@ -501,15 +503,15 @@ impl Peers {
         })
     }
 
-    /// The refusal by another member, if there is one.
+    /// If a peer has rejected this member's handshake, returns that peer and its reason.
     pub fn refused(&self) -> Option<Problem> {
         let mut peers = self.peers.iter();
         peers.find_map(|(id, peer)| Some(Problem::Refused(*id, peer.refusal?)))
     }
 
-    /// Whether this member may send and accept consensus messages. It must not while another member refuses it,
-    /// because its directory then lacks votes or entries that the others rely on. After a start, it first waits a
-    /// limited time for the answers of all reachable members.
+    /// Whether this member may send and accept consensus messages. It must not while another member refuses it, because
+    /// its directory then lacks votes or entries that the others rely on. After a start, it first waits a limited time
+    /// for all reachable members to answer its handshake.
     pub fn takes_part(&self, now: Time) -> bool {
         let is_awaited = |peer: &Peer| matches!(peer.link, Link::Sought | Link::Silent);
         let awaits_answer = self.has_patience(now) && self.peers.values().any(is_awaited);
@@ -526,7 +528,7 @@ impl Peers {
         self.storing.has_written |= !self.peers.is_empty();
     }
 
-    /// Returns the values that the driver must store now. It returns none until the previous ones are
+    /// Returns the values that the event loop must store now. It returns none until the previous ones are
     /// [durable](Self::note_durable).
     pub fn to_keep(&mut self, now: Time) -> Kept {
         let mut kept = Kept::new();
@@ -554,8 +556,8 @@ impl Peers {
         self.history.count(self.storing.note_durable(now));
     }
 
-    /// Returns a notice for all other members if its contents have changed or a connection has opened since the last
-    /// one.
+    /// Returns a status update to send to all peers; `None` if nothing has changed and no connection has opened since
+    /// the last one.
     pub fn notice(&mut self, now: Time) -> Option<Notice> {
         let notice = Notice {
             moment: self.history.now().filter(|_| self.takes_part(now)),
@@ -566,7 +568,7 @@ impl Peers {
         is_news.then_some(notice)
     }
 
-    /// The next time at which a value must be stored, or the wait for other members' answers ends.
+    /// The next time at which a value must be stored, or the wait for the peers' handshake responses ends.
     pub fn deadline(&self, now: Time) -> Option<Time> {
         let patience = self.started_at.map(|started| started + PATIENCE);
         let patience = patience.filter(|end| *end > now);
@@ -586,7 +588,7 @@ fn read<T: DeserializeOwned + Default>(kept: &Kept, number: u8) -> Result<T, Str
     Ok(read.unwrap_or_default())
 }
 
-/// Describes the refusal of another member, for this member's log output.
+/// Returns a log message that explains why this member rejects the member `from`.
 pub fn refusal_of(from: Id, refusal: Refusal) -> String {
     match refusal {
         Refusal::OldCopy => format!(

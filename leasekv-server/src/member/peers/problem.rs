@@ -10,7 +10,7 @@ const REPLACE: &str = "start it with an empty directory, with --join and without
 /// A reason why a member may not take part in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Problem {
-    /// The given member refuses this member.
+    /// The given peer has rejected this member's handshake, for the given reason.
     Refused(Id, Refusal),
     /// This member has no data, but the given member has some.
     Empty(Id),

@@ -1,32 +1,32 @@
-//! Decides when a member stores the history of its own directory, and the latest moments that it has received from the
-//! histories of the other members.
+//! Schedules the disk writes that serve to detect outdated copies of data directories. A member stores its own
+//! directory's history, and the history position (*moment*) that each peer last reported.
 
 use std::time::Duration;
 
 use leasekv::consensus::Time;
 
-/// The minimum interval between two increments of the counter in the directory's history. If a copy of the directory
-/// lacks only writes since the last increment, the counter does not reveal this.
+/// The minimum interval between increments of the write counter, which reveals outdated copies of the data directory.
+/// The counter cannot reveal a copy that was made after the last increment.
 const COUNTING_INTERVAL: Duration = Duration::from_millis(100);
-/// The minimum interval between two increments of the counter, as a multiple of the time that storing the counter
-/// takes. So a slow disk is free for other writes most of the time.
+/// If storing the write counter takes time T, its increments are at least this many times T apart. This leaves a slow
+/// disk free for other writes most of the time.
 const COUNTING_SHARE: u32 = 10;
 
 /// The values that have changed, and the times at which they must be stored.
 #[derive(Debug)]
 pub(super) struct Storing {
-    /// Whether the history must be stored, because the member has started, or has learned for the first time that
-    /// another member has data.
+    /// Whether the directory's history record must be stored again. This is set at startup, and when the member first
+    /// learns that a peer has data.
     pub(super) has_new_history: bool,
     /// Whether the member has written to its directory since the last increment of `count`.
     pub(super) has_written: bool,
-    /// The time at which the latest moments received from the other members must be stored; `None` if none has changed.
+    /// The deadline for storing the write progress that peers have reported; `None` if there is nothing new.
     moments_at: Option<Time>,
-    /// The counter in the directory's history, including an increment that is not durable yet.
+    /// The data directory's write counter, including an increment that is not durable yet.
     count: u64,
     /// The earliest time at which `count` may be incremented again.
     counts_at: Time,
-    /// The time at which the values that are being stored were passed to the driver; `None` if all are durable.
+    /// The start time of the disk write in progress; `None` if there is none.
     under_way_since: Option<Time>,
 }
 
@@ -51,8 +51,7 @@ impl Storing {
         }
     }
 
-    /// Schedules storing the latest moments received from the other members for `at`, unless an earlier time is
-    /// scheduled.
+    /// Schedules the peers' reported write progress to be stored at `at`, unless it is already due earlier.
     pub(super) fn store_moments_at(&mut self, at: Time) {
         self.moments_at = Some(self.moments_at.map_or(at, |before| before.min(at)));
     }
@@ -79,7 +78,7 @@ impl Storing {
         is_any.then_some(due)
     }
 
-    /// Notes that the last returned values are durable. Returns the durable value of the history's counter.
+    /// Notes that the values last returned by `due` are durable. Returns the durable value of the write counter.
     pub(super) fn note_durable(&mut self, now: Time) -> u64 {
         if let Some(since) = self.under_way_since.take() {
             let pause = COUNTING_SHARE * now.since(since);

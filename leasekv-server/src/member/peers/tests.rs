@@ -1,4 +1,4 @@
-//! Tests with several members that exchange introductions and notices without sockets or disks.
+//! Tests with several members that exchange handshakes and status updates without sockets or disks.
 
 use std::time::Duration;
 
@@ -67,15 +67,15 @@ impl Member {
         heard.is_ok()
     }
 
-    /// Sends a notice to another member, if there is a new one.
+    /// Sends a status update to another member, if there is a new one.
     fn tell(&mut self, now: Time, to: &mut Member) {
         if let Some(notice) = self.peers.notice(now) {
             to.peers.hear(now, self.id, notice);
         }
     }
 
-    /// Opens a connection to another member. If it is accepted, also sends a notice with the latest moment of the
-    /// directory's history.
+    /// Opens a connection to another member. If it is accepted, also sends a status update with the data directory's
+    /// write progress.
     fn join(&mut self, to: &mut Member) -> bool {
         let is_accepted = self.link(to);
         if is_accepted {
@@ -106,7 +106,7 @@ fn a_version_is_used_once_all_members_have_said_that_they_read_it() {
     assert_eq!(one.peers.version(), FIRST_VERSION);
     assert!(three.link(&mut one));
     assert_eq!(one.peers.version(), 2);
-    // Member 3 returns with release 3f83848, which sends no introduction.
+    // Member 3 comes back running the old release 3f83848, which sends no handshake.
     assert_eq!(one.peers.greet(Id(3), None), None);
     assert_eq!(one.peers.version(), FIRST_VERSION);
     let alone = Peers::start(
@@ -140,7 +140,7 @@ fn an_older_copy_is_refused_and_knows_why() {
     let refused = Problem::Refused(Id(1), Refusal::OldCopy);
     assert_eq!(refused_by(&old), Some(refused));
     assert!(!old.link(&mut one), "it is not forgotten");
-    // The latest directory is accepted, even by a member that has restarted in the meantime.
+    // The up-to-date directory is accepted and its old copy is not, even by a peer that has restarted in the meantime.
     one.keep(after(5));
     let mut one = Member::start(1, &one.kept, 4).with_log();
     let mut old = Member::start(2, &copy, 5).with_log();
@@ -150,8 +150,8 @@ fn an_older_copy_is_refused_and_knows_why() {
     assert_eq!(refused_by(&two), None);
 }
 
-/// An older copy replaces the directory of member 2, and later the latest directory is put back. The copy lacks the
-/// last start of member 2. Member 3 accepts the copy, because it had no connection to member 2 since that start.
+/// Member 2 runs on an old copy of its directory, and later gets the up-to-date directory back. The copy predates
+/// member 2's last restart. Member 3 accepts the copy, because it has not heard from member 2 since that restart.
 #[test]
 fn the_latest_directory_is_welcome_also_where_an_older_copy_was_accepted_before() {
     for is_refused_first in [false, true] {
@@ -188,8 +188,8 @@ fn a_member_takes_part_once_all_that_it_reaches_have_accepted_it() {
     assert!(one.peers.takes_part(NOW));
 }
 
-/// One of the two connections between two members may open seconds after the other. Its introduction is then outdated
-/// when it arrives.
+/// Two members have one connection in each direction, and one may open seconds after the other. Its handshake is then
+/// outdated on arrival, which must not be mistaken for a rollback of the sender's directory.
 #[test]
 fn an_introduction_that_arrives_late_is_no_older_copy() {
     let mut one = Member::start(1, &Kept::new(), 1).with_log();
@@ -202,8 +202,8 @@ fn an_introduction_that_arrives_late_is_no_older_copy() {
     assert_eq!(answer.expect("it is new").refusal, None);
 }
 
-/// An older copy of a directory may be so recent that its history does not reveal this. The leader can still notice
-/// that the log lacks an acknowledged entry.
+/// A copy of a data directory may be too recent for its write counter to reveal it as outdated. The leader can still
+/// notice that the log lacks an acknowledged entry.
 #[test]
 fn a_leader_refuses_a_member_that_lacks_what_it_has_acknowledged() {
     let mut leader = Member::start(1, &Kept::new(), 1).with_log();
@@ -234,7 +234,8 @@ fn empty_members_do_not_found_a_cluster_beside_one_with_data() {
     let refused = Problem::Refused(Id(1), Refusal::Emptied);
     assert_eq!(refused_by(&two), Some(refused));
     assert!(!two.peers.may_found(after(10)));
-    // Member 2 must not found a cluster either while the member with data is absent, even after a restart.
+    // Even while the member with data is unreachable, member 2 must not bootstrap a new cluster, not even after a
+    // restart.
     two.peers.note_link(one.id, Link::Absent);
     assert!(!two.peers.may_found(after(10)));
     two.keep(after(10));

@@ -1,4 +1,4 @@
-//! Tests of membership changes: single scenarios, and runs with random goals and faults.
+//! Tests of membership changes: single scenarios, and runs with random changes and faults.
 
 use super::operators::PAUSE;
 use super::scenarios::{SECOND, calm_world_of};
@@ -47,7 +47,7 @@ fn mistakes_in_changes_are_found() {
 }
 
 impl World {
-    /// Repeats a goal until it is reached.
+    /// Requests a membership change repeatedly until it is complete.
     fn reach(&mut self, goal: &Goal) -> Id {
         let until = self.now + 3 * SECOND;
         loop {

@@ -16,13 +16,14 @@ use crate::redis::pack;
 use leasekv::id::Id;
 use leasekv::linearizability::{Kind, Operation};
 
-/// The number of keys that clients set and read. There are as many lists, to which clients append.
+/// The number of string keys that clients set and read, and also the number of lists that they append to.
 const KEYS: u32 = 3;
 
 /// Two lists to which each transaction appends the same element. So they are always equal.
 pub(super) const PAIR: (&str, &str) = ("pair0", "pair1");
 
-/// A list to which clients append its own length, read under `WATCH`. So each element must equal its index.
+/// The key of a list that tests `WATCH`. Clients watch the list, read its length, and append that length. So each
+/// element must equal its index.
 pub(super) const COUNTED: &str = "counted";
 
 /// Returns the transaction that appends an element to both lists of the [`PAIR`].
@@ -54,12 +55,12 @@ pub(super) enum Act {
         list: String,
         element: String,
     },
-    /// Writes a key that is described by a [`Thing`]. The number is the index in `World::things`.
+    /// Creates a write-once key (a [`Thing`]). The number is its index in `World::things`.
     Make(usize),
     Look(Look),
     /// Watches the list [`COUNTED`].
     Watch,
-    /// Reads the length of the list [`COUNTED`], which was watched with this request.
+    /// Reads the length of the list [`COUNTED`]. The field is the preceding `WATCH` request.
     Count(Request),
     /// Appends the length of the list [`COUNTED`] to it, unless the list has changed.
     PushCount,
@@ -98,7 +99,8 @@ pub(super) struct Client {
     /// Whether the client only reads, on `READONLY` connections that followers may answer.
     pub(super) is_readonly: bool,
     waiting: VecDeque<Act>,
-    /// The length of the list [`COUNTED`], and the request with which the client has watched it on this connection.
+    /// The length that the client has read from the list [`COUNTED`], and the `WATCH` request that preceded the read on
+    /// this connection.
     counted: Option<(String, Request)>,
     made: u32,
     /// The arrival time of the latest reply that was sent to the client.
@@ -246,8 +248,8 @@ impl World {
         self.after(delay, asked);
     }
 
-    /// Returns the next requests for the list [`COUNTED`]: to watch it and read its length, and later to append the
-    /// length to it. There are none in scenarios without faults.
+    /// Returns the next requests of an optimistic transaction on the list [`COUNTED`]: first `WATCH` and `LLEN`, and on
+    /// the next call an `EXEC` that appends the length. Returns nothing in runs without faults.
     fn count(&mut self, client: usize) -> Vec<Request> {
         let is_readonly = self.clients[client].is_readonly;
         if !self.has_faults || is_readonly || !self.has_transactions(client) {
@@ -267,7 +269,7 @@ impl World {
         vec![watch, request(&["LLEN", COUNTED])]
     }
 
-    /// Whether a client's member accepts transactions. Before the switch to version 2 of the log's contents, they are
+    /// Whether a client's member accepts transactions. Before the switch to version 2 of the log format, they are
     /// refused.
     fn has_transactions(&self, client: usize) -> bool {
         let member = self.nodes[self.clients[client].member].member.as_ref();

@@ -45,7 +45,8 @@ impl World {
             }
             4 => {
                 self.tell(|| format!("{at} stands still for {for_a_while:?}"));
-                // A shorter pause must not end a longer one, because events that were delayed before would come too late.
+                // Never shorten a pause in progress: events already postponed to its end would be overtaken by newer
+                // ones.
                 let node = &mut self.nodes[at];
                 node.paused_until = node.paused_until.max(self.now + for_a_while);
             }
@@ -106,7 +107,7 @@ impl World {
         let members = self.members();
         let others = self.nodes.iter().enumerate();
         let others = others.filter(|(other, node)| *other != at && node.has_forgotten);
-        // A configuration in any voter's log may still come into force.
+        // Use the smallest number of voters known to any voter, because that configuration may still take effect.
         let voters = members.voters().iter().map(|id| self.node(*id).voters);
         let voters = voters.fold(members.voters().len(), usize::min);
         if 2 * (others.count() + 1) >= voters || !members.is_voter(id(at)) {
@@ -115,7 +116,7 @@ impl World {
         self.cancel_goals();
         self.crash_for(at, for_a_while);
         // The old copy is used only if all other members will refuse it. They may accept a very recent copy, because
-        // they store the history of other members with a delay.
+        // they store each peer's write progress with a delay.
         let copy = self.nodes[at].copy.take();
         let mut others = members.peers().iter().filter(|other| **other != id(at));
         let copy = copy.filter(|(_, kept)| others.all(|it| self.node(*it).refuses(id(at), kept)));

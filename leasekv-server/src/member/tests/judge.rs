@@ -93,9 +93,8 @@ fn members_agree(world: &World) -> Result<(), String> {
         if *states.entry(through).or_insert_with(|| state.clone()) != state {
             return Err(format!("different keyspaces through {through}"));
         }
-        // A member that has lost its directory may have applied fewer entries than the others, so it does not count
-        // here. Even members that have accepted its new directory may ignore its consensus messages, because they
-        // remember its state from before the loss.
+        // Exempt a member that has lost its directory, because it may lag behind. Even peers that accept its connection
+        // may ignore its Raft messages, since they remember its state from before the loss.
         if !node.has_forgotten {
             applied.push(through.0);
         }
@@ -107,8 +106,8 @@ fn members_agree(world: &World) -> Result<(), String> {
     }
 }
 
-/// Checks that each acknowledged element is in its list exactly once, and that refused elements are not. Of the
-/// requests on one connection, the first ones must have been run, in order and without a gap.
+/// Checks that each acknowledged element is in its list exactly once, and that refused elements are not. On each
+/// connection, the executed requests must be a prefix of those sent, in the same order.
 fn lists_are_right(world: &World) -> Result<(), String> {
     let keyspace = most_advanced(world)?.keyspace();
     let mut places: BTreeMap<(String, String), usize> = BTreeMap::new();

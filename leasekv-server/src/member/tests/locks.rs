@@ -12,9 +12,9 @@ use crate::redis::keyspace::clock::FIRST_VERSION;
 
 /// The number of different locks.
 const LOCKS: u32 = 2;
-/// The longest time by which a lock may end too early, because clocks run at different speeds.
+/// The tolerance for clock drift: a lock may expire this much too early.
 const CLOCK_ERROR: Duration = Duration::from_millis(5);
-/// The beginning of the names of lists to which only holders of a lock append elements.
+/// The key prefix of the lists that clients append to only while holding a lock.
 const GUARDED: &str = "guarded";
 
 /// Takes the lock `KEYS[1]` for `ARGV[2]` milliseconds, and returns its fencing number. Returns nothing if a client has
@@ -31,8 +31,8 @@ if redis.call('GET', KEYS[1]) == ARGV[1] then
 end
 return 0
 ";
-/// Appends `ARGV[2]` to the list `KEYS[2]`. Returns 0 instead if the lock was taken again after it had the fencing
-/// number `ARGV[1]`. `docs/locks.md` has this script with another write.
+/// Appends `ARGV[2]` to the list `KEYS[2]`, provided that `ARGV[1]` is still the lock's latest fencing number.
+/// Otherwise returns 0. `docs/locks.md` shows the same script with a different write command.
 const WRITE: &str = "\
 if redis.call('GET', KEYS[1]) ~= ARGV[1] then
   return 0
@@ -52,7 +52,8 @@ pub(super) struct Lock {
     asked_at: Duration,
     /// The fencing number, and the time at which it arrived; `None` until then.
     number: Option<(u64, Duration)>,
-    /// The value of `World::trusted_since` when the fencing number arrived: the time since which locks expire reliably.
+    /// The time since which expiry has been independent of wall clocks, and so reliable; `None` if it is not. Copied
+    /// from `World::trusted_since` when the lock is granted.
     trusted_since: Option<Duration>,
     /// The time of the first request that releases the lock.
     released_at: Option<Duration>,
@@ -117,7 +118,7 @@ impl World {
     pub(super) fn use_lock(&mut self, client: usize) -> Option<Request> {
         let (now, rng) = (self.now, &mut self.rng);
         let client = &mut self.clients[client];
-        // Before the switch to version 2 of the log's contents, scripts are refused.
+        // Before the switch to version 2 of the log format, scripts are refused.
         let member = self.nodes[client.member].member.as_ref();
         let has_scripts = member.is_some_and(|member| member.version() > FIRST_VERSION);
         if !has_scripts || client.locker.is_waiting {
@@ -147,7 +148,8 @@ impl World {
                 taken.released_at.get_or_insert(now);
                 (Act::Release, request)
             }
-            // The client also repeats this request when it already has the lock, as after a lost connection.
+            // Sometimes resend the acquire request although the lock is already held, as a client would after a lost
+            // connection.
             _ => {
                 let lives = lock.lives.as_millis().to_string();
                 let mut request = vec![b"ONCE".to_vec(), lock.token.clone().into_bytes()];
@@ -167,8 +169,8 @@ pub(super) fn is_guarded(list: &str) -> bool {
 }
 
 impl Lock {
-    /// Whether this lock had neither expired nor been released when the fencing number of `next`, a later lock with the
-    /// same name, arrived at its client. Returns `false` if the expiry time is not reliable.
+    /// Whether this lock was still held (neither expired nor released) when `next`, a later lock with the same name,
+    /// was granted. Returns `false` if the expiry time is not reliable.
     fn lasts_until(&self, next: &Lock) -> bool {
         let Some((_, taken_at)) = next.number else {
             return false;
@@ -180,8 +182,8 @@ impl Lock {
     }
 }
 
-/// Checks that no client has taken a lock that another one had, that no two clients have taken a lock with the same
-/// fencing number, and that the numbers grow.
+/// Checks that no two clients held a lock at the same time, and that each lock's fencing numbers are unique and
+/// increasing.
 pub(super) fn locks_are_exclusive(world: &World) -> Result<(), String> {
     let taken = world.clients.iter().flat_map(|client| &client.locker.taken);
     let mut taken: Vec<(u64, Duration, &Lock)> = taken

@@ -166,7 +166,7 @@ fn followers_show_what_the_leader_had_some_seconds_ago() {
     assert_eq!(find(0..40, 3, &plan), []);
 }
 
-/// Tests that the simulation finds errors in consensus. For this test, errors are deliberately switched on.
+/// Tests that the simulation detects bugs that are deliberately injected into consensus.
 #[test]
 fn mistakes_are_found() {
     let mistakes = [
@@ -179,7 +179,7 @@ fn mistakes_are_found() {
     }
 }
 
-/// Tests that the simulation also finds those deliberate errors in consensus that rarely cause a violation.
+/// Tests that the simulation also detects the injected consensus bugs that rarely cause a violation.
 #[test]
 #[ignore = "takes a minute"]
 fn rare_mistakes_are_found() {
@@ -196,8 +196,8 @@ fn rare_mistakes_are_found() {
     }
 }
 
-/// Runs the simulation with the deliberate errors in consensus that no other test uses. Prints those that cause no
-/// violation; they may need more seeds.
+/// Runs the simulation with the injected consensus bugs that no other test uses. Prints those that cause no violation;
+/// they may need more seeds.
 #[test]
 #[ignore = "takes many minutes; for a person who changes what breaks by chance"]
 fn search_for_the_rarest_mistakes() {
@@ -216,9 +216,8 @@ fn search_for_the_rarest_mistakes() {
     }
 }
 
-/// Asserts that a deliberate error in consensus causes a violation in one of the first `seeds` seeds. The same run must
-/// have no violation without the error. The lease is longer than usual, so that the error has more time to cause a
-/// violation.
+/// Asserts that an injected consensus bug causes a violation within the first `seeds` seeds, and that the same run
+/// passes without the bug. The lease is longer than usual, to give the bug more time to show.
 fn assert_found(mistake: Mistake, seeds: u64) {
     let plan = Plan {
         lease: Some(Duration::from_millis(1_500)),

@@ -33,14 +33,14 @@ pub(super) struct Node {
     pub(super) voters: usize,
     /// Whether the member has ever been the only voter.
     pub(super) was_alone: bool,
-    /// The values of `peers` that are stored in the member's directory.
+    /// The part of the state of `peers` that is persisted in the member's directory.
     pub(super) kept: Kept,
-    /// Whether the member's present start is durably recorded in its directory. Before that, it must not send anything
+    /// Whether the start of this process is durably recorded in its directory. Before that, it must not send anything
     /// to the other members.
     pub(super) may_speak: bool,
     /// Whether the disk was emptied or replaced by an old copy. The other members must refuse this member then.
     pub(super) has_forgotten: bool,
-    /// An old copy of the directory, and the values of `peers` in it.
+    /// An old copy of the directory, with the state that `peers` had persisted in it.
     pub(super) copy: Option<(OldCopy<Batch>, Kept)>,
     /// The number of processes that have ended on this machine. Events for earlier processes are ignored.
     pub(super) life: u64,
@@ -53,9 +53,9 @@ pub(super) struct Node {
     restored: Index,
     /// Whether the member has received the log's time, by which keys expire, since its start.
     pub(super) knows_time: bool,
-    /// The member's role, the version of its log's contents, and its leader, as last printed.
+    /// The member's role, log format version and leader, as last printed.
     pub(super) told: (RoleName, u32, Option<Id>),
-    /// The time of the member's next step, and the number of the event for it.
+    /// The time at which the member runs next, and the ID of the event scheduled for that.
     pub(super) alarm: (Duration, u64),
     /// The time until which the process is paused.
     pub(super) paused_until: Duration,
@@ -123,7 +123,7 @@ impl Node {
         }
     }
 
-    /// Notes that values of `peers` are durable.
+    /// Notes that `kept`, the state that `peers` asked to persist, is now durable.
     pub(super) fn note_kept(&mut self, now: Duration, kept: &Kept) {
         self.kept.extend(kept.clone());
         self.peers.note_durable(self.clock.shows(now));
@@ -155,8 +155,8 @@ impl Node {
         self.member = Some(member);
     }
 
-    /// Whether this member will refuse `peer` if `peer` returns with an old copy that has the values `copy`. Only
-    /// durable information counts, because this member may lose power before `peer` returns.
+    /// Whether this member will refuse `peer` if `peer` restarts from an old copy of its directory, whose stored
+    /// metadata is `copy`. Only durable information counts, because this member may lose power before `peer` returns.
     pub(super) fn refuses(&self, peer: Id, copy: &Kept) -> bool {
         let start = |kept| {
             start_peers(
@@ -172,8 +172,8 @@ impl Node {
         answer.is_some_and(|answer| answer.refusal.is_some())
     }
 
-    /// Notes whether a log entry has arrived since the member's start. Only entries carry the log's time. Called after
-    /// each step of the member.
+    /// Notes whether a log entry has arrived since the member's start. Only an entry tells the member the time on the
+    /// replicated expiry clock. Called after each step of the member.
     pub(super) fn note_time(&mut self) {
         if let Some(member) = &self.member {
             let consensus = member.consensus();

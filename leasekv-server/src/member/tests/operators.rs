@@ -1,5 +1,5 @@
-//! Simulated operators who change the membership. Like `leasekv-server member`, each one resends a goal until it is
-//! reached or refused.
+//! Simulated operators who change the membership. Like `leasekv-server member`, each one resends its request (a *goal*)
+//! until the change is complete or refused.
 
 use std::time::Duration;
 
@@ -21,12 +21,12 @@ pub(super) const PAUSE: Duration = Duration::from_millis(40);
 #[derive(Default)]
 pub(super) struct Operator {
     goal: Option<Goal>,
-    /// The latest reason why the goal is not reached yet.
+    /// The latest reason why the requested membership change is not complete yet.
     reason: String,
 }
 
 impl World {
-    /// Lets an operator choose a goal, or repeat the present one.
+    /// Lets an operator request a new membership change, or retry the pending one.
     pub(super) fn operate(&mut self, operator: usize) {
         let goal = match self.operators[operator].goal.take() {
             Some(goal) => goal,
@@ -53,7 +53,7 @@ impl World {
         self.after(pause, Event::Operates { operator });
     }
 
-    /// Chooses a random goal, which may be impossible or conflict with another operator's goal.
+    /// Chooses a random membership change, which may be impossible or conflict with another operator's.
     fn choose_goal(&mut self) -> Goal {
         let members = self.members();
         let (voters, all) = (members.voters(), members.peers());
@@ -76,7 +76,7 @@ impl World {
         }
     }
 
-    /// Adds a machine, and returns its `Join` goal. The machine's member starts when the goal is reached.
+    /// Adds a machine, and returns its request to join the cluster. Its member starts once the request has succeeded.
     pub(super) fn new_machine(&mut self) -> Goal {
         let new = id(self.nodes.len());
         let mut node = Node::new(Members::unknown(new), &mut self.rng);
@@ -93,7 +93,7 @@ impl World {
         }
     }
 
-    /// Sends a goal to the leader known to a random member. That leader may already be deposed.
+    /// Asks a random member who leads, and sends the membership request there. That leader may already be deposed.
     pub(super) fn attempt(&mut self, goal: &Goal) -> Result<Id, Unreached> {
         let first = self.ready_member();
         let leader = self.nodes[first]
@@ -133,7 +133,8 @@ impl World {
         outcome
     }
 
-    /// Cancels all goals except `Join`, because the loss of a directory may have made them impossible.
+    /// Cancels all pending membership changes except `Join`, because the loss of a directory may have made them
+    /// impossible.
     pub(super) fn cancel_goals(&mut self) {
         for operator in &mut self.operators {
             operator
@@ -142,9 +143,9 @@ impl World {
         }
     }
 
-    /// Checks, some time after the last fault, that no goal is pending, that reached goals still hold, and that removed
-    /// members have exited. A removed member that knows no present member cannot learn of its removal, and is switched
-    /// off.
+    /// Checks, some time after the last fault, that no membership change is pending, that completed changes still hold,
+    /// and that removed members have exited. A removed member that knows no present member cannot learn of its removal,
+    /// and is switched off.
     pub(super) fn finish_changes(&mut self) {
         if let Some(Operator { goal, reason }) = self.operators.iter().find(|it| it.goal.is_some())
         {

@@ -70,8 +70,8 @@ fn an_old_copy_of_a_directory_is_refused() {
     world.start(old);
     world.run_for(2 * SECOND);
     assert!(!world.nodes[old].takes_part(world.now));
-    // Without the leader, only one member with the latest data is left. It must not be elected by the refused
-    // member's vote.
+    // Without the leader, only one member with the latest data is left. It must not be elected by the vote of the
+    // member whose directory is outdated.
     let leader = world.leader();
     world.crash(leader);
     world.run_for(3 * SECOND);
@@ -119,7 +119,7 @@ fn a_follower_that_restarts_before_its_receipt_arrives_delays_writes_only_for_a_
         world.crash((leader + 2) % 3);
         world.nodes[follower].disk.slow_down(SECOND / 2);
         world.run_for(SECOND * 3 / 4);
-        // The follower has stored everything, and its receipt has not arrived yet.
+        // Run until the follower has stored everything, but its acknowledgement has not reached the leader yet.
         while world.nodes[follower].disk.next_at() < Duration::MAX {
             world.run_for(SECOND / 100_000);
         }

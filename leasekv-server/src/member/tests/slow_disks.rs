@@ -1,5 +1,5 @@
-//! Tests of elections on slow disks. Votes and entries must be stored, so an outage takes the time of several syncs. On
-//! a slower disk, it must not take many more syncs.
+//! Tests of elections on slow disks. Votes and entries must be stored, so an outage takes the time of several syncs.
+//! Measured in syncs, the outage must not grow much as disks get slower.
 
 use std::time::Duration;
 
@@ -7,9 +7,9 @@ use super::client::Fate;
 use super::world::{Event, Plan, World};
 use leasekv::linearizability::Kind;
 
-/// The maximum number of syncs of the disk in an outage. Each write may have to wait for a sync in progress, so it
-/// needs two syncs. An election needs such a write by the candidate, and then one by the voters. The leader's first
-/// entry and the first write of a client are such writes, too. Another four syncs are for an election that fails.
+/// The longest allowed outage, as a multiple of the duration of a disk sync. Recovery takes four writes in a row: the
+/// candidate's vote, the voters' votes, the leader's first entry, and a client's write. Each counts twice, because it
+/// may wait for a sync in progress. Four more syncs allow for one failed election.
 const LONGEST_OUTAGE: u32 = 12;
 
 /// Creates a cluster without faults. `syncs` has the duration of a sync for each member, in milliseconds.

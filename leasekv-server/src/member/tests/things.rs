@@ -10,10 +10,10 @@ use super::world::Request;
 
 /// The maximum size of a value, in bytes.
 const MAX_BYTES: usize = 16 << 20;
-/// The maximum error of an expiry time. Each new leader continues the log's time, by which keys expire, from an entry
-/// that it has received with a delay.
+/// The tolerance when checking expiry times. The expiry clock falls behind at each election, because the new leader
+/// resumes it from the timestamp of an entry that arrived with a delay.
 const TOLERANCE: Duration = Duration::from_millis(2_000);
-/// The maximum time by which the keys that a follower shows may be outdated.
+/// The maximum staleness of a read from a follower.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(5);
 
 /// A key that is written once.
@@ -32,7 +32,7 @@ pub(super) struct Thing {
     pub(super) fate: Fate,
 }
 
-/// A read of a [`Thing`].
+/// A read of a write-once key (a [`Thing`]).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Look {
     pub(super) thing: usize,

@@ -72,27 +72,27 @@ pub(super) enum Event {
         connected: u64,
         message: Message<Batch>,
     },
-    /// A member tries to open a connection to another one, and sends its introduction.
+    /// A member tries to open a connection to another one, and sends its handshake.
     Seeks {
         from: usize,
         to: usize,
         connected: u64,
     },
-    /// The introduction of another member arrives.
+    /// The handshake of another member arrives.
     Introduced {
         from: usize,
         to: usize,
         connected: u64,
         introduction: Introduction,
     },
-    /// The answer to a member's introduction arrives.
+    /// The answer to a member's handshake arrives.
     Greeted {
         from: usize,
         to: usize,
         connected: u64,
         answer: introduction::Answer,
     },
-    /// A notice from another member arrives.
+    /// A status update from another member arrives.
     Notice {
         from: usize,
         to: usize,
@@ -123,7 +123,7 @@ pub(super) enum Event {
     },
     /// A client may send requests.
     Acts { client: usize },
-    /// An operator sends a goal.
+    /// An operator requests a membership change.
     Operates { operator: usize },
     /// A random fault occurs.
     Fault,
@@ -156,16 +156,16 @@ pub(super) struct World {
     /// The number of founding members.
     pub(super) founders: usize,
     pub(super) operators: [Operator; OPERATORS],
-    /// The goals that a leader has reported as reached.
+    /// The membership changes that a leader has reported as complete.
     pub(super) reached: Vec<Goal>,
     pub(super) clients: Vec<Client>,
     pub(super) things: Vec<Thing>,
     /// Whether clients write values of several megabytes.
     pub(super) has_large: bool,
-    /// The time since which expiry times can be checked, because the log's time does not depend on any machine's time
-    /// of day any more; `None` if it still does.
+    /// The time since which key expiry has been independent of the machines' wall clocks, and so can be checked. `None`
+    /// while it depends on them.
     pub(super) trusted_since: Option<Duration>,
-    /// The time at which members are allowed to use the latest version of the log's contents.
+    /// The time at which members are allowed to use the latest version of the log format.
     switches_at: Duration,
     pub(super) options: Options,
     /// The number of bytes that a connection between members carries in a second; `None` if there is no limit.
@@ -182,7 +182,7 @@ pub(super) struct World {
     pub(super) is_calm: bool,
     /// Whether clients send no more requests.
     pub(super) is_idle: bool,
-    /// The number of earlier events at the present simulated time.
+    /// The number of events handled since simulated time last advanced. Used to detect a livelock.
     steps_at_once: u32,
     promises: Raft<Batch>,
     /// The first violation, with its time.
@@ -226,7 +226,7 @@ impl World {
             things: Vec::new(),
             has_large,
             trusted_since: None,
-            // Most clusters use the latest version of the log's contents from the beginning.
+            // Most clusters use the latest version of the log format from the beginning.
             switches_at: match rng.random_bool(0.8) || plan.has_changes {
                 true => Duration::ZERO,
                 false => Duration::from_millis(rng.random_range(0..8_000)),
@@ -482,8 +482,8 @@ impl World {
         self.tell(|| format!("{at} ends"));
         self.nodes[at].end();
         if self.nodes.iter().all(|node| !node.knows_time) {
-            // No running member has the log's time any more. The next leader will calculate it from its time of day,
-            // which may be wrong.
+            // No running member knows the time on the expiry clock any more. The next leader will derive it from its
+            // wall clock, which may be wrong.
             self.trusted_since = None;
         }
         self.break_connections(at);
@@ -570,7 +570,7 @@ impl World {
         link.is_some_and(|link| link.connected == connected) && self.sides[from] == self.sides[to]
     }
 
-    /// Sends a member's introduction on a new connection. Repeats this until the member is accepted.
+    /// Sends a member's handshake on a new connection. Repeats this until the member is accepted.
     fn seek(&mut self, from: usize, to: usize, connected: u64) {
         let link = self.links.get(&(from, to)).copied();
         let is_wanted = link.is_some_and(|link| link.connected == connected && !link.is_open);
@@ -773,8 +773,8 @@ impl World {
         }
         let leads_anew = present.0 == RoleName::Leader && before.0 != RoleName::Leader;
         if leads_anew && !self.nodes[at].knows_time {
-            // The new leader has not received the log's time since its start. So it calculates the log's time from its
-            // time of day, which may be wrong.
+            // The new leader has received no timestamped entry since it started. So it derives the expiry clock from
+            // its wall clock, which may be wrong.
             self.trusted_since = None;
         }
         self.follow_links(at);

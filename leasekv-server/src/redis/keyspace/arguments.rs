@@ -105,7 +105,7 @@ pub(super) struct Pops<'a> {
 }
 
 impl<'a> Pops<'a> {
-    /// `ends` are the keywords for the start and the end of the collection.
+    /// Parses the request. `ends` are the keywords for the two ends of the collection, such as LEFT and RIGHT.
     pub(super) fn read(args: &'a [&'a [u8]], ends: [&str; 2]) -> Result<Pops<'a>, Error> {
         let blocks = is(&args[0][..1], "b");
         let rest = &args[1 + usize::from(blocks)..];

@@ -1,23 +1,24 @@
-//! The log's clock, which shows the same time on all members and decides when keys expire. Also the version of the
-//! log's contents.
+//! The *log's clock*, or expiry clock: a replicated clock that is advanced by the timestamps of log entries and decides
+//! when keys expire. Its reading, the *log's time*, is the same on all members. This module also defines the versions
+//! of the log format.
 
-/// The first version of the log's contents, in which the log's time is the leader's time of day. From version 2 on, the
-/// log's time is independent of the time of day.
+/// The first version of the log format, in which keys expire by the leader's wall clock. From version 2 on, the expiry
+/// clock is independent of wall clocks.
 pub const FIRST_VERSION: u32 = 1;
-/// The first version whose log has the cluster's configuration.
+/// The first log format version that stores the cluster's configuration in the log.
 pub const CONFIGURED_VERSION: u32 = 3;
 /// The first version with hashes, sets, sorted sets, streams and channels, and with lists of any length.
 pub const TYPES_VERSION: u32 = 3;
-/// The latest version of the log's contents.
+/// The latest version of the log format.
 pub const LATEST_VERSION: u32 = 3;
 
 /// The state of the log's clock after an entry. Keys expire by this clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clock {
-    /// The log's time in milliseconds. It never decreases.
+    /// The clock's reading in milliseconds. It never decreases.
     pub(super) ms: u64,
-    /// The difference between the leader's time of day and the log's time, in milliseconds. Always 0 in version 1 of
-    /// the log's contents.
+    /// How far the leader's wall clock is ahead of this clock, in milliseconds. Always 0 in version 1 of the log
+    /// format.
     ahead_ms: i64,
     version: u32,
 }
@@ -33,56 +34,57 @@ impl Default for Clock {
 }
 
 impl Clock {
-    /// The log's time, in milliseconds.
+    /// The clock's reading in milliseconds.
     pub fn ms(&self) -> u64 {
         self.ms
     }
 
-    /// The version of the log's contents.
+    /// The version of the log format.
     pub fn version(&self) -> u32 {
         self.version
     }
 
-    /// The leader's time of day at the present log's time, in milliseconds since 1970.
+    /// The clock's reading, converted to Unix time in milliseconds according to the leader's wall clock.
     pub fn day_ms(&self) -> u64 {
         self.since_1970(self.ms)
     }
 
-    /// Advances the log's time to `ms`. An earlier time has no effect.
+    /// Advances the clock to `ms`. An earlier time has no effect.
     pub fn go_on(&mut self, ms: u64) {
         self.ms = self.ms.max(ms);
     }
 
-    /// Stores that the leader's time of day is `day_ms` at the present log's time. Both are in milliseconds.
+    /// Records the offset between this clock and the leader's wall clock, which now shows `day_ms` (Unix time in
+    /// milliseconds).
     pub fn set_day(&mut self, day_ms: u64) {
         self.ahead_ms = day_ms.cast_signed().wrapping_sub(self.ms.cast_signed());
     }
 
-    /// Switches to a later version of the log's contents. Does nothing if `version` is not later than the present one.
+    /// Switches to a later version of the log format. Does nothing if `version` is not later than the present one.
     pub fn switch(&mut self, version: u32) {
         self.version = self.version.max(version);
     }
 
-    /// Converts the log's time to milliseconds since 1970.
+    /// Converts a reading of this clock to Unix time in milliseconds.
     pub fn since_1970(&self, ms: u64) -> u64 {
         ms.saturating_add_signed(self.ahead_ms)
     }
 
-    /// Converts a time of day to the log's time, in milliseconds. Returns 0 for a time before the beginning of the
-    /// log.
+    /// Converts Unix time to a reading of this clock, both in milliseconds. Returns 0 for a time before this clock's
+    /// zero.
     pub fn at_day(&self, day_ms: u64) -> u64 {
         let ms = i64::try_from(day_ms).ok().and_then(|ms| self.of_log(ms));
         ms.map_or(u64::MAX, |ms| ms.max(0).cast_unsigned())
     }
 
-    /// Converts milliseconds since 1970 to the log's time. The result is negative for a time before the beginning of
-    /// the log, and `None` if it is out of range.
+    /// Converts Unix time to a reading of this clock, both in milliseconds. The result is negative for a time before
+    /// this clock's zero, and `None` on overflow.
     pub(super) fn of_log(&self, since_1970_ms: i64) -> Option<i64> {
         since_1970_ms.checked_sub(self.ahead_ms)
     }
 }
 
-/// The error for a version of the log's contents that this program cannot read.
+/// The error for a version of the log format that this program cannot read.
 pub fn unknown_version(version: u64) -> String {
     format!(
         "this has version {version} of the log's contents, and this program reads versions up to {LATEST_VERSION}: a newer one \

@@ -57,7 +57,7 @@ enum Operation {
     Difference,
 }
 
-/// A request with its operands.
+/// A parsed union, intersection or difference request, with its input sets.
 struct Combination<'a> {
     items: &'a Items,
     operation: Operation,
@@ -70,7 +70,7 @@ struct Combination<'a> {
 }
 
 impl<'a> Combination<'a> {
-    /// `command` is a name such as SINTERCARD or ZUNION.
+    /// Looks up the input sets at `keys`. `command` is the command's name, such as SINTERCARD or ZUNION.
     fn of(items: &'a Items, command: &[u8], keys: &[&[u8]]) -> Result<Self, Error> {
         let source = |key: &&[u8]| {
             let sorted = items

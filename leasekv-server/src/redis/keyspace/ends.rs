@@ -26,8 +26,8 @@ pub(super) struct End<'a> {
 }
 
 impl End<'_> {
-    /// Converts the expiry time to the log's time, in milliseconds. The result may be in the past, even before the
-    /// beginning of the log. `name` is the name of the command, for errors.
+    /// Converts the request's expiry time to milliseconds on `clock`. The result may be in the past, or even negative.
+    /// `name` is the command's name, for error messages.
     fn ms(self, clock: Clock, name: &str) -> Result<i64, Error> {
         let number = integer(self.number).ok_or(Error::NOT_INTEGER)?;
         let ms = match self.unit {
@@ -41,8 +41,8 @@ impl End<'_> {
         ms.ok_or_else(|| Error::invalid_expire_time(name))
     }
 
-    /// Converts the expiry time to the log's time, in milliseconds. Returns an error if the number in the request is
-    /// not positive.
+    /// Converts the expiry time to milliseconds on `clock`. Returns an error if the number in the request is not
+    /// positive.
     pub(super) fn in_future(self, clock: Clock, name: &str) -> Result<u64, Error> {
         let ms = self.ms(clock, name)?;
         match integer(self.number) {

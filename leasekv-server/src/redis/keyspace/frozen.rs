@@ -36,10 +36,10 @@ use crate::redis::packed::{pack, unpack};
 use crate::redis::types::Collection;
 use crate::trie::Trie;
 
-/// The number of leaves of the trie that are freed in one step.
+/// A snapshot's trie is freed gradually. Each call of `dismantle` frees this many leaves.
 const DISMANTLED_AT_ONCE: usize = 128;
 
-/// The total size of rows, in bytes, after which a collection continues in a new item.
+/// A large collection is split into several snapshot items. A new item begins after this many bytes of elements.
 const ITEM_BYTES: usize = 64 << 10;
 
 /// An immutable copy of a keyspace. It shares memory with the original.
@@ -50,7 +50,7 @@ pub struct Frozen {
     tokens: VecDeque<Arc<Answered>>,
     /// The databases that are not empty, with their numbers, the highest number first.
     databases: Vec<(usize, Trie<Item>)>,
-    /// The watched keys that have not changed: the database, the hash of the key, and the number of the `WATCH`.
+    /// The watched keys that have not changed: the database, the hash of the key, and the ID of the `WATCH` request.
     watched: Vec<[u64; 3]>,
 }
 
@@ -71,14 +71,15 @@ impl Frozen {
         }
     }
 
-    /// The exclusive upper bound of the item numbers.
+    /// The end position of the snapshot: all of its items have lower numbers.
     pub fn items(&self) -> u64 {
         let keys = self.databases.iter().map(|(_, keys)| keys.len());
         ((1 + self.tokens.len() + keys.sum::<usize>() + self.watched.len()) as u64)
             << self.row_bits()
     }
 
-    /// The number of bits in an item's number that count rows.
+    /// A large collection spans several snapshot items. This many low bits of an item's number hold its offset in the
+    /// collection.
     fn row_bits(&self) -> u32 {
         if self.clock.version() < TYPES_VERSION {
             0
@@ -93,7 +94,8 @@ impl Frozen {
         let mut part = Vec::new();
         let (mut next, bits) = (start, self.row_bits());
         let (start, mut row) = (start >> bits, (start % (1 << bits)) as usize);
-        // `rest` is the next row of the same key, if there is one.
+        // Appends an item if it fits. If the key's collection continues in another item, `rest` is the offset at which
+        // it does.
         let mut add = |args: &[&[u8]], rest: Option<usize>| {
             let bytes: usize = args.iter().map(|arg| arg.len() + 5).sum();
             let has_room = part.is_empty() || part.len() + bytes <= max_bytes;
@@ -161,8 +163,8 @@ impl Frozen {
     }
 }
 
-/// Passes a key's snapshot items to `add`, starting at `row`, until `add` returns `false`. Returns whether all items
-/// were added.
+/// Passes a key's snapshot items to `add`, starting at offset `row` in its collection, until `add` returns `false`.
+/// Returns whether all items were added.
 fn packed(
     item: &Item,
     mut row: usize,
@@ -178,7 +180,7 @@ fn packed(
     let mut rest = collection.rows_from(row);
     loop {
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        // Each item repeats the key. To limit this overhead, take at least as many bytes of rows as the key has.
+        // Each snapshot item repeats the key. To limit this overhead, make the payload at least as long as the key.
         while bytes < item_bytes.max(item.key().len())
             && let Some(next) = rest.next()
         {
@@ -260,7 +262,7 @@ pub(super) fn take_in(
     Ok(())
 }
 
-/// Sets the version of the log's contents and the time of day, which only snapshots of version 2 and later have.
+/// Sets the version of the log format and the time of day, which only snapshots of version 2 and later have.
 fn set_version(clock: &mut Clock, words: &[&[u8]]) -> Result<(), String> {
     let version = number(words[0]).ok_or("a version without eight bytes")?;
     let known = u32::try_from(version).ok();
@@ -273,7 +275,7 @@ fn set_version(clock: &mut Clock, words: &[&[u8]]) -> Result<(), String> {
     Ok(())
 }
 
-/// Adds rows to a key's collection, and creates the collection if the key is new.
+/// Adds elements from a snapshot to a key's collection, and creates the collection if the key is new.
 fn add_rows(
     items: &mut Items,
     letter: &[u8],

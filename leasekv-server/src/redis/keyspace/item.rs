@@ -1,8 +1,8 @@
 //! A key with its value and expiry time.
 //!
-//! A small string is stored in the same allocation as its key, because most values are small strings. Large strings
-//! and collections have their own allocation, in which they can grow. Frozen copies share all items, so a shared item
-//! is copied before it is changed.
+//! A small string is stored in the same allocation as its key, because most values are small strings. Large strings and
+//! collections have their own allocation, in which they can grow. Snapshots share items with the keyspace, so a shared
+//! item is copied before it is changed.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ const MAX_PACKED_BYTES: usize = 4096;
 /// The approximate memory for an item in addition to its key and value, in bytes: reference counts, lengths, the
 /// allocator's overhead and the item's slot in the trie.
 const OVERHEAD_BYTES: usize = 60;
-/// The additional overhead of a large item, in bytes. It affects the cost of scripts, so it must be equal in all
-/// builds.
+/// The additional overhead of a large item, in bytes. Item sizes count towards a script's execution budget, so this
+/// must be equal in all builds.
 const LARGE_BYTES: usize = 80;
 
 #[derive(Clone, Debug)]
@@ -64,7 +64,7 @@ impl Value<'_> {
 }
 
 impl Item {
-    /// Creates an item with a string. `end_ms` is the expiry time by the log's clock, in milliseconds.
+    /// Creates an item with a string. `end_ms` is the expiry time by the replicated clock, in milliseconds.
     pub(super) fn string(key: &[u8], value: &[u8], end_ms: Option<u64>) -> Item {
         if key.len() + value.len() > MAX_PACKED_BYTES {
             return Item::large(key, Growing::String(value.to_vec()), end_ms);

@@ -18,9 +18,9 @@ use crate::trie::{Place, Trie};
 /// The length of a key's hash in bits. SCAN uses hashes as cursors, and some clients read cursors as floating-point
 /// numbers, which are exact only up to 53 bits.
 const HASH_BITS: u32 = 48;
-/// The number of leaves of a cleared trie that each later write frees.
+/// A cleared database is freed gradually. Each write frees this many leaves of its trie.
 const DISMANTLED_AT_ONCE: usize = 8;
-/// The number of expiry times of a cleared database that each later write frees.
+/// A cleared database is freed gradually. Each write frees this many of its expiry times.
 const ENDS_FORGOTTEN_AT_ONCE: usize = 256;
 
 /// The sample size for the average expiry time: this many of the earliest times, and this many of the latest. With no
@@ -31,8 +31,8 @@ const AVERAGED: usize = 50_000;
 pub(crate) struct Items {
     /// The seed of the hashes. It prevents clients from choosing many keys with the same hash.
     seed: u64,
-    /// The log's clock after the last write. A key that has expired by this time is treated as missing, even if it is
-    /// not removed yet.
+    /// The replicated expiry clock after the last write. A key that has expired by this time is treated as missing,
+    /// even if it is not removed yet.
     pub(super) clock: Clock,
     /// All items, by the hashes of their keys. The unused lowest bits of the hashes are zero.
     trie: Trie<Item>,
@@ -45,11 +45,13 @@ pub(crate) struct Items {
     pub(super) watched: Watched,
     /// Items and expiry times that were cleared and are not freed yet.
     cleared: Vec<(Trie<Item>, Ends)>,
-    /// The key hashes of the collections that have changed since the clock was last set. `None` stands for all keys.
+    /// The key hashes of the collections changed by the current log entry, used to wake blocked clients. `None` stands
+    /// for all keys.
     pub(super) changed: Vec<Option<u64>>,
     /// The counter from which random numbers are derived. Each write resets it, so all members get the same numbers.
     pub(super) draws: AtomicU64,
-    /// The work that commands have spent visiting elements, in steps. It is charged to the calling script's budget.
+    /// The work that commands have spent examining elements. It is charged to the calling script's execution budget,
+    /// and measured in that budget's units.
     pub(super) visits: AtomicUsize,
 }
 
@@ -88,7 +90,7 @@ impl Items {
         self.bytes
     }
 
-    /// The earliest expiry time by the log's clock, in milliseconds; `None` if no key expires.
+    /// The earliest expiry time by the replicated clock, in milliseconds; `None` if no key expires.
     pub(super) fn next_end_ms(&self) -> Option<u64> {
         self.ends.first().map(|&(end_ms, _)| end_ms)
     }
@@ -98,7 +100,7 @@ impl Items {
         self.ends.len()
     }
 
-    /// The average expiry time by the log's clock, in milliseconds; 0 if no key expires.
+    /// The average expiry time by the replicated clock, in milliseconds; 0 if no key expires.
     pub(super) fn average_end_ms(&self) -> u64 {
         let (first, last) = (self.ends.iter(), self.ends.iter().rev());
         let some = first.take(AVERAGED).chain(last.take(AVERAGED));
@@ -123,7 +125,7 @@ impl Items {
         self.trie.prefetch(keys.map(|key| self.hash(key)));
     }
 
-    /// Returns the items from a cursor of SCAN on, each with the cursor that points to it.
+    /// Iterates over the items, starting at a SCAN cursor. Each item comes with its own cursor.
     pub(super) fn at_cursor(&self, cursor: u64) -> impl Iterator<Item = (u64, &Item)> {
         let unused = u64::BITS - HASH_BITS;
         let hash = (cursor < 1 << HASH_BITS).then_some(cursor << unused);
@@ -131,7 +133,7 @@ impl Items {
         items.map(move |(hash, item)| (hash >> unused, item))
     }
 
-    /// The items from number `start` on, in the order of their hashes.
+    /// Iterates over the items in hash order, skipping the first `start`.
     pub(super) fn at_number(&self, start: usize) -> impl Iterator<Item = &Item> {
         self.trie.from_number(start).map(|(_, item)| item)
     }
@@ -161,7 +163,7 @@ impl Items {
         self.trie.get(place)
     }
 
-    /// Whether the position of a missing key is after all items, which are in the order of their hashes.
+    /// Whether a new key inserted at `place` would be the last one in hash order.
     pub(super) fn is_last(&self, place: &Place) -> bool {
         self.trie.is_last(place)
     }
@@ -215,8 +217,7 @@ impl Items {
         })
     }
 
-    /// Removes an expiry time from `ends` after a key with this hash has lost it. Keeps it if another key with the same
-    /// hash has the same expiry time.
+    /// Removes `(end_ms, hash)` from the expiry index, unless another key has the same hash and expiry time.
     fn forget_end(&mut self, end_ms: Option<u64>, hash: u64) {
         if let Some(end_ms) = end_ms
             && self.ending(end_ms, hash).is_none()
@@ -231,7 +232,8 @@ impl Items {
             .find_by(hash, |item| item.end_ms() == Some(end_ms))
     }
 
-    /// Removes up to `max_removed` expired keys, the earliest first, and frees a part of the cleared items.
+    /// Removes up to `max_removed` expired keys, the earliest first, and frees some of the memory left over from
+    /// FLUSHDB or FLUSHALL.
     pub(super) fn tidy(&mut self, max_removed: usize) {
         for _ in 0..max_removed {
             let Some(&(end_ms, hash)) = self.ends.first() else {
@@ -336,8 +338,8 @@ impl Items {
             % end as u64) as usize
     }
 
-    /// Adds the cost of examining an element to `visits`. This covers work that the sizes of the request and the reply
-    /// do not reflect.
+    /// Records the cost of examining an element, for a script's execution budget. This covers work that the sizes of
+    /// the request and the reply do not reflect.
     pub(super) fn note_visit(&self, element: &[u8]) {
         self.visits.store(
             self.visits

@@ -5,7 +5,7 @@ use crate::redis::reply::Reply;
 
 /// The maximum size of a key, a string, an element or the entry of a stream, in bytes.
 pub const MAX_VALUE_BYTES: usize = 16 * 1024 * 1024;
-/// The maximum length of a token, in bytes. The command `ONCE` runs only one write with each token.
+/// The maximum length in bytes of an idempotency token, which the command `ONCE` uses to run a write at most once.
 pub const MAX_TOKEN_BYTES: usize = 128;
 /// The maximum length of a reply, in bytes. Without a limit, one MGET could request the same large value a million
 /// times.

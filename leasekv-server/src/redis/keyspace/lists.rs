@@ -212,7 +212,8 @@ fn matches(
     from_right: bool,
     most: usize,
 ) -> impl Iterator<Item = usize> {
-    /// The number of comparisons that are charged as one visit. They take about as long as one lookup in a set.
+    /// A script's execution budget is charged once per this many comparisons. Together they take about as long as one
+    /// set lookup.
     const PER_VISIT: usize = 16;
     let seen = list.iter().directed(from_right).take(most).enumerate();
     let found = seen.filter(move |(at, it)| {

@@ -71,7 +71,7 @@ use super::reply::{Protocol, Reply};
 use super::script::texts::Texts;
 use super::table::{Command, Kind, Run, Spec, look_up};
 
-/// The maximum number of expired keys that are removed from each database when the log's time advances.
+/// Each time a log entry advances the clock, at most this many expired keys are removed from each database.
 const REMOVED_WITH_TIME: usize = 1000;
 /// The maximum number of expired keys that each write removes. Together with [`REMOVED_WITH_TIME`], this keeps expired
 /// keys from accumulating.
@@ -89,12 +89,12 @@ pub(super) type Writer = fn(&mut Items, &[&[u8]], &mut Reply) -> Outcome;
 #[derive(Debug)]
 pub struct Keyspace {
     databases: Databases,
-    /// The tokens of all writes that clients have sent with the command `ONCE`, in all databases.
+    /// The idempotency tokens of writes sent with the at-most-once command `ONCE`, for all databases.
     tokens: Tokens,
-    /// The number of RANDOMKEY requests, so that each one selects another key. Each write sets it, so that a script or
-    /// a transaction selects the same keys on all members.
+    /// The counter from which RANDOMKEY derives its choice; each call increments it. Each write resets it
+    /// deterministically, so that a script or a transaction selects the same keys on all members.
     random_keys: AtomicU64,
-    /// The number of writes since the log's clock was set.
+    /// The number of writes run so far in the current log entry.
     writes: u64,
     /// The script cache. It is not replicated.
     texts: Mutex<Texts>,
@@ -104,8 +104,8 @@ pub struct Keyspace {
 
 impl Keyspace {
     /// Creates an empty keyspace. `seed` must be the same on all members of a cluster, because the order of keys and
-    /// the cursors of SCAN depend on it. It should be hard to guess, because it allows clients to choose keys with
-    /// equal hashes, which are slow.
+    /// the cursors of SCAN depend on it. It should be hard to guess, because a client that knows it can slow the server
+    /// down with colliding keys.
     pub fn new(seed: u64) -> Keyspace {
         Keyspace {
             databases: Databases::new(seed),
@@ -134,18 +134,18 @@ impl Keyspace {
         self.databases.seed()
     }
 
-    /// The log's time after the last write, in milliseconds. It never decreases.
+    /// The replicated expiry clock after the last write, in milliseconds. It never decreases.
     pub fn time_ms(&self) -> u64 {
         self.clock().ms
     }
 
-    /// The log's clock after the last write.
+    /// The replicated expiry clock after the last write.
     pub fn clock(&self) -> Clock {
         self.databases.clock()
     }
 
-    /// Sets the log's clock, which must not go back. Also removes some of the expired keys, the earliest first.
-    /// [`Keyspace::next_end_ms`] shows whether there are more.
+    /// Sets the replicated expiry clock, which must not go back. Also removes some of the expired keys, the earliest
+    /// first. [`Keyspace::next_end_ms`] shows whether there are more.
     pub fn set_clock(&mut self, clock: Clock) {
         self.writes = 0;
         for items in self.databases.all_mut() {
@@ -155,8 +155,8 @@ impl Keyspace {
         }
     }
 
-    /// Moves the log's clock forward to `at_ms`, unless it is already later. Also removes some of the expired keys, as
-    /// [`set_clock`](Self::set_clock) does.
+    /// Moves the replicated expiry clock forward to `at_ms`, unless it is already later. Also removes some of the
+    /// expired keys, as [`set_clock`](Self::set_clock) does.
     pub fn set_time(&mut self, at_ms: u64) {
         let mut clock = self.clock();
         clock.go_on(at_ms);
@@ -164,7 +164,7 @@ impl Keyspace {
     }
 
     /// Runs a command from the log. The result depends only on the keyspace and the arguments, so it is the same on
-    /// every member. A read uses the log's time as the present time. If the request is invalid, the reply is an
+    /// every member. Reads take the current time from the log's timestamps. If the request is invalid, the reply is an
     /// error.
     pub fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         match spec.kind {
@@ -284,7 +284,7 @@ impl Keyspace {
     }
 
     /// Replaces a reply to PUBLISH, which begins at `start`, by 0. The number of subscribers differs between members,
-    /// so it must not reach a script or be stored with a token.
+    /// so it must not reach a script or be stored as the reply to a `ONCE` request.
     fn hide_receivers(&self, spec: &Spec, start: usize, reply: &mut Reply) {
         if spec.command == Command::Publish && spec.version <= self.clock().version() {
             reply.take_back(start);
@@ -298,7 +298,7 @@ impl Keyspace {
         self.databases.get(database).touch(keys);
     }
 
-    /// Answers a command that changes nothing. Times to live are calculated for the log's time `now_ms`.
+    /// Answers a command that changes nothing. TTLs are relative to `now_ms`, the current time on the expiry clock.
     pub fn read(&self, spec: &Spec, args: &[&[u8]], now_ms: u64, reply: &mut Reply) {
         let (database, args) = split(args);
         let items = self.databases.get(database);
@@ -356,8 +356,8 @@ impl Keyspace {
                 }))
     }
 
-    /// The earliest expiry time of all keys that are not removed yet, in milliseconds of the log's time. Once it has
-    /// passed, the log needs an entry with a later time, so that all members remove the key. An entry removes only
+    /// The earliest expiry time of all keys that are not removed yet, in milliseconds of the replicated clock. Once it
+    /// has passed, the log needs an entry with a later time, so that all members remove the key. An entry removes only
     /// some of the expired keys, so the result may still be in the past after it.
     pub fn next_end_ms(&self) -> Option<u64> {
         let ends = self
@@ -393,7 +393,8 @@ impl Keyspace {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the texts of scripts and the subscribers from the keyspace that this one replaces.
+    /// Moves the unreplicated state (script cache and subscribers) over from `before`, the keyspace that this one
+    /// replaces.
     pub fn take_unshared(&mut self, before: &mut Keyspace) {
         std::mem::swap(&mut self.channels, &mut before.channels);
         std::mem::swap(&mut self.texts, &mut before.texts);

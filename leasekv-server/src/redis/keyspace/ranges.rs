@@ -72,7 +72,7 @@ impl<'a> Cut<'a> {
                 .ranked()
                 .partition_point(|it| it.score < score || with_equal && it.score == score),
             Cut::Name(name, with_equal) => {
-                // Names are only sorted if all scores are equal. Otherwise the result of the rope's own search would
+                // Names are only sorted if all scores are equal. Otherwise the result of a search down the tree would
                 // depend on the tree's shape, which differs between servers. A binary search by position is
                 // deterministic.
                 let is_below = |it: &Scored| *it.name < *name || with_equal && *it.name == *name;

@@ -34,7 +34,7 @@ impl Keyspace {
         script::eval(version, args, false, day_ms, &mut run, reply)
     }
 
-    /// Runs EVAL_RO. `now_ms` is the log's present time.
+    /// Runs EVAL_RO. `now_ms` is the current time on the expiry clock.
     pub(super) fn eval_ro(
         &self,
         database: usize,
@@ -57,8 +57,8 @@ impl Keyspace {
         self.databases.get(database).visits.load(Ordering::Relaxed)
     }
 
-    /// Returns the steps that a command costs a script in addition to those for its arguments and its reply. Some
-    /// commands visit all keys or copy a long value.
+    /// Returns a command's extra charge against a script's execution budget, beyond the charge for its arguments and
+    /// reply. It applies to commands that visit all keys or copy a long value.
     fn steps(&self, database: usize, spec: &Spec, args: &[&[u8]]) -> usize {
         let items = self.databases.get(database);
         match spec.command {
@@ -68,7 +68,8 @@ impl Keyspace {
                 let bytes: usize = values
                     .map(|item| match item.collection() {
                         None => item.bytes(),
-                        // In earlier log versions, a list costs steps by its size, like a string.
+                        // With older log formats, a script is charged for a list in proportion to its size, as for a
+                        // string.
                         Some(all @ Collection::List(list))
                             if self.clock().version() < TYPES_VERSION =>
                         {

@@ -14,7 +14,8 @@ use crate::rope::Element;
 /// The maximum number of members of a *small* collection. Redis returns the members of a small collection in a
 /// predictable order, and scans them in one call. Applications rely on both.
 const MAX_SMALL: usize = 512;
-/// The maximum number of random members in a reply that may repeat members.
+/// The maximum size of a random sample with repetitions, as requested by SRANDMEMBER and the like with a negative
+/// count.
 const MAX_REPEATED: u64 = 1 << 20;
 
 /// A type whose members are in a [`Table`].

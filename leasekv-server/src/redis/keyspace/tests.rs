@@ -31,7 +31,7 @@ fn exec(commands: &[&str], watches: &[&str]) -> String {
     format!("exec {} {}", packed(commands), packed(watches))
 }
 
-/// Creates a keyspace at the log's time of 1,000 s and runs commands on it.
+/// Creates a keyspace with its clock at 1,000 s, and runs commands on it.
 fn after(lines: &[&str]) -> Keyspace {
     let mut keyspace = Keyspace::new(1);
     keyspace.set_time(1_000_000);
@@ -439,7 +439,8 @@ fn command() -> impl Strategy<Value = String> {
         (key(), number()).prop_map(|(key, ms)| format!("getex {key} px {ms}")),
         (key(), number()).prop_map(|(key, by)| format!("incrbyfloat {key} {by}.1")),
         (key(), key()).prop_map(|(a, b)| format!("renamenx {a} {b}")),
-        // The length of the key decides how this value is stored.
+        // This value is near the size limit for sharing an allocation with its key, so renaming can change its
+        // representation.
         key().prop_map(|key| format!("setrange {key} 4000 y")),
         key().prop_map(|key| format!("rename {key} {}", "k".repeat(100))),
         key().prop_map(|key| format!("rename {} {key}", "k".repeat(100))),
@@ -621,7 +622,7 @@ fn a_script_runs_in_transactions_and_once_for_a_token() {
     assert_eq!(write(spec, &unknown, Protocol::Resp2), "*2 :3 $-1 ");
 }
 
-/// Release 3f83848 does not know scripts.
+/// The old release 3f83848 does not know scripts.
 #[test]
 fn scripts_wait_for_the_second_version_of_the_log() {
     for name in ["eval", "evalsha"] {
@@ -669,7 +670,7 @@ fn large_collections_are_split_among_the_parts_of_a_snapshot() {
     assert!(small.iter().all(|part| part.len() < 70_000));
     assert_eq!(small.concat(), parts(&first, usize::MAX).concat());
     let mut second = taken_in(&small).expect("a snapshot");
-    // The next entry begins by setting the clock.
+    // Set the clock, as happens at the start of each log entry.
     first.set_time(1_000_001);
     second.set_time(1_000_001);
     // The two keyspaces' trees now have different shapes. The results must still be equal.

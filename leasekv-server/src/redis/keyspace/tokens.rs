@@ -1,4 +1,5 @@
-//! The tokens of commands that were run by `ONCE`, so that no command is run twice.
+//! The idempotency tokens of `ONCE token command ...`, with the stored replies, so that a retried command is not run
+//! twice.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -8,7 +9,8 @@ const MAX_TOKENS: usize = 65_536;
 /// The maximum memory for tokens and replies, in bytes. Beyond it, the oldest ones are removed, but never the latest
 /// one.
 const MAX_BYTES: usize = 16 * 1024 * 1024;
-/// The longest reply that is stored, in bytes. Each reply is one item of a snapshot, which must fit into a frame.
+/// The longest reply that is stored, in bytes. A snapshot cannot split a reply, so it must fit into one message between
+/// members.
 const MAX_REPLY_BYTES: usize = 32 << 20;
 /// The reply that is stored in place of a longer one.
 const TOO_LONG: &[u8] =

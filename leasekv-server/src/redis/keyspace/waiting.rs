@@ -78,7 +78,7 @@ impl Keyspace {
             .map(move |key| (database, self.databases.get(0).hash(key)))
     }
 
-    /// An upper bound for the number of identical blocked requests that the available data could serve.
+    /// An upper bound for how many clients blocked on this same request could be served from the available data.
     ///
     /// # Errors
     /// The error to reply with if a stream read cannot succeed, for example because its consumer group is gone.
@@ -96,7 +96,7 @@ impl Keyspace {
         })
     }
 
-    /// The collections that have changed since the log's clock was last set. `None` stands for all keys.
+    /// The keys of the collections changed by the latest log entry. `None` stands for all keys.
     pub fn changed(&self) -> impl Iterator<Item = Option<KeyMark>> {
         self.databases.all().flat_map(|(database, items)| {
             items

@@ -18,7 +18,7 @@ use crate::redis::transaction::watches;
 /// also frees keys that nobody watches any more: if a leader fails, the log does not show that its clients are gone.
 const MAX_WATCHED: usize = 65_536;
 
-/// The watched keys of a database that have not changed. Each has the hash of the key, and the number of its `WATCH`
+/// The watched keys of a database that have not changed. Each has the hash of the key, and the ID of its `WATCH`
 /// request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Watched(BTreeSet<(u64, u64)>);
@@ -49,14 +49,14 @@ impl Watched {
         }
     }
 
-    /// Notes that all keys are removed. `exists` tells whether there is a key with this hash: a watched key that does
-    /// not exist stays the same.
+    /// Marks the watched keys as changed when the database is flushed. Keys that did not exist are unaffected; `exists`
+    /// tells whether there is a key with a given hash.
     pub(super) fn note_clear(&mut self, exists: impl Fn(u64) -> bool) {
         self.0.retain(|&(hash, _)| !exists(hash));
     }
 }
 
-/// Runs the write `watch KEY … NUMBER`.
+/// Runs `WATCH` in its logged form, `watch KEY … NUMBER`, where the number is a random ID for the request.
 pub(super) fn watch(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (keys, number) = keys(args).ok_or(Error::SYNTAX)?;
     for key in keys {
@@ -90,7 +90,7 @@ pub(super) fn end(databases: &mut Databases, args: &[&[u8]]) -> bool {
     are_unchanged
 }
 
-/// Splits the arguments of a `watch` into its keys and its number.
+/// Splits a logged `watch` request into its keys and its trailing request ID.
 fn keys<'a, 'b>(args: &'a [&'b [u8]]) -> Option<(&'a [&'b [u8]], u64)> {
     let [_, keys @ .., number] = args else {
         return None;

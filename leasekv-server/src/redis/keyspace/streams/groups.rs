@@ -14,7 +14,7 @@ use crate::redis::types::{Stream, Text};
 /// XAUTOCLAIM examines this many pending entries for each one that it may claim.
 const EXAMINED_PER_CLAIM: usize = 10;
 
-/// The stream in the arguments of XGROUP.
+/// Looks up the stream that an XGROUP request names. Fails if the key is missing.
 fn existing<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a Stream, Error> {
     items.find(args[2])?.ok_or(Error::constant(
         "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option \

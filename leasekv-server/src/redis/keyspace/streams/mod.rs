@@ -31,7 +31,7 @@ fn id_part(text: &[u8]) -> Result<u64, Error> {
         .ok_or(INVALID_ID)
 }
 
-/// Reads `ms-sequence` or `ms`. In the second form, the sequence number is `missing`.
+/// Parses a stream ID of the form `ms-sequence` or `ms`. The parameter `missing` is the default sequence number.
 fn id_or(arg: &[u8], missing: u64) -> Result<EntryId, Error> {
     match memchr::memchr(b'-', arg) {
         Some(at) => Ok(EntryId(id_part(&arg[..at])?, id_part(&arg[at + 1..])?)),
@@ -81,7 +81,7 @@ fn find_group<'a>(
     })
 }
 
-/// The group in the arguments `command subcommand key group`.
+/// Looks up the consumer group named in a request of the form `command subcommand key group`.
 fn named_group<'a>(stream: &'a Stream, args: &[&[u8]]) -> Result<&'a Group, Error> {
     stream.group(args[3]).ok_or_else(|| {
         Error::quoting(

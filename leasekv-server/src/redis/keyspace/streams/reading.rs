@@ -95,9 +95,9 @@ impl<'a> Reading<'a> {
         self.keys.iter().zip(self.ids).map(start).collect()
     }
 
-    /// The number of identical blocked requests that the available entries could serve. XREADGROUP fails if its stream
-    /// or group is gone. If a key has the wrong type, XREAD fails only if another of its keys is a stream, and
-    /// otherwise keeps waiting.
+    /// Returns how many clients blocked on this same request could be served from the available entries. XREADGROUP
+    /// fails if its stream or group is gone. If a key has the wrong type, XREAD fails only if another of its keys is a
+    /// stream, and otherwise keeps waiting.
     pub(crate) fn supply(&self, items: &Items) -> Result<usize, Error> {
         let Ok(starts) = self.starts(items) else {
             let is_stream = |key: &&[u8]| matches!(items.find::<Stream>(key), Ok(Some(_)));
