@@ -27,8 +27,7 @@ const EARLIER_NAMES: [(&str, Option<&str>); 12] = [
     ("retry_saving", None),
 ];
 
-/// The warnings for a text that [`Options::from_text`] accepts: a sentence for each option with a name of an earlier
-/// release.
+/// One warning for each obsolete option name in `text`. The text must be valid for [`Options::from_text`].
 pub fn warnings(text: &str) -> impl Iterator<Item = String> {
     let names = text.split(',').filter_map(|part| part.split_once('='));
     names.filter_map(|(name, _)| {
@@ -137,9 +136,9 @@ impl Options {
         self.check()
     }
 
-    /// Applies the preset `prompt`, which avoids long latencies at the price of about a third more messages where many
-    /// are lost. Lost messages are sent again without waiting for the next entry. Therefore the leader usually knows
-    /// which puts a silent replica has answered, and can answer the others in its place sooner.
+    /// Applies the preset `prompt`, which avoids long latencies but sends about a third more messages on a lossy
+    /// network. Lost messages are resent without waiting for the next entry. So if a follower stops responding, the
+    /// leader usually knows which clients that follower has answered, and can answer the rest sooner.
     fn be_prompt(&mut self) {
         self.routes.message_price = Duration::from_millis(1);
         self.kv.timing.answerer_doubt = self.kv.timing.answerer_patience;

@@ -18,7 +18,7 @@ use crate::routes::{self, Routes};
 pub struct Options {
     /// The constants of consensus.
     pub consensus: consensus::Options,
-    /// The constants for sending entries along routes through the followers.
+    /// The settings for replication along routes: chains of followers that forward entries to each other.
     pub routes: routes::Options,
     /// The constants for serving clients.
     pub kv: kv::Options,
@@ -52,7 +52,7 @@ pub enum Input {
     Durable(u64),
 }
 
-/// A message between replicas: the message of consensus, with a note about answered puts.
+/// A message between replicas: a Raft message, plus the sender's report of which clients' puts have been answered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Letter {
     /// The message of consensus.
@@ -64,7 +64,7 @@ pub struct Letter {
 /// A set of changes to stable storage.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Write {
-    /// The changes of consensus.
+    /// The changes to the Raft state.
     pub consensus: consensus::Write<Command>,
     /// The index through which all puts are known to have been answered. It is stored only to avoid unnecessary second
     /// answers after a restart, so losing it is harmless.
@@ -116,7 +116,7 @@ pub enum Output {
         /// The message, with this replica's report on answered puts.
         letter: Letter,
     },
-    /// Answer a client. A replica answers each attempt at most once.
+    /// Answer a client. A replica answers each transmission of a request at most once.
     Answer(Answer),
 }
 
@@ -222,8 +222,8 @@ impl Replica {
         self.routes.follow(&self.consensus);
         self.service.advance(&mut self.consensus, &mut self.routes);
         self.routes.flush(&mut self.consensus, now);
-        // Redirect overdue requests after `flush`, because sending entries again may make the leader doubt that it can
-        // reach a quorum.
+        // Redirect timed-out requests only after `flush`. A leader redirects them if it suspects that it has lost its
+        // quorum, and a retry in `flush` may raise that suspicion.
         self.service.pass_on_overdue(&self.consensus, &self.routes);
     }
 
@@ -264,7 +264,8 @@ impl Replica {
             routes,
             service,
         } = self;
-        // The longest time that the service waits for a silent answerer. All greater ages are equivalent.
+        // This is the service's longest timeout for an unresponsive replica. Timestamps older than that all have the
+        // same effect, so they hash equally.
         let horizon = service.options().timing.answerer_return;
         let measure = Measure::new(now, step, horizon);
         consensus.fingerprint(measure, hasher);
@@ -334,8 +335,8 @@ impl<'a> View<'a> {
         &self.replica.consensus
     }
 
-    /// The time from which the replica doubts that it can reach a quorum; `None` if it has no reason to, or does not
-    /// lead.
+    /// The time from which this leader suspects that it has lost its quorum; `None` if there is no sign of that, or if
+    /// the replica does not lead.
     pub fn doubts_from(&self) -> Option<Time> {
         self.replica.routes.doubts_from(self.consensus())
     }

@@ -189,8 +189,8 @@ fn hostile_datagrams() -> Vec<Vec<u8>> {
     datagrams
 }
 
-/// Replaces each value in each type of message between replicas by absurd ones, one at a time. Only a faulty replica
-/// sends such messages. They may spoil the data, but must not end a replica.
+/// Corrupts each field of each type of message between replicas, one field at a time. Only a faulty replica sends such
+/// messages. They may corrupt the data, but must not crash the receiver.
 #[test]
 fn absurd_messages_between_replicas_stop_none_of_them() {
     // With these options, snapshots replace the log early and are sent in several parts, and followers campaign soon

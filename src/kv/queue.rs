@@ -1,4 +1,4 @@
-//! Waiting requests, ordered both by arrival and by the end of their waiting time.
+//! A queue of waiting client requests, ordered both by arrival and by timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -31,8 +31,8 @@ impl<T> Held<T> {
     }
 }
 
-/// The arrival time of a request and a sequence number. A request that is put back gets a new number, but keeps its
-/// time.
+/// A request's position in the queue: its arrival time, then a sequence number. A request that is queued again gets a
+/// new number, but keeps its arrival time.
 type Place = (Time, u64);
 
 /// Waiting requests, limited in number and total size.
@@ -78,7 +78,7 @@ impl<T> Queue<T> {
         Ok(())
     }
 
-    /// The earliest time at which the waiting time of a request ends.
+    /// The time at which the next request times out; `None` if the queue is empty.
     pub(super) fn first_end(&self) -> Option<Time> {
         self.ends.first().map(|(until, _)| *until)
     }
@@ -89,7 +89,7 @@ impl<T> Queue<T> {
         self.remove(place)
     }
 
-    /// Removes and returns the request whose waiting time ended first, if it has ended by `now`.
+    /// Removes and returns the request with the earliest timeout, if it has timed out by `now`.
     pub(super) fn pop_ended(&mut self, now: Time) -> Option<Held<T>> {
         let (_, place) = *self.ends.first().filter(|(until, _)| *until <= now)?;
         self.remove(place)

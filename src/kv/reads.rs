@@ -16,12 +16,13 @@ use crate::consensus::{Consensus, Index};
 pub(super) struct ReadPoint {
     /// The index through which the log must be applied before the get is answered.
     through: Index,
-    /// The first index after the end of the log when the get arrived.
+    /// The index of the first entry appended after the get arrived. Without a lease, the get waits until this entry is
+    /// applied.
     barrier: Index,
 }
 
 impl ReadPoint {
-    /// The conditions for a get that arrives now.
+    /// Determines how far the log must be applied before a newly arrived get can be answered.
     pub(super) fn new(
         get: &Request,
         consensus: &Consensus<Command>,
@@ -50,7 +51,8 @@ impl ReadPoint {
     }
 }
 
-/// The key for whose puts a get has to wait.
+/// The key that the get reads. The get must wait for pending puts to this key. `None` for other requests, or if a test
+/// has disabled this wait as a deliberate bug.
 fn key<'r>(get: &'r Request, options: &Options) -> Option<&'r str> {
     match &get.operation {
         Operation::Get { key } if !options.makes(Mistake::GetOverlooksLimbo) => Some(key),

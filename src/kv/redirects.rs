@@ -25,8 +25,9 @@ impl Redirects {
             .insert(request.client, (now, hash(&request.operation)));
     }
 
-    /// Whether the client was redirected to the current leader with the same request less than `window` ago. Another
-    /// request of the same client would show nothing, because the client may have sent it before the redirect arrived.
+    /// Whether the client repeats a request that was redirected to the current leader less than `window` ago. This
+    /// suggests that the leader is unreachable. A different request does not, because the client may have sent it
+    /// before the redirect arrived.
     pub(super) fn is_back(&self, now: Time, request: &Request, window: Duration) -> bool {
         self.0.get(&request.client).is_some_and(|(at, before)| {
             *before == hash(&request.operation) && now.since(*at) < window

@@ -38,7 +38,8 @@ pub struct Service {
     next_snapshot: Option<(Index, Arc<dyn State>)>,
     /// The last index that has been applied to the store.
     applied: Index,
-    /// Whether the last step reached its limit of entries. The next step then follows immediately, to apply more.
+    /// Whether committed entries remain unapplied because the last step reached `MOST_AT_ONCE`. The next step is then
+    /// due immediately.
     is_behind: bool,
     /// The commit index at the last search for puts that were overwritten in the log.
     decided: Index,
@@ -115,7 +116,7 @@ impl Service {
         service
     }
 
-    /// Handles another replica's report on answered puts, which was attached to its message.
+    /// Handles another replica's report of how far it has applied the log and answered clients' puts.
     pub fn hear(&mut self, from: Id, note: Note) {
         self.replies.hear(from, note);
     }
@@ -248,11 +249,11 @@ impl Service {
         }
     }
 
-    /// Applies committed entries in order, up to the first one that must wait until it is decided which replica
-    /// answers a put. If the limit for a step is reached, the next step is due immediately, and gets wait until then.
+    /// Applies committed entries in order. Stops at a put if it is still undecided which replica answers its client.
+    /// Also stops after `MOST_AT_ONCE` entries; the next step is then due immediately, and gets wait for it.
     fn apply(&mut self, consensus: &Consensus<Command>) {
-        // Later entries may be take-overs, which let another replica answer earlier puts. So a replica applies nothing
-        // until it has committed everything that its leader is known to have committed.
+        // Apply nothing until the commit index has caught up with the leader's last known one. Applying a put may
+        // answer its client, but a later entry may have reassigned that job to another replica.
         if !consensus.is_current() {
             self.is_behind = false;
             return;
@@ -392,7 +393,8 @@ impl Service {
         self.seek_lease(consensus);
     }
 
-    /// If gets are waiting for a lease, makes sure that an entry is under way whose commit renews the lease.
+    /// If gets are waiting for a lease, makes sure that a new entry is being replicated. Committing it renews the
+    /// lease.
     fn seek_lease(&mut self, consensus: &mut Consensus<Command>) {
         if consensus.lease_left().is_none() && !self.waiting.reads.is_empty() {
             consensus.seek_lease().expect("only a leader serves gets");
@@ -418,7 +420,7 @@ impl Service {
     }
 
     /// Whether a put may enter the log now. Once it is in the log, its client can no longer be redirected. So a leader
-    /// that doubts that it can reach a quorum lets puts wait outside of the log.
+    /// keeps puts out of the log while it suspects that it has lost its quorum.
     fn takes_puts(&self, consensus: &Consensus<Command>, routes: &Routes) -> bool {
         let open = self.replies.count_open();
         !routes.doubts_quorum(consensus) && open < self.options.limits.max_unsettled
@@ -466,8 +468,8 @@ impl Service {
         self.replies.took_in(at, &put);
     }
 
-    /// If a replica that has to answer puts seems to have failed, proposes to answer them in its place. This replica
-    /// then answers them once the proposed entry is committed.
+    /// Each put is assigned to one replica, which answers the client. If that replica seems to have failed, this
+    /// proposes an entry that reassigns its puts to the leader. The leader answers them once the entry is committed.
     fn take_over(&mut self, consensus: &mut Consensus<Command>, routes: &Routes) {
         while let Some(take_over) = self.replies.take_over(consensus, routes, &self.options) {
             consensus
@@ -477,8 +479,8 @@ impl Service {
         }
     }
 
-    /// Redirects clients to other replicas if their requests have waited long enough, because a client may reach
-    /// replicas that this one does not. A leader does so only while it doubts that it can reach a quorum.
+    /// Redirects requests that have timed out to other replicas, because a client may reach replicas that this one
+    /// cannot. A leader does so only while it suspects that it has lost its quorum.
     pub fn pass_on_overdue(&mut self, consensus: &Consensus<Command>, routes: &Routes) {
         if consensus.leads() && !routes.doubts_quorum(consensus) {
             return;

@@ -19,7 +19,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// An empty store that remembers the last `max_remembered_puts` puts.
+    /// An empty store. To detect duplicates, it remembers the last `max_remembered_puts` puts.
     pub fn new(max_remembered_puts: usize) -> Store {
         Store {
             latest: Chunks::default(),
@@ -62,7 +62,7 @@ impl Store {
     ///
     /// A description of the problem if the state is not that of a store.
     pub fn of(state: &dyn State, max_remembered_puts: usize) -> Result<Store, String> {
-        /// The size of the parts to read; any size works.
+        /// The snapshot is read in chunks of this many bytes. Any size works.
         const PART_BYTES: usize = 1 << 16;
         let mut store = Store::new(max_remembered_puts);
         let mut start = 0;

@@ -40,7 +40,8 @@ impl Waiting {
         self.held.len() + self.reads.len()
     }
 
-    /// Adds a request, with its `point` if it is a get at the leader. Returns it as an error if there is no room.
+    /// Queues a request, or returns it as an error if there is no room. For a get at the leader, `point` says how far
+    /// the log must be applied first; otherwise it is `None`.
     ///
     /// The wait grows with the time without a leader, so that many clients are not redirected again and again.
     pub(super) fn add(
@@ -67,14 +68,14 @@ impl Waiting {
         held.chain(reads).collect()
     }
 
-    /// The earliest time at which a request has waited long enough.
+    /// The time at which the next request times out; `None` if none is waiting.
     pub(super) fn first_end(&self) -> Option<Time> {
         let ends = [self.held.first_end(), self.reads.first_end()];
         ends.into_iter().flatten().min()
     }
 
-    /// Removes and returns a request that has waited long enough. If a replica without a leader receives messages from
-    /// a quorum, there will be a leader soon, so requests wait for longer.
+    /// Removes and returns a request that has timed out. The timeout is extended if this replica knows no leader but
+    /// hears from a quorum, because a leader will then be elected soon.
     pub(super) fn take_overdue(
         &mut self,
         consensus: &Consensus<Command>,

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use super::operation::{Kind, Operation};
 use super::picture::Names;
 
-/// The explanation for operations that prove a violation.
+/// Explains in one sentence why these operations are not linearizable.
 pub(super) fn explain(operations: &[Operation]) -> String {
     let names = Names::of(operations);
     let by_value = Uses::by_value(operations);
@@ -48,7 +48,7 @@ fn is_before(one: &Operation, other: &Operation) -> bool {
         .is_some_and(|returned| returned < other.invoked_ns)
 }
 
-/// The case that a get returned a value which had not been put.
+/// Explains the violation if a get returned a value that no put had written; otherwise `None`.
 fn nothing_put_it(
     operations: &[Operation],
     names: &Names,
@@ -69,7 +69,7 @@ fn nothing_put_it(
     })
 }
 
-/// The case that a get returned a value which had been replaced before the get began.
+/// Explains the violation if a get returned a value that was overwritten before the get began; otherwise `None`.
 fn stale(
     operations: &[Operation],
     names: &Names,
@@ -109,7 +109,8 @@ fn stale(
     None
 }
 
-/// The case of two values that were put once each, where each must have come before the other.
+/// Explains the violation if two values, each written only once, must each have been written before the other;
+/// otherwise `None`.
 fn contradiction(
     operations: &[Operation],
     names: &Names,

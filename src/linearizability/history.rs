@@ -1,4 +1,5 @@
-//! Reads histories in the format of `--history`: JSON lines, one for each event of an attempt.
+//! Reads the history files that `--history` writes. Each line is a JSON object for the start or the end of an
+//! *attempt*: one transmission of a client's request.
 //!
 //! ```json
 //! {"time_ns":5,"event":"invoke","op":"put","client":"0017","mid":"kOq","request":0,"key":"k","value":"v"}
@@ -24,7 +25,8 @@ use super::operation::{Kind, Operation};
 use crate::id::Id;
 use crate::text::Lines;
 
-/// The maximum number of attempts, which take about 2 GB of memory. A file with more is refused.
+/// The maximum number of client requests in a history file, retries included. This many take about 2 GB of memory. A
+/// file with more is refused.
 pub const MAX_ATTEMPTS: usize = 10_000_000;
 /// The maximum length of an error message, in characters. The message may quote the invalid line.
 const MAX_SAID_CHARACTERS: usize = 200;
@@ -140,7 +142,7 @@ struct Reader {
     operations: Vec<Operation>,
     /// The outcome of each operation, in the order of `operations`.
     fates: Vec<Fate>,
-    /// The index in `operations` of each attempt, by `mid`.
+    /// The index in `operations` for each message ID (`mid`).
     attempts: HashMap<Box<str>, usize>,
     /// All keys and values, so that equal strings share memory.
     texts: HashSet<Arc<str>>,

@@ -8,14 +8,14 @@ use std::collections::{HashMap, HashSet};
 
 use super::register::{Decision, INITIAL, RegisterOperation, Search};
 
-/// The maximum number of search states for all attempts to remove operations, which take a few seconds. When it is
-/// reached, the set is returned as it is and may be larger than necessary.
+/// The budget of search states for the whole minimisation, enough for a few seconds. Once it is used up, the remaining
+/// operations are returned, even if fewer would prove the violation.
 const MAX_STATES: u64 = 10_000_000;
-/// The maximum number of operations examined in all attempts to remove operations, also to limit the time.
+/// The maximum number of operations examined during the whole minimisation. It bounds the running time.
 const MAX_OPERATIONS: u64 = 50_000_000;
 
-/// The indices of operations that prove a violation, in ascending order. No operation can be removed from them,
-/// except for puts that only show where a value came from. `history` must not be linearizable.
+/// Finds a minimal set of operations that proves a violation, and returns their indices in ascending order. For the
+/// reader's benefit, it adds puts that show where the values came from. `history` must not be linearizable.
 pub(super) fn minimise(history: &[RegisterOperation], search: &mut Search) -> Vec<usize> {
     let mut minimiser = Minimiser {
         history,
@@ -41,15 +41,16 @@ pub(super) fn minimise(history: &[RegisterOperation], search: &mut Search) -> Ve
 struct Minimiser<'a> {
     history: &'a [RegisterOperation],
     search: &'a mut Search,
-    /// The operations from which the search starts. They prove the violation, and no later put can explain one of
-    /// their gets.
+    /// The indices of the operations to minimise: a prefix of the history that already contains the violation. No get
+    /// among them can have read a later put.
     start: Vec<usize>,
     states_left: u64,
     operations_left: u64,
 }
 
 impl Minimiser<'_> {
-    /// The operations up to the first return of a get at which the history is no longer linearizable.
+    /// The shortest prefix of the history that is not linearizable, as indices of operations. Only prefixes that end
+    /// when a get returns are tried.
     fn first_violation(&mut self) -> Vec<usize> {
         let mut instants: Vec<u64> = self
             .history
@@ -80,8 +81,8 @@ impl Minimiser<'_> {
             .collect()
     }
 
-    /// Removes as many puts, or as many gets, as possible. It first tries to remove large groups and finally single
-    /// operations.
+    /// Removes as many operations from `kept` as possible while the rest still proves the violation. It removes puts if
+    /// `puts` is set, and otherwise gets. It tries large groups first, and single operations last.
     fn leave_out(&mut self, mut kept: Vec<usize>, puts: bool, latest_first: bool) -> Vec<usize> {
         let mut candidates: Vec<usize> = kept
             .iter()
@@ -131,11 +132,11 @@ impl Minimiser<'_> {
         decision == Decision::NotLinearizable
     }
 
-    /// Whether no get in the subset can have read a put outside of it.
+    /// Whether the subset `kept` includes every put that one of its gets could have read.
     fn is_closed(&self, kept: &[usize]) -> bool {
         let kept_operations = || kept.iter().map(|&index| &self.history[index]);
-        // For each kept put, ordered by return time: the latest invocation time of all puts that had returned by
-        // then.
+        // Build pairs `(returned, begun)`, sorted by time. By the time `returned`, a kept put that began at `begun` has
+        // completed. It has overwritten every put that ended before `begun`.
         let mut overwritten: Vec<(u64, u64)> = kept_operations()
             .filter(|operation| operation.is_put)
             .filter_map(|put| Some((put.returned_ns?, put.invoked_ns)))
@@ -170,8 +171,8 @@ impl Minimiser<'_> {
         })
     }
 
-    /// For each value that is read but not put by the remaining operations, adds the put from which it probably came,
-    /// if there is one. These puts are not needed for the proof; they show what happened.
+    /// A get in `kept` may return a value that no put in `kept` writes. This adds the put that probably wrote the
+    /// value, if there is one. The proof does not need these puts, but they make the report easier to follow.
     fn add_origins(&self, kept: &mut Vec<usize>) {
         let (puts, gets): (Vec<usize>, Vec<usize>) =
             kept.iter().partition(|&&index| self.history[index].is_put);

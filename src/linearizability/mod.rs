@@ -32,8 +32,8 @@ use std::sync::Arc;
 pub use operation::{Kind, Operation, Outcome, Violation};
 use register::{Decision, RegisterOperation, Search};
 
-/// The maximum number of search states for one key in [`check`], which takes a few seconds. When it is reached, the
-/// key remains undecided. Keys whose puts all have different values need far fewer states.
+/// The maximum number of search states that [`check`] explores for one key. This many take a few seconds. At the limit,
+/// the key remains undecided. A key needs far fewer states if all its puts have different values.
 pub const MAX_STATES_PER_KEY: u64 = 4_000_000;
 
 /// Checks whether a history is linearizable. The order of `operations` does not matter.

@@ -13,7 +13,7 @@ pub enum Kind {
     Get,
 }
 
-/// An attempt of a client that took effect or may have taken effect.
+/// A client's get or put that took effect or may have taken effect. Each retry is a separate operation.
 ///
 /// Times are in nanoseconds since any moment that is the same for the whole history. If one operation returns in the
 /// nanosecond in which another one is invoked, they count as concurrent. If an operation seems to have returned
@@ -53,7 +53,7 @@ pub enum Outcome {
         keys: usize,
         /// The first undecided key.
         key: Arc<str>,
-        /// The number of states after which the search for the first undecided key ended.
+        /// The number of states explored for that key before the search gave up.
         states: u64,
     },
 }
@@ -69,8 +69,8 @@ pub struct Violation {
     pub operations: Vec<Operation>,
     /// An explanation in one sentence.
     pub explanation: String,
-    /// The number of violated keys.
+    /// The number of keys that are not linearizable.
     pub violated_keys: usize,
-    /// The number of undecided keys.
+    /// The number of keys for which the search gave up without a verdict.
     pub undecided_keys: usize,
 }

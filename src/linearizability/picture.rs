@@ -132,7 +132,7 @@ fn draw(violation: &Violation, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     f.write_str(&wrapped(&violation.explanation))
 }
 
-/// The table cells before an operation's bar.
+/// The text columns to the left of an operation's bar in the drawing.
 fn row(operation: &Operation, names: &Names) -> [String; 5] {
     let value = names.value(operation);
     [

@@ -37,12 +37,12 @@
 /// The number that stands for the value of a key before the first put.
 pub(super) const INITIAL: u32 = 0;
 
-/// The maximum number of states that the first pass of the search keeps at one time. It is enough for most linearizable
-/// histories. In tests it is so small that even small histories need the second pass.
+/// The search first makes a quick pass that keeps at most this many states at a time. That is enough for most
+/// linearizable histories. Tests use a tiny value, so that small histories also reach the exhaustive second pass.
 const NARROW: usize = if cfg!(test) { 2 } else { 256 };
 /// The maximum size of all states at one time, in words of 64 bits: 128 MiB. The search gives up beyond it.
 const MAX_WORDS: usize = 1 << 24;
-/// The maximum number of better states with which a state is compared to find out whether it is redundant. Keeping a
+/// To find out whether a search state is redundant, it is compared with at most this many better states. Missing a
 /// redundant state only costs time.
 const MAX_COMPARED: usize = 256;
 
@@ -77,18 +77,17 @@ pub(super) enum Decision {
 enum EventKind {
     Invoke,
     Return,
-    /// The last get that could have read the put has returned. The put itself never returned, and can be ignored from
-    /// now on.
+    /// A put that never returned can be ignored from now on, because the last get that could have read it has returned.
     Forget,
 }
 
 /// Information about a value that is the same in all states.
 #[derive(Default)]
 struct Value {
-    /// The running puts of this value as `(index of the put's last event, slot)`, ordered by their end. [`Search`]
-    /// explains slots.
+    /// The running puts of this value as `(index of the put's last event, slot)`, ordered by their end. A slot is an
+    /// operation's bit position in a search state.
     puts: Vec<(usize, usize)>,
-    /// The slots of the running gets that return this value. [`Search`] explains slots.
+    /// The running gets that return this value, each given by its bit position in a search state.
     gets: Vec<usize>,
     puts_to_come: usize,
     gets_to_come: usize,
@@ -112,9 +111,9 @@ pub(super) struct Search {
     values: Vec<Value>,
     /// The values that running gets return.
     awaited: Vec<usize>,
-    /// A bit for each slot; set if the slot belongs to a running put.
+    /// A mask of the bit positions (slots) in a search state that belong to running puts.
     puts_under_way: Vec<u64>,
-    /// The number of 64-bit words that hold one bit for each slot.
+    /// The length of each bit set in a search state, in 64-bit words. A set has one bit for each running operation.
     words: usize,
     states: Vec<u64>,
     next: Vec<u64>,
@@ -176,12 +175,13 @@ impl Search {
         Ok(true)
     }
 
-    /// The number of states that the last decision took.
+    /// The number of states that the last call of `decide` explored.
     pub(super) fn states_seen(&self) -> u64 {
         self.seen
     }
 
-    /// Sorts the events, assigns slots, and creates the initial state.
+    /// Sorts the events, gives each operation a bit position (slot) in the search states, and creates the initial
+    /// state.
     fn prepare(&mut self, operations: &[RegisterOperation]) {
         self.count_values(operations);
         self.events.clear();
@@ -295,9 +295,9 @@ impl Search {
             let first = has(&state[1..], slot);
             let second = has(&state[1 + self.words..], slot);
             match (is_put, first, second) {
-                // The get already has a position in the order, or the put can no longer get one.
+                // The state stays as it is: this is a get that is already linearized, or a put that no longer can be.
                 (false, true, _) | (true, false, _) => self.next.extend_from_slice(state),
-                // The operation must get its position in the order now.
+                // The operation is returning, so it must be linearized now.
                 (false, false, _) | (true, true, false) => self.place(state, value)?,
                 (true, true, true) => self.end_settled_put(state, value)?,
             }
@@ -323,8 +323,8 @@ impl Search {
         self.keep_the_best()
     }
 
-    /// Handles the end of a *settled* put, which need not have a position of its own in the order of operations. This
-    /// is the last chance to give it one.
+    /// Handles the end of a *settled* put: one that may be treated as if no get ever saw its value. This is the last
+    /// chance to linearize it so that a get can read it.
     fn end_settled_put(&mut self, state: &[u64], value: usize) -> Result<(), TooMany> {
         let current = state[0] as usize;
         if self.values[value].gets_to_come == 0 && !self.is_awaited(state, value) {
@@ -339,8 +339,8 @@ impl Search {
         Ok(())
     }
 
-    /// Adds the states that result if `value` is written now, by the running put of this value that ends first. Other
-    /// values may be written and read just before.
+    /// Linearizes a put of `value` now, and adds the resulting search states. Of several running puts with this value,
+    /// it uses the one that ends first. Other values may be written and read just before it.
     fn place(&mut self, state: &[u64], value: usize) -> Result<(), TooMany> {
         let words = self.words;
         let size = 1 + 2 * words;
@@ -401,21 +401,21 @@ impl Search {
         Ok(())
     }
 
-    /// The slots of a value's running puts that can still be placed in the order, sorted by the time at which they
-    /// end.
+    /// The running puts of `value` that can still be linearized, sorted by end time. Each is given by its bit position
+    /// in `state`.
     fn open_puts(&self, state: &[u64], value: usize) -> impl Iterator<Item = usize> {
         let slots = self.values[value].puts.iter().map(|&(_, slot)| slot);
         slots.filter(|&slot| has(&state[1..], slot))
     }
 
-    /// Whether the value is returned by a running get that has no position in the order yet.
+    /// Whether a running get returns this value and has not been linearized yet.
     fn is_awaited(&self, state: &[u64], value: usize) -> bool {
         let gets = &self.values[value].gets;
         gets.iter().any(|&slot| !has(&state[1..], slot))
     }
 
-    /// Whether the value can still be written, by a later put or by a running one. The first `used` of the running puts
-    /// that can still write it do not count.
+    /// Whether a put is left that can write `value`: a future one, or a running one. The caller has already used up
+    /// `used` of the running ones.
     fn can_be_written_again(&self, state: &[u64], value: usize, used: usize) -> bool {
         self.values[value].puts_to_come > 0 || self.open_puts(state, value).nth(used).is_some()
     }

@@ -12,7 +12,7 @@ pub const TRUE_RATE_PPB: u64 = 1_000_000_000;
 pub struct Clock {
     /// The time that the clock shows when the run begins.
     pub start: Duration,
-    /// The clock's rate, in parts per billion of the run's time.
+    /// The clock's speed: the nanoseconds that it advances in each second of simulated time.
     pub rate_ppb: u64,
 }
 
@@ -22,7 +22,7 @@ impl Clock {
         Time::from_epoch(self.start + shown_after(now, self.rate_ppb))
     }
 
-    /// The time since the beginning of the run at which the clock shows `time`.
+    /// Converts a reading of this clock to the simulated time since the start of the run. The inverse of `shows`.
     pub fn reached(&self, time: Time) -> Duration {
         let shown = time.since_epoch().saturating_sub(self.start);
         passed_until(shown, self.rate_ppb)
@@ -46,7 +46,7 @@ impl TimeOfDay {
     }
 }
 
-/// The time by which a clock advances while `passed` passes.
+/// Converts a true duration to the duration that a clock with this rate measures.
 fn shown_after(passed: Duration, rate_ppb: u64) -> Duration {
     if rate_ppb == TRUE_RATE_PPB {
         return passed;
@@ -55,7 +55,7 @@ fn shown_after(passed: Duration, rate_ppb: u64) -> Duration {
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
-/// The time that passes while a clock advances by `shown`.
+/// Converts a duration measured by a clock with this rate to the true duration.
 fn passed_until(shown: Duration, rate_ppb: u64) -> Duration {
     if rate_ppb == TRUE_RATE_PPB {
         return shown;

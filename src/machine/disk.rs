@@ -30,18 +30,18 @@ const SYNC: Millis = 0.1..=1.0;
 const SLOW_SYNC: Millis = 5.0..=60.0;
 /// The duration of a stuck sync, in milliseconds.
 const STUCK_SYNC: Millis = 1_000.0..=4_000.0;
-/// The delay, in milliseconds, until a replica is restarted after a disk fault has ended it. A supervisor would do the
-/// same.
+/// The delay before a replica is restarted after a fatal disk fault, in milliseconds. It simulates a process
+/// supervisor.
 const STARTS_AGAIN: Millis = 100.0..=500.0;
 /// The range of segment lengths, in bytes. They are short, so that many segments are created and removed.
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 2_000..=60_000;
-/// The length of the committed entries that stay in the log when a replica starts, in bytes. It is small, so that most
-/// committed entries are applied to the store instead.
+/// At startup, a replica keeps at most this many bytes of committed entries in its log, and applies the older ones to
+/// its store. The value is small, so that most entries are applied.
 const LOG_BYTES: usize = 500;
 /// The probability that a start is interrupted by another crash.
 const INTERRUPTED: f64 = 0.1;
 
-/// The shares of syncs and starts that go wrong.
+/// The probabilities of simulated disk faults, per sync or per replica start.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct DiskFaults {
     /// The share of syncs that take 5 to 60 ms.
@@ -52,20 +52,20 @@ pub struct DiskFaults {
     pub fail: f64,
     /// The share of syncs that find the disk full. The replica then ends.
     pub full: f64,
-    /// The share of starts that read a flipped bit. The replica then does not start.
+    /// The probability that a replica reads a flipped bit at startup. It then fails to start.
     pub flip: f64,
 }
 
 /// A piece of work for the disk.
 #[derive(Clone, Debug)]
 pub enum Work<C> {
-    /// A write of the replica, with the additional data to store with it.
+    /// Changes to the replica's Raft state, and opaque bytes that the caller stores with them.
     Write(Write<C>, Vec<u8>),
     /// A snapshot to be written in addition to the log.
     Copy(Snapshot),
-    /// Values to store besides the replica's state, by the numbers under which they are stored.
+    /// Extra values to store alongside the replica's state, each under a numeric key.
     Keep(BTreeMap<u8, Vec<u8>>),
-    /// A new format version to which the directory is raised.
+    /// An upgrade of the data directory to this format version.
     Raise(u32),
 }
 
@@ -161,7 +161,7 @@ impl<C: Recorded> Disk<C> {
         self.sync_ms = SYNC;
     }
 
-    /// Sets the shares of faults from now on.
+    /// Sets the probabilities of disk faults from now on.
     pub fn set_faults(&mut self, faults: DiskFaults) {
         self.faults = faults;
     }
@@ -172,8 +172,8 @@ impl<C: Recorded> Disk<C> {
         self.sync_ms = ms * 0.8..=ms * 1.2;
     }
 
-    /// Accepts work from the replica: a write with the additional data to store with it, and a snapshot unless another
-    /// one is still being written.
+    /// Queues the replica's `write`, which consists of Raft state and the caller's opaque bytes. Also queues the result
+    /// of `snapshot`, unless another snapshot is still being written.
     pub fn take(
         &mut self,
         now: Duration,
@@ -191,7 +191,7 @@ impl<C: Recorded> Disk<C> {
         self.sync(now, rng);
     }
 
-    /// Raises the format version of the directory before any work that is accepted later.
+    /// Queues an upgrade of the directory's format version. It takes effect before any work that is queued later.
     pub fn raise_format(&mut self, format: u32) {
         if format > self.format {
             self.format = format;
@@ -199,8 +199,8 @@ impl<C: Recorded> Disk<C> {
         }
     }
 
-    /// Accepts values to store besides the replica's state. Each one replaces the previous value that has the same
-    /// number.
+    /// Queues extra values to store alongside the replica's state. Each replaces the previous value under its numeric
+    /// key.
     pub fn keep(&mut self, now: Duration, values: BTreeMap<u8, Vec<u8>>, rng: &mut impl Rng) {
         self.waiting.push(Work::Keep(values));
         self.sync(now, rng);
@@ -331,7 +331,7 @@ impl<C: Recorded> Disk<C> {
         self.leave(rng);
     }
 
-    /// Ends the replica's use of the disk. Chance decides whether the machine continues to run or loses power.
+    /// Closes the replica's directory, and randomly simulates either a process exit or a power loss.
     fn leave(&mut self, rng: &mut impl Rng) {
         self.directory = None;
         match rng.random() {

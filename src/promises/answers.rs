@@ -1,4 +1,5 @@
-//! Checks of the answers to clients: they must be true, and no attempt may be answered twice without a reason.
+//! Checks the answers to clients. Each must be true, and no *attempt* (one transmission of a request) may be answered
+//! twice without a reason.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -8,7 +9,7 @@ use crate::consensus::Index;
 use crate::id::Id;
 use crate::kv::{Answer, Outcome};
 
-/// The facts about one attempt of a client to get an answer.
+/// What is known about one transmission of a client's request. Each retry is a new attempt.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 struct Attempt {
     /// The replicas that have answered the attempt, one bit for each.

@@ -57,8 +57,8 @@ struct Before {
 pub struct Promises {
     raft: Raft<Command>,
     answers: Answers,
-    /// The highest index that each replica has ever applied, restarts included. The replica has answered all puts up
-    /// to there that it had to answer.
+    /// The highest index that each replica has ever applied, across restarts. Up to this index, the replica owes no
+    /// client an answer to a put.
     answered: Vec<Index>,
 }
 
@@ -149,8 +149,7 @@ impl Promises {
         Ok(())
     }
 
-    /// Processes the entries after the index `before` that have now been committed. `id` is the first replica that has
-    /// committed them.
+    /// Processes the newly committed entries, which follow index `before`. Replica `id` was the first to commit them.
     fn follow_commits(&mut self, id: Id, before: Index) -> Checked {
         for index in (before.next().0..=self.committed().0).map(Index) {
             let entry = self.raft.committed_entry(index);

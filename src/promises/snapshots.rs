@@ -31,8 +31,8 @@ impl Promises {
         self.check_unanswered(view)
     }
 
-    /// Checks that no replica skips a put that it has to answer. It would never answer the put, while other replicas
-    /// would assume that it has.
+    /// Checks that an installed snapshot covers no put whose client this replica still has to answer. The replica would
+    /// skip the put and never answer, while the others would assume that it has.
     fn check_unanswered(&self, view: &View<'_>) -> Checked {
         let (id, base) = (view.id(), view.log().base().index);
         let answered = self.answered[usize::from(id.0)];

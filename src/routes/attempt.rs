@@ -1,5 +1,6 @@
-//! The leader's current attempt to replicate. It lasts while entries that were sent lack a quorum, or while the
-//! follower that has to answer puts has not reported that it has applied them (`Routes::set_awaited`).
+//! The leader's retry state for replication. An *attempt* lasts until a quorum has acknowledged the entries that were
+//! sent. If a follower is assigned to answer their clients (`Routes::set_awaited`), the attempt also lasts until that
+//! follower reports them as applied.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -37,7 +38,7 @@ pub(crate) enum Next {
     Again,
     /// Send a copy to one more follower, without waiting for a response, and then decide again.
     Copy,
-    /// Wait. The longer the entries wait, the more another message is worth.
+    /// Send nothing yet. A retry may become worth its cost once the entries have waited longer.
     Wait,
 }
 
@@ -112,8 +113,8 @@ impl Attempt {
         } = self;
         measure.age(*sent_at, patience).hash(hasher);
         (measure.until(*retry_at), delay, failures, copies).hash(hasher);
-        // With a `message_price` of 0, the waiting time does not matter. With 0 `remembered_attempts`, earlier failures
-        // do not matter.
+        // Hash only what affects retries. The time waited is irrelevant if `message_price` is 0, and earlier failures
+        // are irrelevant if `remembered_attempts` is 0.
         let is_dear = !options.message_price.is_zero();
         let waited = is_dear.then(|| measure.age(*began, Duration::MAX));
         let has_failed = *has_failed && options.remembered_attempts > 0;

@@ -9,14 +9,14 @@ use crate::id::Id;
 /// A sort key for followers: the lowest value is the follower most likely to respond.
 type Rank = (bool, bool, Reverse<Time>, Time);
 
-/// Whether a follower seems to have failed: lost messages are a less likely explanation for its silence.
+/// Whether a follower seems to have failed: it has been silent for longer than message loss is likely to explain.
 pub(super) fn seems_gone(progress: &Progress, delivery: Delivery) -> bool {
     progress.missing || delivery.is_death(progress.unanswered)
 }
 
-/// A route through the `count` followers that are most likely to respond. If `end` is given, the route ends at that
-/// follower. Followers that seem to be alive come first, beginning with the one that has been sent nothing for the
-/// longest time. So every follower is contacted every few entries. The others are ordered by their last message.
+/// Chooses a route: a chain of `count` followers that forward an append to each other. If `end` is given, the route
+/// ends there. Followers that seem to be alive are preferred, the least recently contacted first, so that each is
+/// contacted every few entries. The rest are ranked by how recently they were heard from.
 pub(super) fn route<'a>(
     followers: impl Iterator<Item = (Id, &'a Progress)>,
     count: usize,
@@ -40,7 +40,7 @@ fn rank(progress: &Progress, now: Time, delivery: Delivery) -> Rank {
     let trusted = has_acknowledged(progress) && !gone;
     // All followers that seem to be alive rank equally here. The others are ordered by their last message.
     let heard_at = if trusted { now } else { progress.heard_at };
-    // If entries go along several routes in the same step, each route should lead through other followers.
+    // Prefer followers that were not yet contacted in this step, so that simultaneous appends reach different ones.
     let is_served = progress.sent_at == now;
     (gone, is_served, Reverse(heard_at), progress.sent_at)
 }
@@ -62,8 +62,8 @@ pub(super) fn next_in_turn<'a>(
     order.min().map(|(.., id)| id)
 }
 
-/// The followers that lack entries up to `last` and seem to be alive. If these and the up-to-date followers together
-/// are fewer than `count`, all followers that lack entries.
+/// The followers to which entries up to `last` should be sent because they lack them. Followers that seem to have
+/// failed are left out, unless they are needed for `count` followers to hold the entries.
 pub(super) fn lacking<'a>(
     followers: impl Iterator<Item = (Id, &'a Progress)> + Clone,
     last: Index,

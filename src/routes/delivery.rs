@@ -8,9 +8,9 @@
 /// the probability that message loss alone explains its silence falls below this value.
 pub(crate) const DEATH: f64 = 0.003;
 
-/// The probability below which lost messages are ruled out as the cause of a missing response. It is very low, because
-/// a wrong conclusion may cost a duplicate answer to a client, and because another replica on the same route may be
-/// the cause.
+/// Message loss is ruled out as the cause of a follower's silence once its probability falls below this threshold. The
+/// threshold is very low for two reasons: a wrong conclusion may give a client a duplicate answer, and the fault may
+/// lie with another follower that should have forwarded the messages.
 const NO_CHANCE: f64 = 1e-5;
 
 /// The fraction of entries whose first transmission succeeds. It is the plain average of the first attempts, and then
@@ -55,17 +55,16 @@ impl Delivery {
         (f64::from(self.rate) / f64::from(ALWAYS)).clamp(0.1, 0.985)
     }
 
-    /// Whether so many attempts have failed that a single missing response may well be due to a lost message. The
-    /// initial guess is not counted.
+    /// Whether the observed loss rate is so high that a single missing response may well be a lost message. The rate
+    /// that was assumed before the first observation is left out.
     pub(crate) fn loses_much(self) -> bool {
         let seen = f64::from(self.attempts - 1);
         let succeeded = f64::from(self.rate) * f64::from(self.attempts) - f64::from(GUESS);
         succeeded < 0.97 * f64::from(ALWAYS) * seen
     }
 
-    /// The probability that this many attempts in a row fail only because messages are lost. The same estimate is used
-    /// for a follower that has not responded to this many appends, because most appends pass through several followers,
-    /// as an attempt does.
+    /// The probability that this many replication attempts in a row fail through message loss alone. It also serves for
+    /// a single follower's unanswered appends, because most appends likewise pass through several followers.
     pub(crate) fn chance_of_silence(self, attempts: u32) -> f64 {
         power(1.0 - self.success(), attempts)
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use crate::consensus::Time;
 
-/// The smoothed interval between new entries. The append of the next entry also carries earlier entries that were lost.
+/// A moving average of the interval between new entries. It predicts when lost entries will be resent for free, because
+/// the next entry's append carries them too.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gaps {
     smoothed: Option<Duration>,

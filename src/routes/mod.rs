@@ -46,7 +46,7 @@ pub struct Routes {
     term: Option<Term>,
     /// The last index that a quorum holds, according to the followers' acknowledgements.
     held: Index,
-    /// The last time at which a quorum held more entries than before; initially the start of the term.
+    /// The time at which a quorum last acknowledged new entries; initially the start of the term.
     progress_at: Time,
     /// The last entry that has been sent to enough followers for a quorum.
     dispatched: Index,
@@ -54,18 +54,18 @@ pub struct Routes {
     is_announced: bool,
     attempt: Option<Attempt>,
     delivery: Delivery,
-    /// The last append that was regarded as lost: the time at which it was sent, and the estimate of losses before it
-    /// was counted. If its response arrives late, that estimate is restored.
+    /// The send time of the last append that was presumed lost, and the loss estimate from before that presumption. If
+    /// the response arrives after all, this estimate is restored.
     taken_for_lost: Option<(Time, Delivery)>,
     gaps: Gaps,
-    /// The follower that has to answer puts, and the first index that it has not yet reported as applied.
+    /// The follower assigned to answer the clients of pending puts, and the first index that it has yet to report as
+    /// applied.
     awaited: Option<(Id, Index)>,
     /// The number of reads that wait for a lease or a commit.
     reads: usize,
-    /// The last follower on the route planned for entries that have not been sent yet.
+    /// The follower chosen to be last in the forwarding chain (route) of the next append; `None` if none is chosen yet.
     next_end: Option<Id>,
-    /// The followers that owe a response, each with the time since which it is due, and whether many messages were
-    /// being lost at that time.
+    /// The followers whose response is outstanding, as `(follower, since when, whether the network was lossy then)`.
     silent: Vec<(Id, Time, bool)>,
 }
 
@@ -91,7 +91,8 @@ enum Way {
     Route,
     /// Send the entries directly to every follower that lacks them.
     Everybody,
-    /// Ask the follower that has to answer puts how far it has applied the log. A quorum already holds all entries.
+    /// Ask this follower for its applied index, to learn whether it has answered the clients assigned to it. A quorum
+    /// already holds all entries.
     Ask(Id),
 }
 
@@ -107,7 +108,7 @@ impl Routes {
         }
         let remembered = match options.plan {
             Plan::Route => options.remembered_attempts,
-            // Without routes, the leader does not estimate how many messages are lost.
+            // If entries go directly to every follower, the leader does not estimate message loss.
             Plan::Star => 0,
         };
         Routes {
@@ -145,7 +146,8 @@ impl Routes {
         }
     }
 
-    /// Handles a message that consensus has accepted. `sent_at` is the result of [`responds_to`].
+    /// Updates the retry state after a follower's response to an append, which consensus has already accepted.
+    /// `sent_at` is the time at which that append was sent; see [`responds_to`].
     pub fn on_response<C: Command>(&mut self, consensus: &Consensus<C>, sent_at: Time) {
         self.follow(consensus);
         if self.term.is_none() || self.options.plan == Plan::Star {
@@ -176,10 +178,12 @@ impl Routes {
         }
     }
 
-    /// Tells the leader's routes what the store is waiting for. `awaited` is the follower that has to answer puts, and
-    /// the first index that it has not yet reported as applied. `reads` is the number of reads that wait for a lease
-    /// or a commit. Routes end at the awaited follower, and the leader keeps asking it for its report until it seems
-    /// to have failed.
+    /// Records what the leader's store is waiting for. `reads` is the number of reads that wait for a lease or a
+    /// commit.
+    ///
+    /// `awaited` is the follower assigned to answer the clients of pending puts, with the first index that it has yet
+    /// to report as applied. Appends are forwarded so that they reach this follower last. The leader keeps asking it
+    /// for its report, unless it seems to have failed.
     pub fn set_awaited<C: Command>(
         &mut self,
         consensus: &Consensus<C>,
@@ -197,8 +201,8 @@ impl Routes {
         (self.awaited, self.reads) = (awaited, reads);
     }
 
-    /// The last replica on the route of the next entry, which will be the first to commit that entry. It is the leader
-    /// itself if entries are sent to every follower.
+    /// The last replica in the chain that will forward the next entry. It is the first to know that a quorum holds the
+    /// entry, so it commits first. If entries go directly to every follower, this is the leader itself.
     pub fn end_of_next_route<C: Command>(&mut self, consensus: &Consensus<C>) -> Id {
         let own = consensus.members().own();
         if self.options.plan == Plan::Star {
@@ -230,9 +234,9 @@ impl Routes {
         self.attempt.map(|attempt| attempt.retry_at)
     }
 
-    /// The time from which the leader doubts that it can reach a quorum; `None` if it has no reason to. When the
-    /// leader first seems to be cut off, it makes one more attempt with all followers. Only if that fails, too, does
-    /// the leader doubt, because an unfounded doubt may cause an election.
+    /// The time from which the leader suspects that it has lost its quorum; `None` if there is no sign of that. A false
+    /// alarm may cause an election. So a leader that seems to be cut off first retries with all followers, and the
+    /// suspicion begins only if that fails too.
     pub fn doubts_from<C: Command>(&self, consensus: &Consensus<C>) -> Option<Time> {
         if self.options.plan == Plan::Star {
             return consensus.doubts_from();
@@ -246,7 +250,7 @@ impl Routes {
         Some(late.max(self.stalled_since(consensus)? + quorum_doubt))
     }
 
-    /// Whether this replica leads and doubts that it can reach a quorum.
+    /// Whether this replica leads and suspects that it has lost its quorum.
     pub fn doubts_quorum<C: Command>(&self, consensus: &Consensus<C>) -> bool {
         let from = self.doubts_from(consensus);
         from.is_some_and(|from| consensus.now() >= from)
@@ -270,7 +274,7 @@ impl Routes {
         self.silent.iter().find(is_it).is_some_and(|it| it.2)
     }
 
-    /// Records for each response that has just become due whether many messages are being lost.
+    /// For each follower whose response the leader has just begun to await, records whether the network is lossy now.
     fn note_silence<C: Command>(&mut self, consensus: &Consensus<C>) {
         let Some(replicator) = consensus.replicator() else {
             return;
@@ -296,8 +300,8 @@ impl Routes {
         self.attempt.as_ref().is_some_and(is_death)
     }
 
-    /// The follower at which a route should end: the answerer of the pending puts, as long as `is_worth_asking` holds
-    /// for it.
+    /// The follower that should be last in an append's forwarding chain: the one assigned to answer the clients of
+    /// pending puts. `None` if there is no such follower, or if it seems to have failed (`is_worth_asking`).
     fn route_end<C: Command>(&self, consensus: &Consensus<C>) -> Option<Id> {
         let (awaited, _) = self.awaited?;
         let progress = consensus.replicator()?.find(awaited)?;
@@ -305,10 +309,9 @@ impl Routes {
         (can_hold && self.is_worth_asking(awaited, progress)).then_some(awaited)
     }
 
-    /// Whether to keep asking a follower how far it has applied the log. If many messages are being lost, the leader
-    /// asks only until the follower seems to have failed. Otherwise it asks until lost messages cannot explain the
-    /// silence, which takes at most one more message. From then on, another replica may answer puts in the follower's
-    /// place.
+    /// Whether to keep asking a silent follower for its applied index. On a lossy network, the leader stops once the
+    /// follower has probably failed. Otherwise it stops once message loss is ruled out, which takes at most one more
+    /// message. After that, another replica may answer the clients that were assigned to the follower.
     fn is_worth_asking(&self, id: Id, progress: &Progress) -> bool {
         match progress.missing || self.was_lossy(id, progress) {
             true => !choice::seems_gone(progress, self.delivery),
@@ -316,7 +319,7 @@ impl Routes {
         }
     }
 
-    /// A route for the next append that ends at `end`, if that is given.
+    /// Chooses the chain of followers that will forward the next append. If `end` is given, the chain ends there.
     fn choose<C: Command>(&self, consensus: &Consensus<C>, end: Option<Id>) -> Vec<Id> {
         let Some(replicator) = consensus.replicator() else {
             return Vec::new();
@@ -372,8 +375,8 @@ impl Routes {
         }
     }
 
-    /// Sends the commit index to the follower that has to answer puts, without waiting for new entries, if that
-    /// follower cannot know yet that these puts are committed.
+    /// Sends the commit index at once to the follower assigned to answer the clients of pending puts. This is needed if
+    /// the puts are committed but that follower cannot know it yet.
     fn tell_awaited<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let commit = consensus.log().commit();
         let Some((awaited, _)) = self.awaited.filter(|(_, from)| *from <= commit) else {
@@ -454,14 +457,16 @@ impl Routes {
         replicator.is_some_and(|it| it.followers().any(|(_, progress)| is_unserved(progress)))
     }
 
-    /// Decides whether to send entries again once a response is late. That may be useful if entries lack a quorum, or
-    /// if the follower that has to answer puts has not reported them as applied. Everything is sent again if the
-    /// waiting time that this is expected to save is worth the messages. Otherwise single copies are sent if these are
-    /// worth it, and the next decision is made later.
+    /// Decides whether to resend entries once a response is late. The leader may be waiting for a quorum, or for a
+    /// follower's report that it has applied the entries and answered their clients.
+    ///
+    /// Everything is resent if the expected time saving is worth the messages. Otherwise the leader may send backup
+    /// copies to single followers, if these are worth their cost, and decides again later.
     fn retry<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let lacks_quorum = consensus.held_by_quorum() < consensus.log().last_index();
-        // Before anything can be committed, the follower that has to answer puts has nothing to report. `route_end` is
-        // `None` once that follower seems to have failed; from then on only heartbeats ask it.
+        // The leader may be waiting for a follower to report puts as applied. Asking for that report is pointless while
+        // nothing can be committed. Once the follower seems to have failed, `route_end` is `None` and only heartbeats
+        // ask it.
         let awaited = self.route_end(consensus);
         let may_commit = |now| {
             let replicator = consensus.replicator();
@@ -507,8 +512,8 @@ impl Routes {
         self.attempt = Some(attempt);
     }
 
-    /// Whether the follower that has to answer puts has been silent since before `time`, and few messages were being
-    /// lost when its silence began. It has probably failed, so its missing responses say nothing about the network.
+    /// Whether the follower in `awaited` fell silent before `time`, while the network was losing few messages. If so,
+    /// it has probably failed, and its missing responses say nothing about message loss.
     fn is_old_silence<C: Command>(&self, consensus: &Consensus<C>, time: Time) -> bool {
         let silence = self.awaited.and_then(|(id, _)| self.silence(consensus, id));
         silence.is_some_and(|it| !it.may_have_heard && it.since.is_some_and(|since| since < time))
@@ -524,7 +529,8 @@ impl Routes {
             route,
             failures: attempt.failures,
             copies: attempt.copies,
-            // Count at least one entry: even if all are committed, the leader still awaits the answerer's report.
+            // Count at least one entry. Even if all are committed, the leader still waits for a follower to report them
+            // as applied.
             entries: u32::try_from(uncommitted).unwrap_or(u32::MAX).max(1),
             reads: u32::try_from(self.reads).unwrap_or(u32::MAX),
             gap: self.gaps.expected(),
@@ -592,7 +598,8 @@ impl Routes {
         lossy.for_each(|it| it.hash(hasher));
         (term, measure.age(*progress_at, doubt), dispatched).hash(hasher);
         (is_announced, delivery, awaited, reads, next_end).hash(hasher);
-        // With a `message_price` of 0, the expected time of the next entry does not matter.
+        // If `message_price` is 0, a retry never waits for the next entry, so the intervals between entries need no
+        // hashing.
         if !options.message_price.is_zero() {
             let last = gaps.last().map(|at| measure.age(at, Duration::MAX));
             (last, gaps.expected()).hash(hasher);
@@ -601,8 +608,8 @@ impl Routes {
         if let Some(attempt) = attempt {
             attempt.fingerprint(measure, consensus.patience(), options, hasher);
         }
-        // Routes depend on the order in which followers were last sent something and last heard from, however long
-        // ago that was.
+        // The choice of followers for an append depends on which were contacted and heard from most recently. So hash
+        // both orders, however old the timestamps are.
         let followers = replicator.followers();
         hash_order(followers.clone().map(|(_, it)| it.sent_at).zip(0..), hasher);
         hash_order(followers.map(|(_, it)| it.heard_at).zip(0..), hasher);

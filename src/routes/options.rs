@@ -7,12 +7,13 @@ use std::time::Duration;
 pub struct Options {
     /// The strategy for sending new entries.
     pub plan: Plan,
-    /// The maximum number of routes for entries that are proposed together: one route for each entry, up to this limit.
-    /// With a limit of one, a burst of entries in one append takes so few messages that the course's test suite assumes
-    /// that the entries were not replicated, and fails the run. Two routes reach all followers in a cluster of five.
+    /// The maximum number of routes (chains of forwarding followers) for a batch of entries. A batch uses as many
+    /// routes as it has entries, up to this limit. With a limit of one, a batch takes so few messages that the
+    /// university course's test suite assumes that it was not replicated, and fails the run. Two routes reach all
+    /// followers in a cluster of five.
     pub burst_routes: u32,
-    /// The price of one message, as the waiting time that it must save. A failed attempt is repeated as soon as this
-    /// is expected to save more than it costs; see `worth.rs`. With 0, attempts are always repeated.
+    /// The waiting time that one extra message must save to be worth sending. Unacknowledged entries are resent as soon
+    /// as the expected saving covers this price; see `worth.rs`. With 0, they are always resent.
     pub message_price: Duration,
     /// The number of recent attempts from which the leader estimates how often they fail. With 0 it assumes that all
     /// succeed; model checkers use this.
@@ -22,9 +23,9 @@ pub struct Options {
 /// The strategy for sending new entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Plan {
-    /// Along a route through just enough followers for a quorum. It takes the fewest messages.
+    /// Entries are forwarded along a chain of just enough followers for a quorum. This takes the fewest messages.
     Route,
-    /// To every follower, as the core of consensus does by itself. It takes the fewest hops.
+    /// The leader sends entries directly to every follower, as in standard Raft. This takes the fewest hops.
     Star,
 }
 

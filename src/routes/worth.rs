@@ -26,7 +26,7 @@ const SINGLE_COPY_COST: f64 = 18.0;
 /// if the leader fails, the read never gets an answer.
 const READ: f64 = 1.0 + SINGLE_COPY_COST;
 
-/// The facts about an unacknowledged attempt on which the decision is based.
+/// The inputs for deciding whether to resend entries that have not been acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Unanswered {
     /// The estimate of how often attempts are acknowledged.
@@ -94,7 +94,7 @@ impl Unanswered {
         }
     }
 
-    /// The cost and benefit of sending directly to this many followers, each on a route of its own.
+    /// The cost and benefit of sending a separate append directly to each of this many followers.
     pub(crate) fn directly(&self, followers: usize) -> Offer {
         let arrival = self.arrival;
         Offer {
@@ -114,7 +114,8 @@ impl Unanswered {
         }
     }
 
-    /// The minimum expected waiting time for which `offer` is worth its messages, each of which costs `price`.
+    /// The break-even point of the transmission `offer`: it is worth sending if requests would otherwise wait at least
+    /// this long. `price` is the waiting time that each message must save.
     pub(crate) fn pays_from(&self, offer: Offer, price: Duration) -> Duration {
         let saves =
             f64::from(self.entries) * offer.for_entry + f64::from(self.reads) * offer.for_read;
@@ -163,7 +164,8 @@ mod tests {
     fn chances_are_those_of_a_route_of_three_hops() {
         let silence = silence(15);
         let [unserved, alone] = [silence.chance_unserved(), silence.chance_alone()];
-        // An attempt fails with probability 0.386: 0.2775 before the last follower, of which 0.15 at the first hop.
+        // Each of the three hops loses 15 % of the messages. So the probability of a loss is 0.15 on the first hop,
+        // 0.2775 within the first two (before the last follower), and 0.386 within all three.
         assert!((unserved - 0.2775 / 0.386).abs() < 0.02, "{unserved}");
         assert!((alone - 0.15 / 0.386).abs() < 0.02, "{alone}");
     }

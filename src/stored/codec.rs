@@ -32,7 +32,8 @@ pub trait Recorded: Command {
 #[derive(Debug, Serialize, Deserialize)]
 struct Others {
     is_newcomer: bool,
-    /// ID and last known incarnation of each peer.
+    /// The ID and last known incarnation of each peer. An incarnation is a number that changes when a replica restarts
+    /// without its state.
     known: Vec<(u16, u32)>,
 }
 
@@ -210,7 +211,8 @@ mod tests {
     use super::*;
     use crate::kv;
 
-    /// Voter 1 at "a:1", learner 3 at "b:1" with the ticket 9, the removed member 2, and a lease of one second.
+    /// An encoded configuration: voter 1 at "a:1", learner 3 at "b:1" whose join request had the random number 9, the
+    /// removed member 2, and a lease of one second.
     const ENTRY: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\0\x02\x01\x03a:1\x01\0\x03\x03b:1\0\x01\x09\x01\x02\x01\0";
 
     #[test]

@@ -8,11 +8,12 @@ use crate::consensus::{HardState, Write};
 use crate::disk::writer::Pieces;
 use crate::disk::{About, Batch, HardState as StoredState, Job};
 
-/// The key (see `Batch::keep`) for the peers' incarnations and the `is_newcomer` flag.
+/// The key (see `Batch::keep`) for the extra hard state that detects replicas which have lost their data: the peers'
+/// incarnation numbers and the `is_newcomer` flag.
 pub(super) const OTHERS: u8 = 1;
 /// The key (see `Batch::keep`) for the data that the caller attaches to each write, such as the commit index.
 pub(super) const BESIDE: u8 = 2;
-/// The lowest number under which the caller can [`keep`] a value.
+/// The lowest numeric key that callers may pass to [`keep`]. Lower keys are reserved.
 pub const FIRST_KEPT: u8 = 3;
 
 /// The maximum length of a batch, in bytes. A longer write is split into several batches, of which the last ones may be
@@ -20,11 +21,11 @@ pub const FIRST_KEPT: u8 = 3;
 const MAX_BATCH_BYTES: usize = 4 << 20;
 /// Initial capacity for an encoded entry.
 const USUAL_BYTES: usize = 256;
-/// The approximate length of a snapshot's piece, in bytes. Only a piece with a single long item is longer.
+/// Snapshots are written in pieces of about this many bytes. A piece is longer only if it holds a single large item.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// The jobs for a write and the caller's data that is stored with it (`beside`). The last job is always a batch: once
-/// it is durable, the whole write is.
+/// Translates a write into disk jobs. `beside` is opaque data that the caller stores with the write. The last job is
+/// always a batch; once it is durable, the whole write is.
 pub fn jobs<C: Recorded>(write: &Write<C>, beside: &[u8]) -> Vec<Job> {
     let Write {
         number: _,
@@ -57,7 +58,8 @@ pub fn jobs<C: Recorded>(write: &Write<C>, beside: &[u8]) -> Vec<Job> {
     jobs
 }
 
-/// The job that stores a value besides the state of consensus. It replaces the previous value with the same number.
+/// Creates a job that stores an extra value under the key `number`, alongside the Raft state. It replaces the key's
+/// previous value.
 ///
 /// # Panics
 ///

@@ -21,8 +21,8 @@ use crate::disk::{
 };
 use crate::id::Id;
 
-/// The length in bytes of the committed entries that stay in the log. If all members restart, a member that lacks only
-/// these entries can still get them from another one's log, without a snapshot.
+/// At startup, up to this many bytes of the latest committed entries stay in the log. So after all members restart, one
+/// that lags slightly can catch up from another's log, without a snapshot.
 pub const LOG_BYTES: usize = 16 << 20;
 
 /// The recovered contents of a directory.
@@ -30,7 +30,7 @@ pub const LOG_BYTES: usize = 16 << 20;
 pub struct Contents<C, S> {
     /// The replica's state; `None` if no state of consensus was stored yet.
     pub memory: Option<Memory<C, S>>,
-    /// The latest values that were stored with [`keep`](super::jobs::keep), by their numbers.
+    /// The latest value that [`keep`](super::jobs::keep) stored under each numeric key.
     pub kept: BTreeMap<u8, Vec<u8>>,
     /// The unfinished end of the log that was cut off after a crash.
     pub torn: Option<TornTail>,
@@ -52,12 +52,13 @@ pub struct Memory<C, S> {
 
 /// A store that can be rebuilt from a directory.
 pub trait Rebuilt<C>: Restorable {
-    /// Whether `items` ends with a complete item. Called only for pieces of at least [`CUT_PIECE_BYTES`], because older
-    /// programs may have split an item there.
+    /// Whether this piece of a snapshot ends on an item boundary. Earlier releases cut pieces at [`CUT_PIECE_BYTES`],
+    /// even within an item, so this is called only for pieces at least that long.
     fn are_whole(items: &[u8]) -> bool;
 
-    /// The index through which entries are known to be committed, read from the caller's data that was stored with
-    /// them. `None` if all entries must stay in the log, because they change more than the store.
+    /// Decodes the commit index from `beside`, the caller's data that is stored with each write. Recovery may apply
+    /// entries up to this index directly to the store. `None` if it must leave all entries in the log, because applying
+    /// them has effects outside the store.
     ///
     /// # Errors
     ///
@@ -77,7 +78,7 @@ pub struct Starting<S> {
     pub members: Members,
     /// An empty store.
     pub store: S,
-    /// The length in bytes of the committed entries that stay in the log, by default [`LOG_BYTES`].
+    /// How many bytes of the latest committed entries stay in the log after recovery; by default [`LOG_BYTES`].
     pub log_bytes: usize,
 }
 
@@ -152,11 +153,11 @@ pub fn whose(id: Id, peers: &[Id]) -> DirectoryOwner {
 /// The state of an unfinished recovery.
 struct Reading<C, S> {
     starting: Starting<S>,
-    /// The first part of an item that an older program has split.
+    /// The start of a snapshot item that continues in the next piece. Only earlier releases split items in this way.
     begun: Vec<u8>,
     /// The last entry that was applied to the store.
     applied: LogId,
-    /// The first entry of each of the latest terms, through the last applied entry.
+    /// The first applied entry of each term, for at most the last `MAX_SPANS` terms.
     firsts: Vec<LogId>,
     /// The configuration in force at the last applied entry.
     configuration: Option<Configuration>,
@@ -201,8 +202,8 @@ impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
                 let gone = self.entries.drain(self.entries.len().min(kept as usize)..);
                 self.held_bytes -= gone.map(|(_, bytes)| bytes).sum::<usize>();
             }
-            // Older programs stored no commit index here. In a cluster with a single member, everything that is stored
-            // is committed.
+            // Earlier releases stored no commit index here. In a cluster with a single member, everything that is
+            // stored is committed.
             Found::Kept(BESIDE, []) if self.starting.members.votes_alone() => {
                 self.commit = Some(Index(u64::MAX));
             }

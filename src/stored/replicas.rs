@@ -78,7 +78,7 @@ impl Recorded for Command {
 
 impl Rebuilt<Command> for Store {
     fn are_whole(_: &[u8]) -> bool {
-        // A put has less than 64 KiB, so it was never split.
+        // A put is smaller than 64 KiB, so no release has ever split one across two pieces of a snapshot.
         true
     }
 
@@ -99,8 +99,8 @@ pub fn jobs_of(write: &Write) -> Vec<Job> {
     jobs(&write.consensus, &codec::write_index(write.settled))
 }
 
-/// Passes a replica's new write to the writer, and its new snapshot unless another one is being written. Returns
-/// whether it has passed a snapshot.
+/// Hands the replica's pending changes to the disk writer. Also hands over its new snapshot, unless another one is
+/// still being written. Returns whether a snapshot was handed over.
 pub fn store(replica: &mut Replica, writer: &Writer) -> bool {
     if let Some(write) = replica.writes() {
         writer.submit(write.consensus.number, jobs_of(&write));

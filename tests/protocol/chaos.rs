@@ -24,8 +24,8 @@ use crate::machine::ask;
 
 const SEEDS: u64 = 25;
 const RUN: Duration = Duration::from_secs(20);
-/// The time without faults and requests at the end of a run. It is long enough for all answers: if the replica that has
-/// to answer a put is unreachable, a new leader waits for less than this time before it answers instead.
+/// The quiet period at the end of a run, without faults or new requests. It lets all answers arrive. In particular, it
+/// exceeds the time that a new leader waits before it answers the clients of an unreachable replica.
 const CALM: Duration = Duration::from_secs(20);
 const CLIENTS: u16 = 6;
 
@@ -36,8 +36,8 @@ fn promises_hold_whatever_happens() {
         answered.add(&play(seed, Plan::Route));
     }
     answered.is_plausible(SEEDS as usize);
-    // A second answer is allowed, but must be rare. Second answers come in bursts, so a few seeds may have three times
-    // as many as usual.
+    // Duplicate answers to clients are allowed, but must stay below 0.5 %. They come in bursts, so a small sample of
+    // seeds may show three times the usual rate.
     assert!(
         answered.duplicates * 200 < answered.ok,
         "too many second answers: {answered:?}"

@@ -37,7 +37,7 @@ impl Clock {
         Time::from_epoch(self.start + passed)
     }
 
-    /// The time at which the clock shows `time`, rounded up.
+    /// Converts a reading of this clock to the cluster's simulated time, rounded up.
     pub(crate) fn reached(&self, time: Time) -> Duration {
         let shown = time.since_epoch().saturating_sub(self.start).as_nanos() as i128;
         let rate = 1_000_000 + i128::from(self.fast_ppm);
@@ -144,7 +144,8 @@ impl<M: Machine> Cluster<M> {
         node.lives = life;
     }
 
-    /// Kills a machine. The first `parts` parts of its pending writes have reached its disk.
+    /// Kills a machine. Of its pending writes, only the first `parts` parts reach the disk. A part is a snapshot, a
+    /// truncation, one entry or the hard state.
     pub(crate) fn crash(&mut self, id: Id, parts: usize) {
         let node = self.node(id);
         node.alive = false;

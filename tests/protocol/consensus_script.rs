@@ -1,5 +1,4 @@
-//! Tests of consensus and routes without the key-value service. They run scripts, and the commands in the log are
-//! words.
+//! Scripted tests of consensus and replication, without the key-value service. The log's commands are plain words.
 
 use std::convert::Infallible;
 use std::time::Duration;

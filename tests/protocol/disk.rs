@@ -94,7 +94,8 @@ impl<C: Command> Disk<C> {
         }
     }
 
-    /// Stores the first `parts` parts of the pending writes, and drops the rest.
+    /// Simulates a crash: stores the first `parts` parts of the pending writes, and drops the rest. A part is a
+    /// snapshot, a truncation, one entry or the hard state.
     pub(crate) fn crash(&mut self, parts: usize) {
         let mut left = parts;
         for (write, _) in std::mem::take(&mut self.under_way) {

@@ -31,8 +31,8 @@ pub(crate) fn give_log<M: Subject>(
         };
         let payload = match previous.term < term {
             true => Payload::Noop,
-            // The replica that has to answer the client depends only on the entry's term, so the entry is the same in
-            // all logs.
+            // A put's entry names the replica that answers its client. Derive that replica from the term alone, so that
+            // the forged entry is identical in all logs.
             false => {
                 let named = members[(term.0 % members.len() as u64) as usize];
                 Payload::Command(M::command(&format!("x{at}"), at, named))
@@ -59,7 +59,7 @@ pub(crate) fn give_log<M: Subject>(
     story.cluster.node(id).clock.start += Duration::from_millis(2_200);
 }
 
-/// The leader of a term in a forged log. It is another replica than `id`.
+/// Picks a replica other than `id` to pose as the leader of `term` in a forged log.
 fn phantom(members: &[Id], id: Id, term: Term) -> Id {
     let others: Vec<Id> = members
         .iter()
@@ -69,7 +69,8 @@ fn phantom(members: &[Id], id: Id, term: Term) -> Id {
     others[term.0 as usize % others.len()]
 }
 
-/// The present incarnation of a replica, so that its forged messages are accepted.
+/// The replica's current incarnation: a number that changes when it restarts without its state. Forged messages must
+/// carry it to be accepted.
 fn incarnation<M: Subject>(story: &Story<M>, id: Id) -> Incarnation {
     match story.cluster.nodes.get(&id) {
         Some(node) => node.machine.consensus().incarnation(),

@@ -37,9 +37,9 @@ impl Subject for Replica {
         Letter { message, note }
     }
 
-    /// Creates a put with this name, which replica `named` has to answer. With the name `stranger`, a replica that is
-    /// no member has to answer the put. The name `take_over:FROM:BY:AFTER` creates a take-over instead: replica BY
-    /// answers the puts after index AFTER in place of replica FROM.
+    /// Creates a put called `name`, whose client is to be answered by replica `named`. Two names are special:
+    /// - `stranger` assigns the answer to a replica outside the cluster.
+    /// - `take_over:FROM:BY:AFTER` creates an entry that reassigns the puts after index AFTER from replica FROM to BY.
     fn command(name: &str, _: LogId, named: Id) -> kv::Command {
         let parts: Vec<u64> = name
             .split(':')

@@ -1,4 +1,4 @@
-//! The machines that a cluster can consist of: replicas, or consensus and routes without a service.
+//! The two kinds of node in a test cluster: whole replicas, and Raft nodes without the key-value service.
 
 use std::fmt::{Debug, Display};
 
@@ -21,8 +21,8 @@ pub(crate) trait Machine {
     type Options: Clone;
 
     fn new(id: Id, peers: &[Id], options: &Self::Options, seed: u64, now: Time) -> Self;
-    /// Restarts a machine with the content of its disk. The index in `stored` is the one through which the machine knew
-    /// that all puts had been answered.
+    /// Restarts a machine from the content of its disk. All puts up to the index in `stored` are known to have been
+    /// answered.
     fn restore(
         id: Id,
         peers: &[Id],
@@ -32,7 +32,8 @@ pub(crate) trait Machine {
         now: Time,
     ) -> Self;
     fn receive(&mut self, now: Time, from: Id, letter: Self::Letter);
-    /// The next write, with the index through which the machine knows that all puts have been answered.
+    /// The next write for the disk, and an index to store with it. All puts up to that index are known to have been
+    /// answered.
     fn writes(&mut self) -> Option<(Write<Self::Command>, Index)>;
     /// A new snapshot that must be stored.
     fn snapshot_to_store(&mut self) -> Option<Snapshot>;
@@ -41,8 +42,8 @@ pub(crate) trait Machine {
     fn advance(&mut self, now: Time) -> Outputs<Self>;
     fn deadline(&self) -> Time;
     fn consensus(&self) -> &Consensus<Self::Command>;
-    /// The time from which a leader doubts that it can reach a quorum; `None` if it has no reason to, or if the machine
-    /// does not lead.
+    /// The time from which a leader suspects that it has lost its quorum; `None` if there is no sign of that, or if the
+    /// machine does not lead.
     fn doubts_from(&self) -> Option<Time>;
     /// The name of a message's type.
     fn kind(letter: &Self::Letter) -> &'static str;
@@ -156,7 +157,7 @@ impl consensus::Command for Word {
     }
 }
 
-/// Consensus and routes, without a service.
+/// A node that only replicates a log: Raft and the routing of its appends, without the key-value service.
 pub(crate) struct Agreement {
     pub(crate) consensus: Consensus<Word>,
     pub(crate) routes: Routes,

@@ -71,11 +71,11 @@ pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// A machine that scripts can use.
 pub(crate) trait Subject: Machine {
-    /// The pinned options with a script's changes, which are separated by commas.
+    /// The fixed test options from `pinned.rs`, overridden by the comma-separated settings in `changes`.
     fn options(changes: &str) -> Result<Self::Options>;
 
-    /// Creates a message of the machine's type. `note` contains two indices: the one through which the sender has
-    /// applied the log, and the one through which it knows that all puts have been answered.
+    /// Wraps a Raft message in this machine's message type. `note` is the sender's applied index, followed by the index
+    /// up to which all puts are known to have been answered.
     fn letter(message: Message<Self::Command>, note: Option<(Index, Index)>) -> Self::Letter;
 
     /// Creates a command for a forged log entry. If it is a put, replica `named` has to answer it.
@@ -103,7 +103,7 @@ impl<M: Subject> Stage<M> {
             .ok_or_else(|| "start with `cluster N`".into())
     }
 
-    /// Runs a command if all kinds of scripts have it. Otherwise returns `false`.
+    /// Runs a command that is common to all kinds of scripts. Returns `false` for any other command.
     pub(crate) fn run(
         &mut self,
         command: &Command,

@@ -30,11 +30,11 @@ pub(crate) struct Story<M: Machine> {
 /// The losses of messages that a script has set.
 #[derive(Default)]
 struct Losses {
-    /// The number of the next messages that will be lost, by sender and receiver.
+    /// How many upcoming messages to drop on each link, keyed by sender and receiver.
     next: BTreeMap<(Id, Id), usize>,
     /// The interval at which messages are lost: 10 means every tenth message, 0 none.
     every: usize,
-    /// The number of messages since the last one that was lost at this interval.
+    /// The number of messages since `every` last caused one to be dropped.
     since: usize,
 }
 
@@ -52,14 +52,14 @@ impl Losses {
         is_turn
     }
 
-    /// Whether the text mentions each lost message.
+    /// Whether the script's output lists each lost message.
     fn are_told(&self) -> bool {
         self.every == 0
     }
 }
 
-/// The delays that a script has set for the next messages, by sender and receiver: the number of messages that they
-/// apply to, and the delay of each copy of a message.
+/// A script's overrides of message delays, keyed by sender and receiver. A value `(count, delays)` means that each of
+/// the next `count` messages is delivered once for each delay.
 type Warps = BTreeMap<(Id, Id), (usize, Vec<Duration>)>;
 
 fn fate(warps: &mut Warps, from: Id, to: Id) -> Vec<Duration> {

@@ -215,8 +215,8 @@ proptest! {
 
 #[test]
 fn the_largest_append_fits_into_a_datagram_whatever_its_route_carries() {
-    // An append names the followers that have not received it yet, and carries receipts (acknowledgements) from those
-    // that have. Here it carries both for all followers, which is more than any real append does.
+    // An append is forwarded from follower to follower. It lists the followers still to visit, and carries
+    // acknowledgements from those already visited. Here both lists hold all followers, so no real append is larger.
     let others = 1..MAX_MEMBERS as u16;
     let log_id = LogId {
         term: Term(MAX_NUMBER),
@@ -256,7 +256,7 @@ fn the_largest_append_fits_into_a_datagram_whatever_its_route_carries() {
     };
     let mut datagram = Vec::new();
     encode_letter(&mut datagram, Id(1), Id(2), &letter);
-    // An upper bound for the size of an entry without the texts of its put, in bytes.
+    // An upper bound for the size of a put's entry, excluding its strings, in bytes.
     let frame = {
         let put = Put {
             key: String::new(),
@@ -272,7 +272,7 @@ fn the_largest_append_fits_into_a_datagram_whatever_its_route_carries() {
         }
         .size_bound()
     };
-    // The space that is left for entries, or for the texts of a single put, in bytes.
+    // The space left in a datagram for entries, or for the strings of a single put, in bytes.
     let most = MAX_DATAGRAM_BYTES - datagram.len() - frame;
     let mut largest_put = Options::default();
     largest_put.kv.limits.max_put_bytes = most + 1;

@@ -1,4 +1,5 @@
-//! Decides which replica answers the client of a put. Normally this is the last replica on the put's route.
+//! Decides which replica answers the client of a put. A put's log entry travels along a *route*: a chain of followers
+//! that forward it to each other. Normally the last replica on the route answers, not the leader.
 //!
 //! If a replica fails, the others cannot tell which clients it has already answered. Therefore each put's log entry
 //! names the one replica that has to answer it, the *answerer*. The last replica on the route is a good choice: it is
@@ -61,8 +62,8 @@ pub(in crate::kv) struct Replies {
     applied: BTreeMap<Id, Index>,
     /// The index through which all puts are known to have been answered, according to this or another replica.
     told_settled: Index,
-    /// The replicas that do not know which puts they answered before their restart, each with the last index of its
-    /// log at the restart.
+    /// For each restarted replica, the last index of its log at the restart. Such a replica no longer knows which puts
+    /// up to that index it has answered.
     forgotten: BTreeMap<Id, Index>,
     /// The last index of this replica's log at its restart. The replica does not know which puts up to this index it
     /// answered before the restart.
@@ -102,9 +103,9 @@ impl Replies {
         first.map_or(applied, |index| index.previous().min(applied))
     }
 
-    /// Marks the puts that are known to have been answered. Only a leader may infer this from how far other replicas
-    /// have applied the log. A follower's log may lack a [`TakeOver`], so the follower could rely on a replica that no
-    /// longer had to answer the put.
+    /// Marks the puts whose clients are known to have been answered. A put counts as answered once the replica assigned
+    /// to answer it has applied it. Only the leader may draw this conclusion: a follower's log may lack a [`TakeOver`]
+    /// entry that has reassigned the put to another replica.
     fn settle(&mut self, leads: bool) {
         if !std::mem::take(&mut self.has_news) {
             return;
@@ -124,17 +125,18 @@ impl Replies {
         self.applied_by(duty.whose) >= duty.since
     }
 
-    /// Whether the entry at `since` made this replica the put's answerer, but an uncommitted [`TakeOver`] would
-    /// reassign the put.
+    /// Whether this replica may lose the job of answering the put's client. The committed entry at `since` assigned the
+    /// job to this replica, but an uncommitted [`TakeOver`] entry would reassign it.
     fn is_contested(&self, item: &Item, since: Index, commit: Index) -> bool {
         let decided = item.duty_as_of(commit);
         decided.whose == self.own && decided.since == since && item.duty() != decided
     }
 
-    /// Whether a put prevents the entry at `since` from being applied yet. There are three cases: an uncommitted
-    /// take-over may change who answers the put; this replica has to answer it, but the entry is not yet on its
-    /// stable storage; or this replica does not know whether it has answered the put, and another replica can take it
-    /// over.
+    /// Whether the entry at `since` must not be applied yet. That entry assigns this replica to answer the put's
+    /// client. It has to wait in three cases:
+    /// - An uncommitted entry may reassign the put to another replica.
+    /// - The entry is not yet durable on this replica.
+    /// - This replica is not the leader and may have answered before a restart. The leader will answer instead.
     fn is_item_open(
         &self,
         log: &Log<Command>,
@@ -165,8 +167,8 @@ impl Replies {
             })
     }
 
-    /// Whether `from` may still have to answer a put that was assigned to it after index `after` and up to index
-    /// `through`.
+    /// Whether replica `from` may still owe a client the answer to a put. Only puts that were assigned to it by a log
+    /// entry in the range `(after, through]` count.
     fn is_owed(
         &self,
         consensus: &Consensus<Command>,
@@ -202,7 +204,7 @@ impl Replies {
             told_settled,
             forgotten,
             own_forgotten,
-            // The service hashes its `stance`, which contains the same information.
+            // Skipped: `Service::fingerprint` already hashes whether this replica leads.
             leads: _,
             opening,
             has_news,
@@ -219,7 +221,9 @@ impl Replies {
 }
 
 impl Replies {
-    /// At the leader: the replica that has to answer the next put, or `None` for the last replica on the put's route.
+    /// At the leader: the replica that should answer the client of the next put. It is the same as for the last
+    /// unanswered put, so that answers stay in order. `None` if there is no such put, or that replica has never
+    /// responded to this leader; the caller then chooses one.
     pub(in crate::kv) fn answerer(
         &self,
         consensus: &Consensus<Command>,
@@ -243,7 +247,8 @@ impl Replies {
         self.has_news = true;
     }
 
-    /// Processes the changes of the log. `truncated_after` is the result of [`Consensus::take_truncation`].
+    /// Updates the table of unanswered puts after the log has changed. `truncated_after` is the last index kept if the
+    /// log was truncated; see [`Consensus::take_truncation`].
     pub(in crate::kv) fn follow(
         &mut self,
         consensus: &Consensus<Command>,
@@ -266,7 +271,7 @@ impl Replies {
         self.told_settled = settled;
     }
 
-    /// Handles another replica's report on answered puts.
+    /// Handles another replica's report of how far it has applied the log and answered clients' puts.
     pub(in crate::kv) fn hear(&mut self, from: Id, note: Note) {
         if note.settled > note.applied {
             return error!(
@@ -363,8 +368,7 @@ impl Replies {
         answers
     }
 
-    /// Records that a received snapshot has replaced the beginning of the log. This replica has not applied the entries
-    /// that the snapshot covers one by one.
+    /// Records that a snapshot from the leader was installed, so this replica skips the entries that it covers.
     pub(in crate::kv) fn installed(&mut self, log: &Log<Command>) {
         let base = log.base().index;
         // A snapshot covers only puts that are known to have been answered, so this replica need not answer any of
@@ -400,8 +404,8 @@ impl Replies {
         self.ledger.has_open(client, key)
     }
 
-    /// At the leader: the follower that has to answer puts, and the index of the first put that it may not have
-    /// answered yet. The leader waits until this follower reports that it has applied the log through that index.
+    /// At the leader: the follower assigned to answer the clients of pending puts, and the index of the first of these
+    /// puts. The leader waits for that follower to report this index as applied. `None` if no follower is awaited.
     pub(in crate::kv) fn awaited(
         &self,
         consensus: &Consensus<Command>,
@@ -414,7 +418,8 @@ impl Replies {
         Some((awaited, from))
     }
 
-    /// At the leader: the next [`TakeOver`] to log, if a replica that has to answer puts seems to have failed.
+    /// At the leader: the next [`TakeOver`] entry to append, if any. With it, the leader answers the clients of puts
+    /// that were assigned to a replica which has restarted or seems to have failed.
     pub(in crate::kv) fn take_over(
         &self,
         consensus: &Consensus<Command>,
@@ -447,8 +452,8 @@ impl Replies {
                 time >= timing.answerer_return || self.ledger.len() > options.limits.max_unsettled;
             let after = match (is_too_long, is_gone) {
                 (true, _) => answered,
-                // Take over only the puts of this term. The silent replica has more time to answer puts of earlier
-                // terms.
+                // The leader answers only this term's puts in place of the unresponsive replica. For puts of earlier
+                // terms, a longer timeout applies.
                 (false, true) => answered.max(self.opening),
                 (false, false) => continue,
             };
@@ -460,7 +465,8 @@ impl Replies {
         None
     }
 
-    /// At the leader: the time at which the next [`TakeOver`] is due if the silent replicas stay silent.
+    /// At the leader: the time at which it next stops waiting for an unresponsive replica, and appends a [`TakeOver`]
+    /// entry to answer that replica's clients itself. `None` if no such timeout is running.
     pub(in crate::kv) fn take_over_at(
         &self,
         consensus: &Consensus<Command>,
@@ -491,8 +497,8 @@ impl Replies {
     }
 }
 
-/// How long a replica must be silent before the leader answers the puts of the current term in its place; `None` while
-/// lost messages may explain the silence.
+/// How long the leader waits for an unresponsive replica before it answers that replica's clients itself. This applies
+/// to puts of the current term. `None` while message loss may still explain the missing responses.
 fn patience(silence: Silence, timing: &Timing) -> Option<Duration> {
     let patience = match silence.may_have_heard {
         true => timing.answerer_doubt,

@@ -23,12 +23,12 @@ pub(super) struct Duty {
     pub since: Index,
 }
 
-/// A put that may not have been answered yet, with its current and previous answerers.
+/// A put whose client may not have been answered yet, and the replicas that are or were assigned to answer it.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Item {
     pub put: Arc<Put>,
     first: Duty,
-    /// The later assignments of this put to other replicas, in the order of the log.
+    /// The later reassignments, in log order. Each makes another replica responsible for answering the put's client.
     taken_over: Vec<Duty>,
     /// Whether this replica has answered the put.
     pub is_answered: bool,
@@ -43,7 +43,7 @@ impl Item {
         *self.taken_over.last().unwrap_or(&self.first)
     }
 
-    /// Whether `whose` had to answer the put at any time, according to the entries through `index`.
+    /// Whether any log entry up to `index` assigned replica `whose` to answer the put's client.
     pub(super) fn was_ever(&self, whose: Id, index: Index) -> bool {
         let mut duties = self.taken_over.iter().chain([&self.first]);
         duties.any(|duty| duty.whose == whose && duty.since <= index)
@@ -67,8 +67,8 @@ pub(super) struct Ledger {
     keys: VecDeque<u64>,
     /// The number of puts that each replica may still have to answer, according to the whole log.
     holders: Vec<(Id, usize)>,
-    /// The number of puts that may not have been answered yet for each pair of client and key, by a hash of the pair.
-    /// Many gets may wait for such puts, so this lookup must be fast.
+    /// The number of possibly unanswered puts, keyed by a hash of client and key. A get waits for its own client's puts
+    /// to its key. Many gets may be waiting, so this lookup must be fast.
     own_open: ByHash<usize>,
 }
 
@@ -243,8 +243,8 @@ impl Ledger {
             seen,
             // Both `keys` and `own_open` follow from the items.
             keys: _,
-            // The items determine the counts, but not their order. The order determines from which replica a leader
-            // takes over puts first.
+            // `holders` is hashed for its order, which does not follow from the items. If several replicas fail, this
+            // order decides whose clients the leader answers first.
             holders,
             own_open: _,
         } = self;

@@ -7,13 +7,13 @@ use crate::consensus::Index;
 /// A replica's report on answered puts, which it attaches to every message to another replica.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Note {
-    /// The index through which the sender has applied the log. It has answered all puts up to there that it had to
-    /// answer.
+    /// The sender's applied index. Each put is assigned to one replica, which answers the client. The sender has
+    /// answered all of its puts up to this index.
     pub applied: Index,
     /// The index through which all puts are known to have been answered. It is at most `applied`.
     pub settled: Index,
-    /// The last index of the sender's log at its restart, or zero. The sender does not know which puts up to there it
-    /// has answered before, so it answers none of them.
+    /// The last index of the sender's log at its restart. The sender may have answered puts up to there before the
+    /// restart, so it answers none of them now. Zero if it has not restarted, or has applied that index since.
     pub forgotten: Index,
 }
 

@@ -33,8 +33,8 @@ impl Taken {
         self.0.remove(&(at.index, at.term))
     }
 
-    /// Removes and returns the puts that a snapshot covers. If the log no longer shows whether a put was committed, the
-    /// put is removed but not returned.
+    /// Removes and returns the committed puts that a snapshot covers. A put is dropped instead if it is so old that the
+    /// compacted log cannot tell whether it was committed.
     pub(super) fn take_covered(&mut self, log: &Log<Command>) -> Vec<Arc<Put>> {
         self.0.retain(|(index, _), _| !log.has_forgotten(*index));
         let base = log.base().index;

@@ -1,10 +1,10 @@
-//! Fast comparison of logs. Each distinct prefix of a log has a number, so two prefixes of any length are equal if
-//! their numbers are equal.
+//! Fast comparison of logs. Each distinct log prefix gets a numeric ID, so prefixes of any length can be compared by
+//! their IDs.
 
 use crate::consensus::log::Log;
 use crate::consensus::{Command, Entry, Index, LogId, Term};
 
-/// The number of a log prefix. Equal prefixes have equal numbers. 0 is the empty log.
+/// An ID for a log prefix. Equal prefixes have equal IDs. 0 is the empty log.
 pub(super) type Chain = u64;
 
 /// All entries that any log has ever contained.
@@ -32,8 +32,8 @@ impl<C> Default for Entries<C> {
 }
 
 impl<C: Command> Entries<C> {
-    /// The number of the prefix that consists of `before` and `entry` at `index`. `None` if another entry of the same
-    /// term, or the same entry after another prefix, has been seen at this index.
+    /// Extends the log prefix `before` by `entry` at `index`, and returns the ID of the new prefix. `None` if this
+    /// violates log matching: the same index and term were seen with another entry, or after another prefix.
     fn chain(&mut self, index: Index, before: Chain, entry: &Entry<C>) -> Option<Chain> {
         let place = index.0 as usize - 1;
         if self.seen.len() <= place {
@@ -53,7 +53,7 @@ impl<C: Command> Entries<C> {
         Some(self.chains)
     }
 
-    /// The last entry of the prefix with this number.
+    /// The last entry of the log prefix that has the ID `chain` and ends at `index`.
     pub(super) fn find(&self, index: Index, chain: Chain) -> Option<&Entry<C>> {
         let here = self.seen.get(index.0 as usize - 1)?;
         let seen = here.iter().find(|seen| seen.chain == chain)?;
@@ -61,8 +61,8 @@ impl<C: Command> Entries<C> {
     }
 }
 
-/// A copy of a replica's log, including the entries that a snapshot covers. For each entry it has the term and the
-/// number of the prefix up to there.
+/// The checker's copy of a replica's log, including compacted entries. For each entry, it holds the term and an ID of
+/// the log prefix that ends there.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Mirror(Vec<(Term, Chain)>);
 
@@ -72,14 +72,13 @@ impl Mirror {
         Index(self.0.len() as u64)
     }
 
-    /// The term and prefix number at an index; `None` if there is no entry.
+    /// The term at `index`, and the ID of the log prefix that ends there; `None` if there is no entry.
     pub(super) fn at(&self, index: Index) -> Option<(Term, Chain)> {
         let place = index.0.checked_sub(1)?;
         self.0.get(place as usize).copied()
     }
 
-    /// Whether the mirror contains the last entry that the replica has removed from its log because a snapshot covers
-    /// it.
+    /// Whether this copy of the log contains the base of `log`, which is its last compacted entry.
     pub(super) fn holds_base<C: Command>(&self, log: &Log<C>) -> bool {
         let base = log.base();
         let own = self.at(base.index).map(|(term, _)| term);

@@ -388,7 +388,7 @@ impl<C: Command> Raft<C> {
         Ok(())
     }
 
-    /// A description of the last commit: the leader of the highest committing term, and what was committed.
+    /// Describes the latest commit for an error report: which leader committed, and what.
     pub(super) fn last_commit(&self) -> String {
         let (term, through) = (self.committing_term, self.committed());
         let leader = match self.leaders.get(&term) {
@@ -414,7 +414,7 @@ impl<C: Command> Raft<C> {
             // `replicas` is a copy of the replicas' own state, which the model checker hashes as well.
             replicas: _,
             leaders,
-            // The numbers of log prefixes in `entries` only show the order in which the prefixes were seen.
+            // Skipped: the IDs that `entries` assigns to log prefixes only reflect the order of their discovery.
             entries: _,
             committed,
             // Follows from `committed`.

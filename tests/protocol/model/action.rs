@@ -31,9 +31,9 @@ pub(crate) enum Action {
     Lose(Vec<Arc<Envelope>>),
     /// A client sends a request.
     Ask(Kind, Id),
-    /// A replica is called at its deadline. If it has a clock of its own, that advances to the deadline.
+    /// A replica's next timer fires. If the replica has its own clock, that clock jumps to the timer's deadline.
     Wake(Id),
-    /// A replica is called after a delay that is longer than all its timeouts.
+    /// A replica wakes up after a pause that is longer than all its timeouts.
     Oversleep(Id),
     /// The common clock advances to the next deadline of any replica.
     Elapse,

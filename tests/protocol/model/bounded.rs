@@ -1,4 +1,5 @@
-//! The model for stateright: all states that can be reached from the initial scenes within limits.
+//! The model for the stateright model checker: all states reachable from given initial states (*scenes*), within
+//! limits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use super::action::{Action, Envelope, Kind};
 use super::event::{Event, Seen};
 use super::state::State;
 
-/// The initial scenes of a check, and the limits for what can happen after them.
+/// The initial states (*scenes*) of a model check, and the limits on what can happen from there.
 #[derive(Clone)]
 pub(crate) struct Bounded {
     pub(crate) scenes: Vec<State>,
@@ -25,20 +26,20 @@ pub(crate) struct Bounded {
     /// search tries every possible selection.
     pub(crate) in_flight: usize,
     pub(crate) duplicates: usize,
-    /// The maximum number of calls without input: timeouts, retries and heartbeats.
+    /// The maximum number of timer events: timeouts, retries and heartbeats.
     pub(crate) timeouts: usize,
-    /// The replicas that can be called without input, and receive requests.
+    /// The replicas whose timers can fire and that can receive client requests.
     pub(crate) active: Vec<Id>,
-    /// Whether an active replica is called without input, and receives requests, only while it is the leader.
+    /// Whether timer events and client requests are restricted to those `active` replicas that currently lead.
     pub(crate) only_leaders_act: bool,
     /// Whether only leaders receive requests. Otherwise followers receive them as well, and redirect the clients.
     pub(crate) ask_leaders: bool,
     pub(crate) puts: usize,
     pub(crate) gets: usize,
-    /// The maximum time on the common clock, if there is one.
+    /// The maximum simulated time. It applies only if all replicas share one clock.
     pub(crate) time: Duration,
-    /// The limits for elections that happen in a single step: the maximum number of them, the possible winners, and the
-    /// possible sets of voters.
+    /// The maximum number of elections that run as one atomic step. The next two fields list their possible winners and
+    /// sets of voters.
     pub(crate) elections: usize,
     pub(crate) candidates: Vec<Id>,
     pub(crate) electorates: Vec<Vec<Id>>,
@@ -113,7 +114,8 @@ impl Bounded {
             if state.is_due(id) {
                 actions.push(Action::Wake(id));
             }
-            // For a follower or a candidate, a long delay has the same effect as its deadline.
+            // Only leaders get the `Oversleep` action. For other roles, a long pause has the same effect as a normal
+            // timeout.
             let leads = state.view(id).role() == RoleName::Leader;
             if leads && !state.has_common_clock() && !self.only_leaders_act {
                 actions.push(Action::Oversleep(id));
@@ -157,7 +159,7 @@ impl Bounded {
         }
     }
 
-    /// Adds the steps of disks: a slow disk can finish at any time, and a crash can preserve any number of parts of the
+    /// Adds the possible disk actions. A slow disk can finish at any time, and a crash can preserve any prefix of the
     /// pending writes.
     fn disks(&self, state: &State, actions: &mut Vec<Action>) {
         let behind = state.ids().filter(|&id| state.parts_under_way(id) > 0);

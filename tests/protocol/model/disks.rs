@@ -1,5 +1,5 @@
-//! Three replicas with disks, which crash and restart. A crash can preserve any number of parts of the pending writes,
-//! from the first on.
+//! Model checks of three replicas that crash and restart from their disks. A crash can preserve any prefix of the
+//! pending writes.
 //!
 //! Only some of the disks are slow. On the others, writes are durable immediately, which reduces the number of states.
 
@@ -27,7 +27,8 @@ fn voting() -> Bounded {
     }
 }
 
-/// A put is committed with the leader's own copy or without it. The leader crashes before or after its copy is durable.
+/// A put is committed by a quorum that may or may not include the leader. The leader crashes before or after the put is
+/// durable on its own disk.
 fn leading() -> Bounded {
     Bounded {
         must_happen: vec![

@@ -22,9 +22,10 @@ pub(crate) enum Event {
     CommittedOnRoute,
     /// A client is told that its put took effect.
     Stored,
-    /// A put is answered by a follower that committed it on the route, without a message from the leader.
+    /// A follower answers a put's client without waiting for the leader's commit index. The forwarded append showed it
+    /// that a quorum holds the put.
     StoredOnRoute,
-    /// A put is answered by another replica than the one that its log entry names.
+    /// A put's client is answered by a replica other than the one originally assigned to do so.
     StoredByAnother,
     /// A put is answered a second time.
     StoredTwice,
@@ -34,13 +35,13 @@ pub(crate) enum Event {
     TookOver,
     /// A replica applies a take-over: an entry that makes another replica answer earlier puts.
     AppliedTakeOver,
-    /// A log loses a take-over: an entry that makes another replica answer earlier puts.
+    /// A take-over entry is truncated from a log. Such an entry makes another replica answer the clients of earlier
+    /// puts.
     LostTakeOver,
     /// The replica that has to answer a committed put waits, because its log contains an uncommitted entry that may
     /// assign the answer to another replica.
     Waits,
-    /// A replica applies a put without answering the client, although the put's log entry names this replica for the
-    /// answer.
+    /// A replica applies a put but does not answer the client, although the put's entry assigns that job to it.
     KeptQuiet,
     /// A put is overwritten in the log of the leader that added it, and its client is redirected.
     Overwritten,

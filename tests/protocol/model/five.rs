@@ -2,9 +2,9 @@
 //! contains all entries that a follower lacks. The checks with three replicas cover the messages within an election,
 //! and appends with a single entry.
 //!
-//! Only leaders are called without input (for retries, heartbeats and take-overs), and only leaders receive requests.
-//! One message is on its way at a time: if several are sent, the search tries each as the only survivor, which can
-//! arrive at any later time. So an append can be delayed anywhere on its route while leaders change.
+//! Only leaders have timer events (such as retries and heartbeats) and receive requests. One message is in flight at a
+//! time: if several are sent, the search tries each as the only survivor, which can arrive at any later time. So an
+//! append that followers forward to each other can be delayed at any hop while leaders change.
 
 use leasekv::id::Id;
 
@@ -66,10 +66,10 @@ fn route() -> Bounded {
     }
 }
 
-/// Like [`route`], but replica 1 or 2 restarts at any time without its memory. All replicas know each other's first
-/// incarnations, so they ignore messages from a second one. Messages from the first one may still arrive. Only replica
-/// 1 can be elected, by the smallest quorums. (The checks with three replicas cover a restarted replica that is unknown
-/// to the others.)
+/// Like [`route`], but replica 1 or 2 restarts at any time without its memory. The others have heard from it before, so
+/// they detect the restart and ignore its new messages. Its earlier messages may still arrive. Only replica 1 can be
+/// elected, and only by minimal quorums. (The checks with three replicas cover a restart that the others cannot
+/// detect.)
 fn forgotten_on_route() -> Bounded {
     Bounded {
         must_happen: vec![
@@ -114,8 +114,8 @@ fn answerer_returns() -> Bounded {
     }
 }
 
-/// Two replicas are unreachable, and each of them has to answer a put. One of these puts is from before the leader's
-/// term. Both replicas may return, in any order.
+/// Two replicas are unreachable, and each is assigned to answer the client of one put. One of these puts is from before
+/// the leader's term. Both replicas may reconnect, in any order.
 fn two_answerers_return() -> Bounded {
     let scene = |first, second| two_answerers_absent(&batched(), first, second);
     Bounded {
@@ -141,8 +141,8 @@ fn two_answerers_return() -> Bounded {
     }
 }
 
-/// A replica that has to answer a put was unreachable. It returns and becomes the leader. It may fail before it has
-/// committed anything.
+/// A replica that is assigned to answer a put's client was unreachable. It reconnects and becomes the leader. It may
+/// fail before it has committed anything.
 fn absent_answerer_leads() -> Bounded {
     let scene = |reached| answerer_absent(&batched(), reached).returned(0).begin();
     Bounded {
@@ -158,8 +158,8 @@ fn absent_answerer_leads() -> Bounded {
     }
 }
 
-/// A leader has logged a take-over, in order to answer a put in place of an unreachable replica, and fails. At most one
-/// other replica has received this entry. Later leaders have the entry or not.
+/// A leader appends a take-over entry, which lets it answer a client in place of an unreachable replica. Then the
+/// leader fails. At most one other replica has received the entry, so later leaders may or may not have it.
 fn take_over_is_overwritten() -> Bounded {
     let scene = |reached, hops| taking_over(&batched(), reached, hops);
     Bounded {
@@ -180,7 +180,7 @@ fn take_over_is_overwritten() -> Bounded {
     }
 }
 
-/// The scenario of Figure 8 in the Raft paper, with the old entry sent along a route.
+/// The scenario of Figure 8 in the Raft paper, except that followers forward the old entry to each other.
 fn contest() -> Bounded {
     Bounded {
         must_happen: vec![

@@ -25,8 +25,8 @@ fn forgotten() -> Bounded {
     }
 }
 
-/// All replicas know each other's incarnations, so they ignore a new one. All of them act, and any of them may lose its
-/// memory.
+/// All replicas have heard from each other, so they detect and ignore one that restarts without its memory. Any replica
+/// may time out, and any may lose its memory.
 fn introduced() -> Bounded {
     Bounded {
         scenes: vec![stored(&coarse(), true)],
@@ -60,8 +60,8 @@ fn a_wiped_replica_refuses_its_vote() {
     check("forgotten, not introduced", not_introduced());
 }
 
-/// A replica that campaigns with an empty log assumes that it has never had a longer one. Then it votes for a candidate
-/// that lacks an entry which it has helped to commit.
+/// A known violation: a replica loses its log and then campaigns, which makes it assume that its log was always empty.
+/// It then votes for a candidate that lacks an entry which the replica had helped to commit.
 #[test]
 fn a_wiped_replica_that_has_stood_for_election_votes() {
     let bounded = Bounded {

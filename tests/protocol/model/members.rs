@@ -1,4 +1,4 @@
-//! Model checks of configuration changes. They use consensus without routes, as the server does.
+//! Model checks of configuration changes. The leader sends entries directly to each follower, as in the server.
 //!
 //! Replacing a member takes too many messages to explore every interleaving. So each step is a whole exchange: a
 //! campaign among some replicas, or the leader's appends to one follower. Writes are durable immediately.
@@ -111,7 +111,7 @@ struct Cluster {
     leaders: Vec<(Term, Id)>,
     /// The entries that any replica has committed, each with the term in which it was first committed.
     committed: Vec<(LogId, Term)>,
-    /// A hash of the terms, votes, logs, receipts and leases. States with equal hashes are explored only once.
+    /// A hash of the terms, votes, logs, acknowledgements and leases. States with equal hashes are explored only once.
     summary: u64,
 }
 

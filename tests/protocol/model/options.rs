@@ -41,7 +41,7 @@ pub(crate) fn coarse() -> Options {
         quorum_doubt: ALMOST,
     };
     options.routes = routes::Options {
-        // Messages have no price, so lost ones are always sent again.
+        // Always resend lost messages, instead of waiting in order to save traffic.
         message_price: Duration::ZERO,
         burst_routes: 1,
         remembered_attempts: 0,
@@ -85,8 +85,8 @@ pub(crate) fn batched() -> Options {
     options
 }
 
-/// Options with which a leader waits one tick longer before it answers a put in place of an unreachable replica, if the
-/// put is from an earlier term.
+/// Options with a longer timeout for puts of earlier terms. For these, a leader waits one extra tick before it answers
+/// the client in place of an unreachable replica.
 pub(crate) fn patient() -> Options {
     let mut options = batched();
     options.kv.timing.answerer_return = TICK + ALMOST;

@@ -24,7 +24,7 @@ enum Attempt {
         is_stored: bool,
     },
     Get {
-        /// The log index of the last put that the answer must at least reflect; `None` when the get has been answered.
+        /// The get's answer must reflect all puts up to this log index. `None` once the get has been answered.
         at_least: Option<Index>,
     },
 }
@@ -77,8 +77,11 @@ impl Past {
         Ok(())
     }
 
-    /// Checks that clients have received an answer to every put that a replica reports as answered (*settled*). No
-    /// replica would send a missing answer later. A put is skipped if its original or a later answerer is in `excused`.
+    /// Checks that every put which a replica reports as answered (*settled*) really was answered. No replica would send
+    /// a missing answer later.
+    ///
+    /// The replicas in `excused` may leave clients unanswered, so puts assigned to them are skipped. If the log
+    /// reassigns any puts to one of them, the whole check is skipped.
     pub(crate) fn settled(&self, view: &View<'_>, excused: &[Id]) -> Result<(), Broken> {
         let settled = view.service().note().settled;
         let took_over = |entry: &Entry<Command>| match entry.command() {

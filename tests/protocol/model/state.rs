@@ -36,7 +36,7 @@ pub(crate) struct State {
     post: Vec<(u64, Arc<Envelope>)>,
     /// The time on the common clock; `None` if each replica has its own clock.
     now: Option<Time>,
-    /// The time on the common clock when the initial scene was complete; `None` if each replica has its own clock.
+    /// The time on the shared clock at the start of the search; `None` if each replica has its own clock.
     began: Option<Time>,
     /// The replicas that are cut off or have failed.
     away: Vec<Id>,
@@ -54,10 +54,10 @@ pub(crate) struct State {
     pub(crate) events: Vec<Event>,
 }
 
-/// The number of steps of each limited type since the initial scene was complete.
+/// How often each kind of action has happened since the start of the search. The model limits these counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Counts {
-    /// The number of calls without input.
+    /// The number of timer events: timeouts, retries and heartbeats.
     pub(crate) timeouts: usize,
     pub(crate) elections: usize,
     pub(crate) duplicates: usize,
@@ -168,20 +168,20 @@ impl State {
         self.now.is_some()
     }
 
-    /// The time since the initial scene was complete; zero without a common clock.
+    /// The simulated time since the start of the search; zero if the replicas share no clock.
     pub(crate) fn elapsed(&self) -> Duration {
         self.now
             .zip(self.began)
             .map_or(Duration::ZERO, |(now, began)| now.since(began))
     }
 
-    /// Whether a replica can be called at its deadline. That is always so if it has its own clock.
+    /// Whether a replica's next timer can fire now. It always can if the replica has its own clock.
     pub(crate) fn is_due(&self, id: Id) -> bool {
         let deadline = Machine::deadline(&self.node(id).replica);
         self.now.is_none_or(|now| deadline <= now)
     }
 
-    /// Completes an initial scene: drops all messages, and sets the counters to zero.
+    /// Makes this state the starting point of a search: drops all messages, and resets the counters.
     pub(crate) fn begin(mut self) -> State {
         assert_eq!(self.broken, None, "{self:?}");
         self.post.clear();
@@ -408,8 +408,8 @@ impl State {
                 self.past.answered(view, answer)?;
             }
         }
-        // Puts that a crashed replica has to answer are not checked. After its restart, the replica does not know which
-        // puts it has answered. If it becomes the leader, it answers none of them.
+        // Replicas that have crashed may leave clients unanswered. After a restart, a replica does not know which puts
+        // it has already answered. If it becomes the leader, it answers none of them.
         self.past.settled(view, &self.crashed)
     }
 

@@ -58,8 +58,8 @@ fn contest() -> Bounded {
     }
 }
 
-/// A leader is deposed while its lease lasts, and clients send it requests all the time. All replicas use a common
-/// clock, and each can be called late.
+/// A leader is deposed while its lease lasts, and clients keep sending it requests. All replicas share one clock, and
+/// their timers may fire late.
 fn reads() -> Bounded {
     Bounded {
         must_happen: vec![Event::Read, Event::ReadFromDeposed, Event::StoredTwice],

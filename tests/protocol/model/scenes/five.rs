@@ -1,5 +1,5 @@
-//! Scenes with five replicas. An entry's route consists of two followers, and the last one answers the client. So a new
-//! leader may lack a put that has been answered.
+//! Initial states for model checks with five replicas. An entry is forwarded along a chain of two followers (its
+//! *route*), and the second one answers the client. So a new leader may lack a put that has been answered.
 
 use leasekv::id::Id;
 use leasekv::kv::Command;
@@ -55,8 +55,8 @@ pub(crate) fn answerer_absent(options: &Options, reached: Reached) -> State {
         matches!(entry.command(), Some(Command::TakeOver(_)))
     };
     let mut state = state.wake_at_deadline(1).exchange();
-    // Before replica 1 logs the take-over, it can have other things to do at its deadlines, such as asking replica 2
-    // once more.
+    // Fire replica 1's timers until it is about to append the `TakeOver` entry. Other timers may come first, such as a
+    // retry to replica 2.
     for _ in 0..3 {
         if !logs_take_over(&state) {
             state = state.wake_at_deadline(1).exchange();

@@ -10,7 +10,7 @@ use leasekv::id::Id;
 use super::action::{Action, Kind};
 use super::state::State;
 
-/// The steps that create scenes. Each one must be possible.
+/// Helpers that build the initial states of model checks, step by step. They panic if a step is not possible.
 impl State {
     pub(crate) fn step(self, action: &Action) -> State {
         let next = self.after(action);
@@ -36,7 +36,7 @@ impl State {
         self.step(&Action::Return(Id(id)))
     }
 
-    /// Calls a replica at its next deadline.
+    /// Advances the time to a replica's next deadline, and fires its timers.
     pub(crate) fn wake_at_deadline(mut self, id: u16) -> State {
         while !self.is_due(Id(id)) {
             self = self.step(&Action::Elapse);
