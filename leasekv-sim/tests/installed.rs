@@ -20,7 +20,12 @@ impl Installed {
     fn new() -> Installed {
         let programs = TempDir::new().unwrap();
         let program = programs.path().join("leasekv-sim");
-        fs::copy(env!("CARGO_BIN_EXE_leasekv-sim"), program).unwrap();
+        // Not `fs::copy`: a child of another test could inherit the open file, which causes "Text file busy".
+        let copied = Command::new("cp")
+            .arg(env!("CARGO_BIN_EXE_leasekv-sim"))
+            .arg(program)
+            .status();
+        assert!(copied.unwrap().success());
         let folder = TempDir::new().unwrap();
         Installed { programs, folder }
     }

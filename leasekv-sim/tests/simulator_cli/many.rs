@@ -168,7 +168,12 @@ exit"#;
             // also lets the test find the replicas' processes.
             true => {
                 let copy = bench.path("leasekv");
-                fs::copy(env!("CARGO_BIN_EXE_leasekv-sim"), &copy).unwrap();
+                // Not `fs::copy`: a child of another test could inherit the open file, which causes "Text file busy".
+                let copied = Command::new("cp")
+                    .arg(env!("CARGO_BIN_EXE_leasekv-sim"))
+                    .arg(&copy)
+                    .status();
+                assert!(copied.unwrap().success());
                 copy
             }
             false => bench.script("wrapper", wrapped),
