@@ -20,7 +20,8 @@ impl Installed {
     fn new() -> Installed {
         let programs = TempDir::new().unwrap();
         let program = programs.path().join("leasekv-sim");
-        // Not `fs::copy`: a child of another test could inherit the open file, which causes "Text file busy".
+        // Copy in a subprocess. With `fs::copy`, a process forked by another test could keep the file open for writing,
+        // and running it would fail with "Text file busy".
         let copied = Command::new("cp")
             .arg(env!("CARGO_BIN_EXE_leasekv-sim"))
             .arg(program)

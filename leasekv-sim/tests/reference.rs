@@ -43,8 +43,8 @@ fn run_page_lists_the_options() {
 #[test]
 fn configs_page_lists_the_keys() {
     let mut program = known(&json!({"tea": 1}));
-    // The university course's own files contain this key in the wrong place, where it has no effect. So the page does
-    // not list it there.
+    // This key is accepted here only because the course's own configs misplace it. It has no effect, so it is not
+    // documented.
     assert!(program.remove("maximum_get_generation_fail_fraction"));
     let mut page = first_column("configs.md", "## Keys of the course");
     page.extend(first_column("configs.md", "## Further keys"));
@@ -180,7 +180,7 @@ fn trace_page_describes_each_key_and_kind() {
     }
 }
 
-/// Returns a config in which the program finds the first mistake in the value of `key`.
+/// Returns a config that is valid up to `key`, so that the first error is about `value`.
 fn with(key: &str, value: Value) -> Value {
     let mut config = json!({"lifetime": 5, "replicas": 3, "requests": 1, "tests": {}});
     config[key] = value;

@@ -24,7 +24,7 @@ const MAX_AT_ONCE: usize = 512;
 /// While live followers lack entries, the log may grow to this multiple of its normal size limit.
 const FOR_FOLLOWERS: usize = 3;
 
-/// The snapshots of a store `S` that a replica keeps, frees and receives.
+/// Takes, installs and frees the snapshots of a store of type `S`.
 #[derive(Clone, Debug)]
 pub struct Compactor<S> {
     /// Copies of the store. Those that are used nowhere else are freed in parts, because freeing a million keys at once
@@ -87,8 +87,9 @@ impl<S: Restorable> Compactor<S> {
         consensus.core.is_snapshot_new = log.is_stored();
     }
 
-    /// Frees a part of each unused copy, and removes some of the entries that the snapshot covers, until the log takes
-    /// at most `limit` bytes. Entries that a live follower lacks are removed only above three times that limit.
+    /// Does a bounded amount of cleanup: frees part of each unused copy of the store, and trims the log towards `limit`
+    /// bytes. Only entries in the snapshot are removed. Those that a live follower lacks stay until the log reaches
+    /// three times the limit.
     pub fn compact<C: Command>(&mut self, consensus: &mut Consensus<C>, limit: usize) {
         self.copies
             .retain_mut(|copy| Arc::get_mut(copy).is_none_or(State::dismantle));
@@ -141,7 +142,7 @@ impl<S: Restorable> Compactor<S> {
         if !installing::install(core, self.copy(&new)) {
             return None;
         }
-        // The copy shares the old keys, so dropping the old store is quick.
+        // Keep a reference to the old store's keys, so that they are freed gradually instead of all at once.
         self.copy(store);
         Some(std::mem::replace(store, new))
     }

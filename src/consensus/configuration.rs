@@ -4,8 +4,8 @@
 //! the latest configuration in its log, committed or not (thesis §4.1). Until the log has one, a replica uses the
 //! members and the lease with which it was started.
 //!
-//! A [`Change`] adds or removes at most one voter, so every old quorum overlaps every new quorum. `changing.rs` has the
-//! rules for when a leader may make a change.
+//! A [`Change`] adds or removes at most one voter, so every old quorum overlaps every new quorum. `role/leader.rs` has
+//! the rules for when a leader may make a change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -39,8 +39,8 @@ pub struct Envelope<C> {
 struct Peer {
     /// The time of the last message from the peer.
     heard_at: Option<Time>,
-    /// The incarnation that the peer had in its first message to this replica. Messages with another incarnation are
-    /// ignored, because the peer has then lost its state.
+    /// The random ID of the peer's stored state, from its first message. If it changes, the peer has lost its state,
+    /// and its messages are ignored.
     incarnation: Option<Incarnation>,
 }
 
@@ -71,11 +71,11 @@ pub(super) struct Core<C> {
     incarnation: Incarnation,
     /// The recorded state of each peer. With `members_change`, this can include senders that are not in `members`.
     peers: BTreeMap<Id, Peer>,
-    /// The number of incarnations that were recorded. When it grows, the hard state must be stored.
+    /// The number of peers' incarnations (IDs of their stored state) recorded so far. An increase means that the hard
+    /// state must be written again.
     identified: usize,
-    /// Whether this replica may have been a member before and have lost its memory. It is `true` from a start without
-    /// stored state until the replica has caught up with the committed log. Until then it supports no candidate whose
-    /// log has entries, because it may have voted differently before.
+    /// Whether this replica started empty and has not caught up yet. It may have forgotten earlier votes and entries,
+    /// so it votes for no candidate whose log has entries.
     pub is_newcomer: bool,
     /// Whether this replica may vote and stand for election while its log is empty. Such an election founds a new
     /// cluster.
@@ -107,7 +107,7 @@ impl<C: Command> Core<C> {
             .map(|id| (*id, Peer::default()))
             .collect();
         // A replica that joins an existing cluster starts as a non-voter with a fresh ID. It cannot have forgotten any
-        // votes, so the restrictions on newcomers do not apply.
+        // votes, so it may vote as soon as it is promoted.
         let is_newcomer = members.is_voter(members.own());
         let log = match options.storage {
             Storage::Memory => Log::default(),
@@ -175,8 +175,8 @@ impl<C: Command> Core<C> {
         core.port = Port::restored(core.changeable());
         let last = core.log.last().term;
         if last > core.term {
-            // A crash left the entries on stable storage but not the hard state written after them. So this replica has
-            // sent no vote in the term of the last entry.
+            // The crash came after the entries were written, but before the new term was. Adopt the last entry's term;
+            // no vote can have been sent in it.
             core.term = last;
             core.voted_for = None;
         }
@@ -318,8 +318,8 @@ impl<C: Command> Core<C> {
         match awaited {
             None => self.outbox.push(envelope),
             Some(number) if is_promise => self.waiting.push_back((number, envelope)),
-            // Drop the message: this replica's incarnation is not durable yet. Once it is, the message would be
-            // outdated. Consensus tolerates lost messages.
+            // Drop the message: nothing may be sent before this replica's first write is durable, and by then the
+            // message would be stale. Consensus tolerates lost messages.
             Some(_) => {}
         }
     }
@@ -478,8 +478,8 @@ impl<C: Command> Core<C> {
         vote_write.map(|write| port.distance(write)).hash(hasher);
         (snapshot, is_snapshot_new, incoming).hash(hasher);
         (*released == Some(log.last().term)).hash(hasher);
-        // The leader's commit index and its time matter only while that index is higher than this replica's own.
-        // Afterwards, a delayed older message cannot contain a higher index either.
+        // Hash the leader's commit index only while it is ahead of this replica's. Otherwise it cannot affect
+        // behaviour.
         let news = Some(leader_commit).filter(|(_, index)| *index > log.commit());
         news.hash(hasher);
         log.fingerprint(measure, options, hasher);
@@ -497,7 +497,7 @@ impl<C: Command> Core<C> {
             let age = heard_at.map(|at| measure.age(at, lately));
             (id, age, incarnation).hash(hasher);
         }
-        // A new leader prefers the peers whose last message is the latest, so their order matters.
+        // A new leader prefers the followers that it heard from most recently, so the order of these times is hashed.
         hash_order(peers.values().map(|peer| peer.heard_at).zip(0..), hasher);
     }
 

@@ -30,11 +30,11 @@ pub struct HardState {
     pub term: Term,
     /// The candidate that the replica voted for in `term`; `None` if it has not voted.
     pub voted_for: Option<Id>,
-    /// The replica's incarnation. It stays the same for as long as the stored state survives.
+    /// The random ID of the replica's stored state. It changes only if that state is lost.
     pub incarnation: Incarnation,
-    /// Whether the replica may have been a member before and have lost its memory.
+    /// Whether the replica started empty and has not caught up yet, so that it may have forgotten earlier votes.
     pub is_newcomer: bool,
-    /// The known incarnation of each peer. Messages from other incarnations are ignored.
+    /// The ID of each peer's stored state. A peer with a different ID has lost its state, and is ignored.
     pub known: Vec<(Id, Incarnation)>,
 }
 
@@ -139,8 +139,7 @@ impl<C: Command> Restored<C> {
 pub(super) struct Extent {
     /// The index through which the current log has been passed to the driver for storage.
     handed: Index,
-    /// The index after which storage still contains entries that were removed from the log. The next write must remove
-    /// them. `None` if there are none.
+    /// A pending truncation: the next write must remove the stored entries after this index.
     cut_after: Option<Index>,
     /// Whether a received snapshot has replaced the log since the last write.
     is_replaced: bool,
@@ -203,7 +202,7 @@ impl Extent {
         }
     }
 
-    /// Whether a log that ends at `last` has changes that are not part of any write yet.
+    /// Whether a log that ends at `last` has changes that were not yet submitted to storage.
     pub(super) fn is_behind(&self, last: Index) -> bool {
         self.is_replaced || self.cut_after.is_some() || self.handed < last
     }
@@ -239,7 +238,7 @@ pub(super) struct News {
     pub first: Index,
 }
 
-/// A receipt for an append, or for the last part of a snapshot. It is sent once the stored data is durable.
+/// An acknowledgement of an append or a snapshot that is postponed until the data is durable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct OwedReceipt {
     /// The number of the write that must be durable first.
@@ -250,10 +249,10 @@ pub(super) struct OwedReceipt {
     pub leader: Id,
     /// The index through which this log equals the leader's.
     pub matched: Index,
-    /// The receipts of the earlier followers on the append's route, which the last follower sends to the leader with
-    /// its own. Empty at all other followers.
+    /// The acknowledgements of the followers that forwarded the append here. Only the last follower in the chain keeps
+    /// them, to send them to the leader with its own.
     pub receipts: Vec<Receipt>,
-    /// Whether this follower may commit entries as soon as `receipts` and its own copy show that a quorum holds them.
+    /// Whether this follower may commit without the leader, if `receipts` and its own copy make a quorum.
     pub counts: bool,
     /// Whether the leader requires a response even if the append succeeded.
     pub response_wanted: bool,
@@ -261,8 +260,8 @@ pub(super) struct OwedReceipt {
     pub sent_at: Time,
 }
 
-/// The maximum number of receipts that cannot be sent until a write is durable. Further receipts are dropped; consensus
-/// tolerates lost messages.
+/// The maximum number of acknowledgements that wait for a sync. Further ones are dropped; consensus tolerates lost
+/// messages.
 const MAX_OWED: usize = 16_384;
 
 /// The state of the replica's writes to stable storage. With `Storage::Memory` there are none.
@@ -274,7 +273,7 @@ pub(super) struct Port {
     handed: u64,
     /// The number through which all writes are durable.
     durable: u64,
-    /// The parts of the hard state that can change, as in the latest write that contained a hard state.
+    /// The hard state as last written, used to detect changes.
     written: Option<Changeable>,
     /// The write whose duration is being measured, and the time at which it was passed to the driver.
     timed: Option<(u64, Time)>,
@@ -283,8 +282,8 @@ pub(super) struct Port {
     owed: VecDeque<OwedReceipt>,
 }
 
-/// The parts of the hard state that can change: term, vote, whether the replica is a newcomer, and the number of
-/// incarnations of peers that it has recorded.
+/// The values that show whether the hard state has changed: term, vote, `is_newcomer`, and the number of known peers'
+/// incarnations.
 pub(super) type Changeable = (Term, Option<Id>, bool, usize);
 
 impl Port {
@@ -297,7 +296,7 @@ impl Port {
         }
     }
 
-    /// Whether this replica's incarnation is durable. Before that, no message may be sent.
+    /// Whether this replica has ever made its hard state durable. Before that, no message may be sent.
     pub(super) fn has_identity(&self) -> bool {
         self.was_here || self.durable > 0
     }
@@ -307,8 +306,8 @@ impl Port {
         self.written != Some(present)
     }
 
-    /// The number of the write that makes everything durable; `None` if everything is durable already. `is_behind`
-    /// says whether there are changes that are not part of any write yet.
+    /// The number of the write to wait for until the present state is durable; `None` if it already is. `is_behind` is
+    /// set if some changes have not been submitted yet.
     pub(super) fn last_write(&self, is_behind: bool) -> Option<u64> {
         match is_behind {
             true => Some(self.handed + 1),
@@ -358,7 +357,7 @@ impl Port {
         }
     }
 
-    /// Removes and returns the next receipt whose write is durable.
+    /// Removes and returns the next postponed acknowledgement whose data is now durable.
     pub(super) fn take_sendable(&mut self) -> Option<OwedReceipt> {
         let durable = self.durable;
         self.owed.pop_front_if(|owed| owed.after <= durable)

@@ -20,8 +20,8 @@ pub struct Measure {
 }
 
 impl Measure {
-    /// Creates a measure of the distances from `now`, in ticks of length `step`. The code that uses consensus treats
-    /// all ages of `horizon` and above alike.
+    /// Measures times relative to `now`, in ticks of length `step`. `horizon` is the caller's longest timeout, so all
+    /// greater ages are equivalent.
     pub fn new(now: Time, step: Duration, horizon: Duration) -> Measure {
         let step_ns = u64::try_from(step.as_nanos()).unwrap_or(u64::MAX).max(1);
         Measure {
@@ -31,8 +31,7 @@ impl Measure {
         }
     }
 
-    /// The `horizon` passed to [`new`](Self::new): the code that uses consensus treats all ages of this and above
-    /// alike.
+    /// The caller's longest timeout, as passed to [`new`](Self::new). All greater ages are equivalent.
     pub fn horizon(&self) -> Duration {
         self.horizon
     }

@@ -1,5 +1,5 @@
-//! A model of the contents of stable storage after a series of writes. Simulated storage uses it, and so do checks of
-//! what a replica claims to be durable.
+//! A model of what is on stable storage after a series of writes. Simulated disks use it, and tests check against it
+//! that data reported as durable really is.
 //!
 //! This module must not decide when a write reaches storage; its caller does.
 
@@ -28,8 +28,7 @@ impl<C> Default for Image<C> {
 }
 
 impl<C: Clone> Image<C> {
-    /// The number of parts in a write. A crash may leave any number of them on stable storage, in order, before the
-    /// write is durable.
+    /// The number of steps in which a write reaches storage. A crash can interrupt the write after any of them.
     pub fn parts(write: &Write<C>) -> usize {
         usize::from(write.snapshot.is_some())
             + usize::from(write.truncate_after.is_some())

@@ -89,12 +89,12 @@ fn duration_at<C: Command>(core: &Core<C>, index: Index) -> Duration {
         .map_or(core.options.timing.lease, |it| it.lease)
 }
 
-/// The time from which a new leader may commit entries: by then no deposed leader has a lease. Every entry that a
-/// deposed leader may have committed is in the new leader's log, and was created before the new leader received it.
+/// The earliest time at which a new leader may commit. By then, the leases of all earlier leaders have expired. Such a
+/// lease starts at the creation of an entry, which is before the new leader received that entry.
 ///
-/// There is no wait if the leader of the last entry's term has given up its lease to this replica. That leader had
-/// committed an entry in its term, so all earlier leases had ended. And no other leader has committed anything since
-/// then, or its entries would be in this log.
+/// There is no wait after a leadership transfer to this replica, because the previous leader has given up its lease.
+/// Older leases had expired before that leader's first commit. No other leader has committed since, or its entries
+/// would be in this log.
 ///
 /// # Panics
 ///

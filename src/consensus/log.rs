@@ -27,14 +27,14 @@ pub struct Log<C> {
     base: Base,
     /// The entries after the base.
     entries: Queue<Held<C>>,
-    /// The sum of the upper bounds for the entries' encoded sizes, in bytes.
+    /// An upper bound for the total encoded size of the entries, in bytes.
     bytes: usize,
     /// Entries that a received snapshot has replaced. They are freed a few at a time.
     replaced: Vec<Queue<Held<C>>>,
     commit: Index,
-    /// The configuration in force at the base, if any, followed by those in later entries, each with its index.
+    /// All cluster configurations with their log indices: first the snapshot's, if any, then those in the entries.
     configurations: Vec<(Index, Configuration)>,
-    /// The lowest index after which entries were removed since the last call of [`Log::take_truncation`].
+    /// The lowest index to which the log was truncated since the last call of [`Log::take_truncation`].
     truncated_after: Option<Index>,
     /// The part of the log that is on stable storage; `None` if the log is only kept in memory.
     extent: Option<Extent>,
@@ -54,8 +54,8 @@ struct Held<C> {
 struct Base {
     /// The log ID of the last removed entry; the zero log ID if none was removed.
     id: LogId,
-    /// The time at which this replica first held the last removed entry. It is the latest such time of all removed
-    /// entries. A new leader computes from it when a deposed leader's lease must have ended.
+    /// The time at which this replica created or received the last compacted entry. A new leader uses it to compute
+    /// when the previous leader's lease expires.
     held_since: Time,
     /// The terms of the removed entries.
     spans: Spans,
@@ -93,7 +93,7 @@ impl<C> Log<C> {
         self.extent.as_mut()
     }
 
-    /// Whether the log has changes that are not part of any write yet.
+    /// Whether the log has changes that were not yet submitted to storage.
     pub(super) fn is_unwritten(&self) -> bool {
         let extent = self.extent.as_ref();
         extent.is_some_and(|it| it.is_behind(self.last_index()))
@@ -213,9 +213,8 @@ impl<C> Log<C> {
         self.id_at(id.index) == Some(id)
     }
 
-    /// The time at which this replica first held the entry at `index`; `None` if there is no such entry. That is the
-    /// time of creation if this replica created the entry, and otherwise the time at which it was received. For a
-    /// removed entry, it is the time of the last removed entry, which is no earlier.
+    /// The time at which this replica created or received the entry at `index`; `None` if there is no such entry. For a
+    /// compacted entry, this is an upper bound: the time of the last compacted entry.
     pub fn held_since(&self, index: Index) -> Option<Time> {
         if index > Index::ZERO && index <= self.base.id.index {
             return Some(self.base.held_since);
@@ -249,9 +248,8 @@ impl<C> Log<C> {
         entries.map(move |(place, held)| (Index(first + place as u64), &held.entry))
     }
 
-    /// The log ID after which the leader should continue, if an append after `previous` did not match this log. It is
-    /// the last ID at or before `previous` that may also be in the leader's log, judged by its term. So the leader
-    /// needs one round trip for each conflicting term (Raft §5.3).
+    /// Tells the leader where to retry after a rejected append. Returns the last entry up to `previous` whose term does
+    /// not rule out a match. So the leader needs only one round trip for each conflicting term (Raft §5.3).
     pub fn conflict_hint(&self, previous: LogId) -> LogId {
         let start = previous.index.min(self.last_index()).0;
         (self.base.id.index.0..=start)
@@ -271,9 +269,8 @@ impl<C: Command> Log<C> {
         }
     }
 
-    /// A log read from stable storage: possibly a snapshot, and the entries after it. The entries' real ages are
-    /// unknown, so `now` counts as the time at which this replica first held them. Entries that the snapshot covers
-    /// are committed.
+    /// Creates a log from stable storage: an optional snapshot, and the entries after it. Arrival times are not stored,
+    /// so all entries count as received at `now`. Entries in the snapshot are committed.
     ///
     /// # Panics
     ///
@@ -373,13 +370,12 @@ impl<C: Command> Log<C> {
         {
             self.configurations.remove(0);
         }
-        // The times at which entries were first held never decrease along the log, so this is the latest of all
-        // removed entries.
+        // Arrival times never decrease along the log, so this entry's time is an upper bound for all compacted entries.
         self.base.held_since = held.held_since;
     }
 
-    /// Replaces the log by a snapshot. The log is then empty after the last entry that the snapshot covers; the
-    /// covered entries are committed, and `now` counts as the time at which this replica first held them.
+    /// Discards the whole log and starts it again after a snapshot. The snapshot's entries count as committed, and as
+    /// received at `now`.
     ///
     /// # Panics
     ///
@@ -446,8 +442,8 @@ impl<C: Command> Log<C> {
 }
 
 impl<C> Log<C> {
-    /// The lowest index after which entries were removed since the last call; `None` if none were removed. New
-    /// entries may have been appended there since.
+    /// The lowest index to which the log was truncated since the last call; `None` if it was not truncated. New entries
+    /// may have been appended since.
     pub fn take_truncation(&mut self) -> Option<Index> {
         self.truncated_after.take()
     }
@@ -498,8 +494,8 @@ impl<C: Hash> Log<C> {
             extent.fingerprint(hasher);
         }
         let timing = &options.timing;
-        // Ages above this limit make no difference. The limit is the longest of three times: the wait of a new leader
-        // before it commits, the time until a leader doubts its quorum, and the time until a retry is overdue.
+        // The ages of entries are capped before hashing, because no timeout is longer than this: neither a new leader's
+        // wait for the old lease, nor the quorum timeout, nor the retry timeout.
         let lease = configurations
             .iter()
             .map(|(_, it)| it.lease)
@@ -515,8 +511,7 @@ impl<C: Hash> Log<C> {
                 held_since,
                 bytes: _,
             } = held;
-            // The times of entries before the last committed one are never used again. The lease has its own copy of
-            // the creation time that it needs.
+            // Do not hash the arrival times of entries before the commit index: they are never read again.
             let counts = index >= *commit;
             (entry, counts.then(|| measure.age(*held_since, limit))).hash(hasher);
         }

@@ -2,7 +2,7 @@
 
 use crate::id::Id;
 
-/// The maximum number of replicas in a cluster. An append has room for a route through all of them.
+/// The maximum number of replicas in a cluster. The size limit of a message allows for this many replica IDs.
 pub const MAX_MEMBERS: usize = 21;
 
 /// The members of a cluster, from the point of view of one of them.
@@ -110,7 +110,7 @@ impl Members {
     }
 }
 
-/// The highest value that at least `needed` of these values have reached; zero if there are fewer values.
+/// The `needed`-th highest of the values; zero if there are fewer values.
 pub(super) fn reached_by<T: Copy + Ord + Default>(
     needed: usize,
     values: impl Iterator<Item = T> + Clone,

@@ -29,7 +29,7 @@ pub struct Message<C> {
 pub enum Body<C> {
     /// Entries from the leader. Without entries, it is a heartbeat (Raft §5.3).
     Append(Append<C>),
-    /// The response to an append. It contains a receipt from each follower that has handled the append.
+    /// The response to an append, with an acknowledgement or rejection from each follower that received it.
     AppendResponse(AppendResponse),
     /// A part of the leader's snapshot, for a follower that needs entries which the leader has removed (Raft §7).
     Snapshot(SnapshotPart),
@@ -59,8 +59,8 @@ pub struct Append<C> {
     pub commit: Index,
     /// Whether the receiver must respond even if the append succeeds.
     pub response_wanted: bool,
-    /// Whether only the leader may commit entries once a quorum holds them. It is set while a deposed leader may
-    /// still have a lease.
+    /// Whether followers must leave committing to the leader. Normally, a follower commits as soon as it sees
+    /// acknowledgements from a quorum. That is unsafe while the previous leader may still have a lease.
     pub deferred: bool,
     /// Whether the leader doubts that it can reach a quorum. Followers then do not count this message as a sign of a
     /// working leader.
@@ -68,18 +68,19 @@ pub struct Append<C> {
     /// The followers that receive this append after its receiver, in order. Each forwards it to the next one, and the
     /// last one responds to the leader for all.
     pub route: Vec<Id>,
-    /// The receipts of the followers that have already handled this append.
+    /// The acknowledgements or rejections of the followers that have forwarded this append.
     pub receipts: Vec<Receipt>,
     /// The time on the leader's clock at which it sent this append. Followers copy it into their response. So the
     /// leader can measure the round trip even of an append that it has sent more than once.
     pub sent_at: Time,
 }
 
-/// The response to an append. It contains a receipt from each follower that has handled the append.
+/// The response to an append. An append can be forwarded through several followers, so this has a result from each of
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AppendResponse {
-    /// The receipts of the followers that have handled the append, in the order of its route. Empty if the append was
-    /// from an old term.
+    /// The acknowledgement or rejection of each follower, in the order in which the append was forwarded. Empty if the
+    /// append was from an old term.
     pub receipts: Vec<Receipt>,
     /// The sender's commit index, which may be ahead of the leader's.
     pub commit: Index,
@@ -112,8 +113,8 @@ pub enum AppendOutcome {
     },
 }
 
-/// A part of a snapshot. A snapshot consists of numbered items. A part without items whose `start` is beyond the last
-/// item is a reminder: it only requires a response.
+/// A part of a snapshot, which consists of numbered items. To ask only for the follower's progress, the leader sends an
+/// empty part whose `start` is beyond the last item.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SnapshotPart {
     /// The last log entry that the snapshot covers.
@@ -154,8 +155,8 @@ pub struct SnapshotResponse {
 pub struct VoteRequest {
     /// The last entry of the candidate's log.
     pub last: LogId,
-    /// Whether the candidate suspects that the leader has failed. For some time after a message from the leader, a
-    /// voter refuses pre-votes. That time is shorter for candidates with such a suspicion.
+    /// Whether the candidate has evidence that the leader has failed. Voters refuse pre-votes for a while after hearing
+    /// from the leader; this flag shortens that period.
     pub leader_suspected: bool,
 }
 

@@ -11,7 +11,7 @@ pub enum Mistake {
     VoteTwice,
     /// Voting for a candidate whose log lacks entries.
     NoUpToDateCheck,
-    /// Removing the entries after those of an append, although the append matches the log.
+    /// Truncating the log after the last entry of an append, although there is no conflict.
     TruncateMatching,
     /// Committing immediately after an election, although the old leader may still have a lease.
     NoDeferral,
@@ -19,11 +19,11 @@ pub enum Mistake {
     NoDriftMargin,
     /// Starting the lease when the quorum responds instead of when the entry was created.
     LeaseFromAnswer,
-    /// Committing entries as a follower without counting the replicas that hold them.
+    /// Committing a forwarded append on a follower without checking that a quorum has acknowledged it.
     RouteIsNoQuorum,
     /// Granting every pre-vote.
     NoPreVoteRefusal,
-    /// Forgetting when this replica first held the entries that a snapshot covers.
+    /// Forgetting the arrival time of compacted entries, which a new leader needs to wait out the old lease.
     HeldSinceLost,
     /// Installing a snapshot over a log that contains more than the snapshot.
     InstallOverNewer,

@@ -89,7 +89,7 @@ impl<C: Command> Consensus<C> {
     ///
     /// # Errors
     ///
-    /// A description of what in `restored` cannot come from a replica of this cluster.
+    /// If `restored` is not a valid state for a replica of this cluster.
     ///
     /// # Panics
     ///
@@ -166,12 +166,11 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Sets whether this replica may help to found a cluster, which means to elect a leader whose log is empty. The
-    /// initial setting is `true`.
+    /// Sets whether this replica may take part in the very first election of a cluster, in which all logs are empty.
+    /// The default is `true`.
     ///
-    /// The driver must forbid it while another member [has a log](Self::has_log) or may have one, because this
-    /// replica's log may be empty only because its storage was lost. While it is forbidden and the log is empty, the
-    /// replica neither votes nor stands for election, but it follows any leader that sends it messages.
+    /// Forbid it while another member may [have a log](Self::has_log): this replica may then be empty only because it
+    /// has lost its storage. An empty replica then neither votes nor campaigns, but still follows a leader.
     pub fn allow_founding(&mut self, is_allowed: bool) {
         let core = &mut self.core;
         let is_news = core.may_found != is_allowed;
@@ -273,8 +272,8 @@ impl<C: Command> Consensus<C> {
         self.assert_invariants();
     }
 
-    /// Sends an append to the first follower on `route`, for all followers on it. It contains all entries that any of
-    /// them is known to lack. `in_doubt` tells whether the leader doubts that it can reach a quorum.
+    /// Sends one append that the followers in `route` forward to each other, in order. It contains all entries that any
+    /// of them lacks. `in_doubt` is set if the leader suspects that it has lost its quorum.
     pub(crate) fn send_along(&mut self, route: &[Id], response_wanted: bool, in_doubt: bool) {
         if let Role::Leader(leader) = &mut self.role {
             let replicator = &mut leader.replicator;
@@ -321,13 +320,13 @@ impl<C: Command> Consensus<C> {
         core.timers.next().unwrap_or(latest)
     }
 
-    /// The lowest index after which log entries were removed since the last call; `None` if none were removed.
+    /// The lowest index to which the log was truncated since the last call; `None` if it was not truncated.
     pub fn take_truncation(&mut self) -> Option<Index> {
         self.core.log.take_truncation()
     }
 
-    /// Whether to accept a message: it must come from a possible member, carry that sender's known incarnation, and
-    /// have a plausible term.
+    /// Whether to accept a message. The sender must be a possible member that has not lost its state, and the term must
+    /// be plausible.
     fn welcomes(&mut self, from: Id, message: &Message<C>) -> bool {
         let core = &mut self.core;
         if !core.listens_to(from) {
@@ -420,8 +419,8 @@ impl<C: Command> Consensus<C> {
             return leader.replicator.note_seeks_leader(from);
         }
         if core.is_storing_vote() {
-            // The vote in the new term is not durable yet, so the election cannot proceed. Any message would already
-            // spread the new term, and other replicas might start further elections.
+            // Stay silent until this replica's vote is durable. A response would spread the new term while its election
+            // cannot proceed, and could trigger further elections.
             return;
         }
         let refusal = core.vote_response(false);

@@ -28,10 +28,9 @@ pub struct Options {
 /// Durations.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Timing {
-    /// The duration of the leader's lease (Δ): after an entry is committed, its leader may serve reads without asking
-    /// other replicas until this long after the entry's creation. It is long enough for a few entries per second to
-    /// keep the lease alive. It is short because after an election nothing is committed until the old leader's lease
-    /// has ended. A configuration in the log replaces this value.
+    /// The duration of the leader's lease (Δ), counted from the creation of its latest committed entry. During the
+    /// lease, the leader serves reads locally. A shorter lease needs more frequent entries; a longer one delays the
+    /// first commit after an election. A configuration in the log overrides this value.
     pub lease: Duration,
     /// The maximum drift of a replica's clock, in parts per million. A new leader's wait is longer than the lease by
     /// about twice this fraction. Quartz clocks drift by less than 100 ppm; 1,000 is generous.
@@ -51,21 +50,19 @@ pub struct Timing {
     /// heartbeat interval, so that a replica returning from a partition cannot depose a leader that the others still
     /// follow. With 0 no pre-vote is refused; model checkers use this to allow an election at any time.
     pub leader_stickiness: Duration,
-    /// The time after each message from the leader during which a follower refuses pre-votes from a candidate that
-    /// suspects the leader to have failed. It is shorter than `leader_stickiness`, because such suspicions are rarely
-    /// wrong. If one is wrong, the leader itself responds to the pre-vote, which ends the campaign.
+    /// Like `leader_stickiness`, but for candidates that have evidence of the leader's failure. It is shorter, because
+    /// such evidence is rarely wrong. If the leader is alive after all, its response to the pre-vote ends the campaign.
     pub suspected_stickiness: Duration,
-    /// The time without a message from a suspected leader after which a follower asks for pre-votes. From the second
-    /// suspicion in a term on, it is four times as long. It should be at most about half the lease: until the lease
-    /// has ended, a new leader could not commit anything anyway.
+    /// How long a leader that is suspected to have failed must be silent before a follower asks for pre-votes. Further
+    /// suspicions in the same term wait four times as long. Up to about half the lease, this wait costs nothing,
+    /// because a new leader must wait for the lease anyway.
     pub suspicion_patience: Duration,
-    /// The time that a pre-candidate with a quorum waits for the remaining responses, because another replica may have
-    /// a longer log or be the leader. The wait is an eighth of that if the leader is suspected to have failed and only
-    /// its response is missing.
+    /// How long a pre-candidate that already has a quorum waits for the remaining responses. They may reveal a longer
+    /// log or a live leader. If only a suspected leader has not responded, the wait is an eighth of this.
     pub objection_time: Duration,
-    /// The time after which a candidate first repeats its request to replicas that have not responded. Each further
-    /// wait is four times as long, because a candidate that is cut off should not flood the network. For a
-    /// pre-candidate with responses from less than a quorum, each further wait is 16 times as long.
+    /// The delay before a candidate first repeats an unanswered request. The delay then grows by a factor of 4, so that
+    /// an isolated candidate does not flood the network. The factor is 16 for a pre-candidate that hears from less than
+    /// a quorum.
     pub campaign_retry_min: Duration,
     /// The maximum time before a candidate repeats its request to replicas that have not responded.
     pub campaign_retry_max: Duration,
@@ -77,9 +74,8 @@ pub struct Timing {
     pub retry_min: Duration,
     /// The maximum wait between attempts to send the same entries.
     pub retry_max: Duration,
-    /// The minimum time for which an entry must have lacked a quorum before the leader doubts that it can reach one.
-    /// Two more conditions must be met: so many attempts have failed that lost messages are an unlikely reason, and
-    /// after them an attempt that went to all followers has failed, too.
+    /// The minimum time without acknowledgements from a quorum before the leader suspects that it has lost its quorum.
+    /// In addition, more retries must have failed than message loss explains, including a final one to all followers.
     pub quorum_doubt: Duration,
 }
 
@@ -141,7 +137,7 @@ impl Default for Limits {
 }
 
 impl Timing {
-    /// How long a new leader must have held its predecessors' entries before it commits anything.
+    /// How long a new leader must wait before its first commit, counted from the arrival of its last inherited entry.
     ///
     /// With a maximum drift of ρ, the old leader's clock may be slow and the new leader's clock fast. A lease of Δ on
     /// the old leader's clock then lasts up to Δ / (1 − ρ), and a wait of W on the new leader's clock may be as short
@@ -153,8 +149,7 @@ impl Timing {
         Duration::from_nanos(u64::try_from(nanos).expect("leases are far below 584 years"))
     }
 
-    /// The maximum time that a leader waits for one response. It is also the maximum time that new entries may delay
-    /// a retry of older ones.
+    /// The maximum time that a leader waits for a response. Sending new entries never postpones a retry beyond it.
     pub(crate) fn overdue(&self) -> Duration {
         self.retry_max / 5
     }
@@ -171,7 +166,7 @@ impl Options {
         cfg!(feature = "mistakes") && self.mistake == Some(mistake)
     }
 
-    /// How long a new leader must have held its predecessors' entries before it commits anything.
+    /// How long a new leader must wait before its first commit, counted from the arrival of its last inherited entry.
     pub(super) fn commit_deferral(&self, lease: Duration) -> Duration {
         match self.makes(Mistake::NoDriftMargin) {
             true => lease,

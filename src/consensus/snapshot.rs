@@ -20,9 +20,8 @@ pub trait State: Debug + Send + Sync {
     /// The number of items.
     fn items(&self) -> u64;
 
-    /// Encodes items from number `start` on (the first item has number 0), as many as fit into `max_bytes` of a
-    /// message, but at least one if there are any left. Returns the encoded items, and the number of the first item
-    /// after them.
+    /// Encodes as many items as fit into `max_bytes`, starting at the zero-based item `start`. At least one item is
+    /// encoded if any is left. Returns the bytes and the number of the next item.
     fn part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64);
 
     /// Frees a small part of the copy, and returns whether anything is left. Afterwards the copy cannot be read.
@@ -143,8 +142,8 @@ impl Incoming {
         self.whole.as_ref()
     }
 
-    /// Whether a part of another snapshot replaces this one. It does if the other snapshot covers more entries, or
-    /// comes from a later leader, which cannot send the rest of this one.
+    /// Whether to abandon this transfer for another snapshot: one that is newer, or a different one from a later
+    /// leader.
     pub(super) fn gives_way_to(&self, term: Term, last: LogId) -> bool {
         last.index > self.last.index || term > self.term && last != self.last
     }

@@ -6,14 +6,13 @@ use super::types::{Index, LogId, Term};
 /// short that it fits into a message together with a part of a snapshot.
 pub const MAX_SPANS: usize = 32;
 
-/// The log ID of the first entry of each of the latest terms, in ascending order. A term's entries end before the
-/// first entry of the next term in the list.
+/// The first entry of each recent term, in ascending order. This is enough to find the term of any entry in that range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Spans(Vec<LogId>);
 
 impl Spans {
-    /// Checks a list of first entries that was received or read from storage. `last` is the last log entry that the
-    /// list describes.
+    /// Validates a list of each term's first entry, received from the leader or read from storage. `last` is the last
+    /// entry that the list covers.
     ///
     /// # Errors
     ///

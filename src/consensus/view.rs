@@ -79,9 +79,8 @@ impl<C: Command> Consensus<C> {
         self.core.is_current()
     }
 
-    /// Whether this replica has committed everything that its leader had committed, according to the leader's latest
-    /// message. It is `false` until the current leader has sent its commit index to this replica, and has committed an
-    /// entry of its own term. Before that, the leader itself may not know how far the log is committed.
+    /// Whether this replica has caught up with the leader's latest known commit index. It is `false` until the leader
+    /// has committed an entry of its own term, because before that the leader's commit index may be too low.
     pub fn is_up_to_date(&self) -> bool {
         self.core.knows_leader_commit()
             && self.core.is_current()
@@ -113,8 +112,8 @@ impl<C: Command> Consensus<C> {
         progress.is_some_and(|it| it.is_silent(self.core.now, patience))
     }
 
-    /// The time from which this leader doubts that it can reach a quorum; `None` if it has no reason to, or does not
-    /// lead.
+    /// The time at which this leader will suspect that it has lost its quorum; `None` if a quorum is responding, or
+    /// this replica does not lead.
     pub fn doubts_from(&self) -> Option<Time> {
         self.replicator()?.doubts_from(&self.core)
     }
@@ -147,7 +146,7 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// The last index that a quorum holds, according to the followers' receipts; 0 if this replica does not lead.
+    /// The last index that a quorum has acknowledged; 0 if this replica does not lead.
     pub(crate) fn held_by_quorum(&self) -> Index {
         let replicator = self.replicator();
         replicator.map_or(Index::ZERO, |it| it.held_by_quorum(&self.core))

@@ -18,9 +18,9 @@ const MAX_UNSENT_BYTES: usize = 16 << 20;
 /// The time for which the simulator's port must have been closed before the replica ends.
 const GONE_AFTER: Duration = Duration::from_secs(1);
 
-/// The maximum gap between two "connection refused" errors that still counts as one outage of the simulator. After a
-/// longer gap, [`GONE_AFTER`] starts again. These errors occur only when the replica sends, so the limit is far above
-/// the longest time without sending: depending on the options, about two seconds for a leader and six for a follower.
+/// Two "connection refused" errors within this time belong to the same outage of the simulator; after a longer gap,
+/// [`GONE_AFTER`] starts again. Such errors occur only on sending, so this is well above a replica's longest silence,
+/// about six seconds.
 const GONE_WITHIN: Duration = Duration::from_secs(60);
 
 /// A socket connected to the simulator's port. It exchanges datagrams only with the simulator.

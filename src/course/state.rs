@@ -52,7 +52,7 @@ pub struct StateChange {
     /// The number of client requests that are not in the log, because they wait for a leader, a quorum or a lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<usize>,
-    /// The number of puts in the log that the replica may still have to answer.
+    /// The number of puts in the log whose clients this replica may still have to answer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owed: Option<usize>,
     /// The changes of the log.
@@ -72,9 +72,9 @@ pub struct LogChange {
     pub covered: Option<u64>,
 }
 
-/// A summary of a log entry, written as `[term, kind, ID, MID]`. The kind is `noop`, `put` or `take_over`. The ID is
-/// the client for a put, the new answerer for a take-over, and otherwise [`Id::UNKNOWN`]. The MID is the put's request
-/// ID, and otherwise `""`.
+/// A summary of a log entry: `[term, kind, ID, MID]`. For the kind `put`, ID and MID identify the client and its
+/// request. For `take_over`, the ID is the replica that answers clients in place of a failed one. Unused fields, as for
+/// `noop`, are [`Id::UNKNOWN`] and `""`.
 pub type EntryNote = (u64, String, Id, String);
 
 /// Finds the changes of a replica's state since the last report.
@@ -172,8 +172,8 @@ impl StateWatch {
         })
     }
 
-    /// Forgets the entries that the replica has removed from its log. Returns the term of the last removed entry if
-    /// that entry was not reported.
+    /// Drops the remembered entries that the replica has compacted. If the last compacted entry was never reported,
+    /// returns its term.
     fn follow_base(&mut self, base: LogId) -> Option<u64> {
         let mut last = self.base;
         while last.index < base.index

@@ -23,8 +23,8 @@ use super::real::RealFiles;
 use super::settings::Settings;
 use super::snapshot::{self, Unfinished};
 
-/// The longest log segment that a directory without a header may have. The header is written before any data, so a
-/// longer segment cannot belong to a new directory.
+/// A directory without a header counts as new only if its log has at most this many bytes. The header is written before
+/// any data, so a longer log means that the header was lost.
 const MAX_NEW_LOG_BYTES: usize = 64;
 
 /// The state recovered when a directory is opened. Entries and snapshots are delivered separately, as [`Found`] items.
@@ -32,7 +32,7 @@ const MAX_NEW_LOG_BYTES: usize = 64;
 pub struct Recovered {
     /// The last hard state that was written, if any.
     pub hard_state: Option<HardState>,
-    /// The latest kept values ([`Batch::keep`]), by their numbers.
+    /// The latest auxiliary values stored with [`Batch::keep`], by their numbers.
     pub kept: BTreeMap<u8, Vec<u8>>,
     /// The unfinished end of the log that was cut off after a crash.
     pub torn: Option<TornTail>,

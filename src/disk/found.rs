@@ -2,8 +2,7 @@
 //!
 //! The data is handed on immediately and not kept here, so opening a directory needs little memory of its own.
 
-/// The maximum length of the snapshot pieces that earlier versions of the program wrote, in bytes. Longer pieces were
-/// split.
+/// Earlier releases split snapshot pieces at this length in bytes, even in the middle of an item.
 pub const CUT_PIECE_BYTES: usize = 1 << 20;
 /// The maximum length of the caller's data that is stored with a snapshot, in bytes.
 pub const MAX_EXTRA_BYTES: usize = 1 << 16;

@@ -293,7 +293,7 @@ pub(super) fn later(
         .filter(|&at| bytes[at] == BEGIN)
         .find_map(|at| {
             let header = Header::read(&bytes[at..], owner, at)?;
-            // Upper bound for a plausible frame number: `number` plus the frames that fit between `offset` and `at`.
+            // A larger frame number is implausible, because no more frames fit between `offset` and `at`.
             let most = number + ((at - offset) / OVERHEAD_BYTES) as u64;
             let is_plausible = number < header.number && header.number <= most;
             is_plausible.then_some((at, header.number))

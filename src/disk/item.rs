@@ -31,7 +31,7 @@ pub(super) enum Item<'a> {
         segment: u64,
         /// The length of the previous segment, in bytes.
         previous_bytes: u64,
-        /// An upper bound for the indices of all entries in earlier segments, without those that were truncated.
+        /// An upper bound for the log's last index at the start of this segment.
         last_index: u64,
     },
     /// The new hard state, which replaces the previous one.
@@ -62,8 +62,7 @@ pub(super) enum Item<'a> {
     End {
         /// The total length of the snapshot's pieces, in bytes.
         bytes: u64,
-        /// The number of the first frame of the log whose entries may still be valid. Entries in earlier frames are
-        /// ignored.
+        /// Log frames with a lower number than this were replaced by the snapshot, so their entries are ignored.
         log_from: u64,
     },
     /// A value that the caller stores under a number of its choice. It replaces the previous value of that number.

@@ -18,8 +18,7 @@ use super::names;
 pub(super) struct Bounds {
     /// The index of the last entry that the snapshot covers.
     pub(super) through: u64,
-    /// The number of the first frame of the log whose entries may still be valid. Entries in earlier frames are
-    /// ignored.
+    /// Log frames with a lower number than this were replaced by the snapshot, so their entries are ignored.
     pub(super) log_from: u64,
 }
 
@@ -30,7 +29,7 @@ pub(super) struct Segment {
     pub(super) number: u64,
     /// The number of the segment's first frame.
     pub(super) first_frame: u64,
-    /// An upper bound for the indices of all entries in earlier segments, without those that were truncated.
+    /// An upper bound for the log's last index at the start of this segment.
     pub(super) last_index: u64,
     /// The length of the segment's intact frames, in bytes.
     pub(super) bytes: u64,
@@ -275,8 +274,8 @@ impl<F: Files> Reader<'_, F> {
                 let follows = self
                     .entries
                     .is_some_and(|(first, _)| (first..=last.saturating_add(1)).contains(&index));
-                // If an entry does not follow the last one, the log was started again after a snapshot. Then the
-                // snapshot must cover the entry, or end directly before it.
+                // A gap between entries is only valid after an installed snapshot, which must cover all missing
+                // entries.
                 if !follows && (index == 0 || index - 1 > through) {
                     return Err(format!(
                         "entry {index}, but the last one before it is entry {last}"

@@ -24,8 +24,8 @@ pub struct Faults {
     /// The call during which the machine stops. The call is carried out in part, and no later call has any effect until
     /// [`SimulatedDisk::lose_power`] or [`SimulatedDisk::kill`].
     pub stop_at: Option<u64>,
-    /// The call that fails after it was carried out in part. If it is a sync, the data that it did not make durable
-    /// never becomes durable, although it can still be read and later syncs succeed.
+    /// The number of the call that fails halfway. After a failed sync, the unsynced data never becomes durable,
+    /// although it stays readable and later syncs succeed.
     pub fail_at: Option<u64>,
     /// The capacity for all files together, in bytes, see [`SimulatedDisk::used`].
     pub capacity_bytes: Option<u64>,
@@ -48,7 +48,7 @@ struct Disk {
     faults: Faults,
     calls: u64,
     is_stopped: bool,
-    /// The number of correct reads that are left before one returns a flipped bit, if that is planned.
+    /// The number of correct reads before one returns a flipped bit; `None` if no such fault is planned.
     right_reads: Option<u64>,
 }
 
@@ -113,8 +113,8 @@ impl File {
         self.dirty.extend(changed);
     }
 
-    /// Sets the durable length, and makes those dirty sectors durable that `reaches` selects. Afterwards no sector is
-    /// dirty.
+    /// Simulates a partial or complete sync: sets the durable length, and persists the dirty sectors for which
+    /// `reaches` is true. Afterwards no sector is dirty.
     fn settle(&mut self, length: usize, mut reaches: impl FnMut() -> bool) {
         self.durable.resize(length, 0);
         for sector in std::mem::take(&mut self.dirty) {

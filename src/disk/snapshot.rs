@@ -123,8 +123,7 @@ pub(super) struct Read {
     pub(super) about: About,
     /// The total length of the snapshot's pieces, in bytes.
     pub(super) bytes: u64,
-    /// The number of the first frame of the log whose entries may still be valid. Entries in earlier frames are
-    /// ignored.
+    /// Log frames with a lower number than this were replaced by the snapshot, so their entries are ignored.
     pub(super) log_from: u64,
 }
 

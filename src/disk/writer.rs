@@ -69,7 +69,7 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The waiting jobs, each with the number through which all are durable after it.
+    /// The waiting jobs, each with the value that `Progress::durable` has once the job is done.
     jobs: VecDeque<(u64, Job)>,
     /// The total length of the waiting batches, in bytes.
     bytes: usize,
@@ -154,7 +154,7 @@ impl Writer {
     ///
     /// # Panics
     ///
-    /// If the number is not higher than all earlier ones, the last job is no batch, or a batch is longer than
+    /// If the number is not higher than all earlier ones, the last job is not a write, or a batch is longer than
     /// [`Batch::MAX_BYTES`].
     pub fn submit(&self, number: u64, jobs: Vec<Job>) {
         assert!(matches!(jobs.last(), Some(Job::Write(_))));
@@ -194,7 +194,7 @@ impl Writer {
         self.shared.tell_news(state);
     }
 
-    /// The number through which all jobs are durable, if it has changed since the last call.
+    /// The highest durable submission number, if it has risen since the last call.
     ///
     /// # Errors
     ///

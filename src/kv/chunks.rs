@@ -219,7 +219,8 @@ impl Group {
     }
 }
 
-/// The position of the last chunk or group whose first key does not come after the given key, or 0 if there is none.
+/// Finds the chunk or group in which a key belongs: the last one that starts at or before the key, or else the first
+/// one.
 fn last_from<T>(all: &[Keyed<T>], hash: u64, key: &str, first: impl Fn(&T) -> &Put) -> usize {
     let is_before =
         |one: &Keyed<T>| one.hash < hash || one.hash == hash && *first(&one.it).key <= *key;

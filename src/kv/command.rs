@@ -10,8 +10,8 @@ use crate::id::Id;
 pub enum Command {
     /// A client's put.
     Put(Arc<Put>),
-    /// The decision that the leader answers earlier puts in place of a replica that seems to have failed. It does not
-    /// change the store.
+    /// Makes the leader answer the clients of earlier puts, because the follower assigned to do so seems to have
+    /// failed. It does not change the store.
     TakeOver(TakeOver),
 }
 
@@ -30,15 +30,16 @@ pub struct Put {
     pub answerer: Id,
 }
 
-/// Makes another replica answer puts in place of one that seems to have failed. See `replies/answers.rs`.
+/// Each put names the replica that answers its client. This command reassigns that duty from a replica that seems to
+/// have failed. See `replies/answers.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TakeOver {
     /// The replica that had to answer the puts.
     pub from: Id,
     /// The replica that answers the puts from now on: the leader of this entry's term.
     pub by: Id,
-    /// The index up to which `from` is known to have answered its puts. The take-over applies to all puts that were
-    /// assigned to `from` after this index and before this entry.
+    /// The last index through which `from` is known to have answered its clients. Its later puts, up to this entry, are
+    /// reassigned.
     pub after: Index,
 }
 

@@ -1,9 +1,9 @@
 //! An immutable copy of the store, and its text format in snapshots.
 //!
-//! The text first lists the hashes of the client requests that led to the latest puts, in the order in which the puts
-//! were applied, each as `a` and 16 hexadecimal digits. Then it lists each key with its value, in the order of the
-//! keys' hashes: `p`, the length of the key and the length of the value in bytes, each followed by a colon, then the
-//! key and the value. Replicas in the same state produce the same text.
+//! The text first lists the hashes of recently applied requests, oldest first, each as `a` and 16 hexadecimal digits.
+//! Then it lists each key with its value, in the order of the keys' hashes: `p`, the length of the key and the length
+//! of the value in bytes, each followed by a colon, then the key and the value. Replicas in the same state produce the
+//! same text.
 
 use std::fmt::Write;
 
@@ -21,7 +21,7 @@ pub(super) struct Frozen {
 /// An item of a snapshot's text.
 #[derive(Debug)]
 pub(super) enum Item<'a> {
-    /// The hash of a client request that led to one of the latest puts.
+    /// The hash of a recently applied request, used to detect duplicates.
     Attempt(u64),
     /// A key and its value.
     Pair(&'a str, &'a str),

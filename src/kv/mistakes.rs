@@ -13,7 +13,8 @@ pub enum Mistake {
     FollowerAnswersGets,
     /// Taking a snapshot that covers puts which may not have been answered.
     SnapshotOfUnsettled,
-    /// Answering a get under the lease although a follower may already have answered a later put to the same key.
+    /// Serving a get from the leader's store although a follower may already have confirmed a newer put of that key to
+    /// a client.
     GetOverlooksLimbo,
     /// Answering puts from the log again after a restart.
     AnswerAgain,

@@ -28,13 +28,12 @@ pub struct Timing {
     /// The time window for detecting a failed leader: if a redirected client returns with the same request within this
     /// time, the leader is suspected.
     pub suspicion_window: Duration,
-    /// The minimum time that a put's answerer (the replica assigned to answer the client) must be silent before the
-    /// leader answers instead, when few messages are being lost. In such a network the leader almost certainly learns
-    /// of every answer, unless the answerer fails just after sending it.
+    /// Each put names the follower that answers its client. If that follower is silent for this long, the leader
+    /// answers instead. This value applies while few messages are lost, so that a duplicate answer is unlikely.
     pub answerer_patience: Duration,
-    /// Like `answerer_patience`, but when many messages are being lost. The answerer may then have answered without its
-    /// report reaching the leader, especially with a high `message_price`, which makes the leader ask less often. So
-    /// this time is longer than many partitions last. Meanwhile the affected puts wait, and so do gets of their keys.
+    /// Like `answerer_patience`, but while many messages are lost. The follower may then have answered without the
+    /// leader learning of it. To avoid duplicate answers, this time outlasts many partitions. Meanwhile the affected
+    /// puts wait, and so do gets of their keys.
     pub answerer_doubt: Duration,
     /// Like `answerer_patience`, but for puts from before the leader's term. It is long because such puts have probably
     /// been answered.

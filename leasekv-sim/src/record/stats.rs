@@ -25,8 +25,8 @@ pub struct Counters {
     pub messages_by_type: BTreeMap<String, u64>,
     /// The number of requests and answers that were lost between clients and replicas.
     pub client_lost: u64,
-    /// A histogram of burst sizes: for each number of requests, the number of main-loop rounds that made that many.
-    /// Rounds without requests are not counted.
+    /// A histogram of burst sizes. A burst is the requests made in one round of the simulator's main loop; empty rounds
+    /// are not counted.
     pub bursts: BTreeMap<u32, u64>,
     /// Like `bursts`, but a burst's size includes events (such as faults) as well as requests.
     pub bursts_with_events: BTreeMap<u32, u64>,
@@ -37,7 +37,7 @@ pub struct Counters {
     /// The number of gets that became puts because the client had no key yet. `generated_get` and `generated_put` do
     /// not take this into account.
     pub failed_to_generate_get: u64,
-    /// The number of answers to attempts that had been answered with `ok` before.
+    /// The number of duplicate answers: those to a request message that already had an `ok`.
     pub duplicates: u64,
     /// The number of `redirect` answers.
     pub redirects: u64,
@@ -49,7 +49,8 @@ pub struct Counters {
     pub incorrect: u64,
     /// The number of requests that were answered with `ok`.
     pub completed: u64,
-    /// The time from each answered attempt to its first answer, in the order of the answers.
+    /// The time from each request message to its first answer, in the order of the answers. A retry counts as a new
+    /// message.
     pub answer_latencies: Vec<Duration>,
     /// The time from each completed request's first attempt to its `ok`, in the order of completion.
     pub request_latencies: Vec<Duration>,
@@ -86,8 +87,7 @@ pub fn median(times: &[Duration]) -> Option<Duration> {
     nth_smallest(times, times.len() / 2)
 }
 
-/// Returns a percentile: the smallest measured time that is at least as long as the share `quantile` (0 to 1) of all
-/// times.
+/// Returns the percentile `quantile` (0 to 1) of the times, by the nearest-rank method.
 pub fn percentile(times: &[Duration], quantile: f64) -> Option<Duration> {
     let rank = (quantile * times.len() as f64).ceil() as usize;
     nth_smallest(times, rank.saturating_sub(1))

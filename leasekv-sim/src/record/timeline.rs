@@ -17,7 +17,7 @@ const MAX_NOTES: usize = 1_000;
 /// The timeline of a run. Each list is in the order of time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Timeline {
-    /// The changes of the leader that the simulator knew. Before the first change, it knew no leader.
+    /// The changes of leader, as the simulator observed them. Before the first one, no leader is known.
     pub leaders: Vec<Leader>,
     /// The number of changes of the leader that were not kept.
     pub leaders_left_out: u64,

@@ -10,8 +10,8 @@ use crate::verdict::samples::Sweep;
 
 /// The longest description of a kind of failure, in characters.
 const MAX_TEXT: usize = 90;
-/// The minimum length of a word that counts as random, in characters. Random words, such as keys, values and message
-/// IDs, differ from run to run.
+/// Words of at least this many characters are assumed to be random keys, values or message IDs. They are ignored when
+/// failures are grouped.
 const DRAWN_LETTERS: usize = 16;
 
 /// Runs of a config that failed in the same way.
@@ -31,8 +31,8 @@ pub struct Kind {
     pub trace: Option<PathBuf>,
 }
 
-/// Returns the text that all failures of one kind have in common. It contains the name of the cause. For a crash, it
-/// also contains the last line of output. For unspecific causes, it contains the whole description.
+/// Returns the key by which failures are grouped. It has the name of the cause, plus the last output line for a crash,
+/// or the whole description for an unspecific cause.
 pub fn common(cause: &Cause) -> String {
     let detail = match cause.kind {
         "incorrect" | "rule" => &cause.text,
@@ -70,8 +70,8 @@ pub fn without_particulars(text: &str) -> String {
     }
 }
 
-/// Returns a table with one row for each kind, the most frequent first, and the commands that create the HTML pages of
-/// their worst runs. The text is empty if there were no failures. `draw` returns the command for a trace.
+/// Returns a table of the kinds of failures, the most frequent first; empty if there were none. Below it are the
+/// commands that render each kind's worst run as HTML. `draw` builds such a command from a trace.
 pub fn table(kinds: &[&Kind], sweeps: &[Sweep], draw: impl Fn(&Path) -> String) -> String {
     if kinds.is_empty() {
         return String::new();

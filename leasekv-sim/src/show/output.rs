@@ -107,7 +107,7 @@ fn write_report(
     write_verdict(text, report, paint)
 }
 
-/// The note about latencies in virtual time, if the replicas' computing times are not measured.
+/// The note that latencies are estimates, shown for runs in virtual time that do not measure computing time.
 pub const ESTIMATED: &str =
     "Times are estimates, because the seed decides how long the program computes.";
 
@@ -165,8 +165,8 @@ fn write_violation(text: &mut String, report: &Report, paint: Paint) -> std::fmt
     writeln!(text, "\n{title}:\n{how}")
 }
 
-/// Writes the number of requests that remained unanswered because their replica was killed before it had time to
-/// answer, if there are any.
+/// Writes how many requests were unanswerable because their replica was killed on receiving them. Writes nothing if
+/// there were none.
 fn write_doomed(text: &mut String, report: &Report) -> std::fmt::Result {
     let doomed = report.evidence.doomed;
     if doomed == 0 {

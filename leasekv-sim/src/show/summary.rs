@@ -137,8 +137,8 @@ fn lost_tiers(sweeps: &[Sweep], text: &mut String) {
     writeln!(text, "\nloss of tiers ({meaning})\n{table}").expect("memory");
 }
 
-/// Writes for each config how many failures were unavoidable, because the replica was killed directly after it had
-/// received the request, and how many other failures there were. Configs without unavoidable failures have no row.
+/// Writes each config's unanswered requests in two columns: unavoidable ones, whose replica was killed on receiving
+/// them, and all others. Configs without unavoidable ones have no row.
 fn doomed(sweeps: &[Sweep], text: &mut String) {
     let mut table = new_table(&[
         "config",

@@ -52,8 +52,8 @@ pub fn compile(
         command: circumstances.command.clone(),
     };
     let recording = recording.unwrap_or_default();
-    // If a run ends because a replica broke a promise, such as one of Raft's invariants, the last records can be later
-    // than the end that the simulator knows.
+    // When a broken invariant aborts a run, some records can be later than the simulator's own end time. Use the latest
+    // time.
     let ended = [
         recording.messages.last().map(|last| last.time_ns),
         recording.states.last().map(|last| last.time_ns),
@@ -94,8 +94,7 @@ pub fn violations(report: &Report, broken: Option<&violation::Violation>) -> Vec
             operations: Vec::new(),
         });
     }
-    // If a run ended because a replica broke a promise, such as one of Raft's invariants, its history has not been
-    // checked yet.
+    // A run that a broken invariant has aborted has not had its history checked yet.
     let doubtful = match report.linearizability {
         Linearizability::Violated(_) => true,
         Linearizability::Unchecked => broken.is_some(),

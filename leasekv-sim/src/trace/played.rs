@@ -115,7 +115,7 @@ impl Played {
             .strip_suffix(&format!(" --seed {seed}"))
             .unwrap_or(command);
         let way = Way {
-            // Files without this field come from versions that wrote series of runs only in virtual time.
+            // Older files lack this field. Their runs were always in virtual time.
             is_virtual: line.r#virtual.unwrap_or(true),
             at_a_time: line.jobs.max(1),
         };
@@ -167,8 +167,8 @@ fn sample(line: Line) -> Result<Sample, String> {
     };
     let tiers = by_name.map(|metric| tier(line.tiers.get(metric.name())));
     let best = by_name.map(|metric| line.reachable.get(metric.name()));
-    // The best possible tier of credit cannot be worse than the tier that the run earned. If the best possible tier is
-    // unknown, the earned tier is used for it.
+    // Correct the best achievable grade: it is at least the earned grade, which also serves as the default if the file
+    // has none.
     let reachable = std::array::from_fn(|place| tiers[place].min(tier(best[place])));
     let latency = &line.request_latency_ms;
     let latency = match (latency.p50, latency.p99, latency.max) {
@@ -226,7 +226,8 @@ mod tests {
         };
         let expected = Sample {
             violation: Some("it broke".to_owned()),
-            // The example report contains an impossible combination of tiers, which is corrected when the line is read.
+            // The example report has earned a better grade than its best achievable one. Reading the line corrects
+            // that.
             reachable: std::array::from_fn(|at| {
                 report.verdict.reachable[at].min(report.verdict.tiers[at])
             }),

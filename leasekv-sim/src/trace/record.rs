@@ -26,7 +26,7 @@ pub struct Trace {
     pub states: Vec<State>,
     /// The lines that replicas printed, in the order of time.
     pub output: Vec<Output>,
-    /// The changes of the leader that the simulator knew, in the order of time.
+    /// The changes of leader, as the simulator observed them, in order of time.
     pub leaders: Vec<Leader>,
     /// The faults, in the order of time.
     pub faults: Vec<Fault>,

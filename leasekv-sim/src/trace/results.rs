@@ -12,7 +12,7 @@ use crate::record::stats::{mean, percentile};
 use crate::verdict::costs;
 use crate::verdict::report::Report;
 
-/// The largest number of duplicate answers that are listed, and the largest number of unanswered attempts.
+/// The maximum length of each of the two lists: duplicate answers, and unanswered requests.
 const MAX_LISTED: usize = 200;
 
 /// Returns the results of a run as one JSON object without line breaks.

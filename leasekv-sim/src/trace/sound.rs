@@ -10,7 +10,7 @@ use crate::record::timeline::{Fault, FaultKind};
 use leasekv::course::state::LogChange;
 use leasekv::id::Id;
 
-/// The highest index at which a log may begin after a snapshot. JavaScript can still represent it exactly.
+/// The highest accepted index of a snapshot. The limit keeps indices exact in the report's JavaScript.
 const MAX_INDEX: u64 = 1 << 32;
 
 /// The lengths of the replicas' logs, as far as the replicas have reported them.

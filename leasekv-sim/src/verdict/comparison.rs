@@ -189,9 +189,8 @@ fn change(
     Some(([was.len(), is.len()], [mean(&was), mean(&is)], difference))
 }
 
-/// Returns how many tiers of credit (bonus, full, partial, none) a run has lost in messages, failures and duplicates,
-/// compared with the best tiers that were possible in that run. The latency is not included, because it is compared
-/// separately.
+/// Returns by how many grades (bonus, full, partial, none) a run fell short of the best achievable ones, summed over
+/// messages, failures and duplicates. Latency is compared separately.
 fn lost_tiers(sample: &Sample) -> f64 {
     let pairs = sample.tiers.iter().zip(sample.reachable).take(3);
     let lost = pairs.map(|(tier, best)| scoring::lost_tiers(*tier, best));

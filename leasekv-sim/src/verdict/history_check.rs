@@ -62,9 +62,8 @@ pub enum Linearizability {
 }
 
 impl Linearizability {
-    /// Checks the history of a run. A put that was answered with `redirect` or `fail` counts as without effect. If it
-    /// takes effect later, this counts as an effect of the retry, which its client makes immediately and with the same
-    /// value.
+    /// Checks the history of a run. A put answered with `redirect` or `fail` is treated as having had no effect. If its
+    /// value appears anyway, that is attributed to the client's immediate retry, which has the same value.
     pub fn of(history: &[HistoryEvent]) -> Linearizability {
         match check(&operations(history)) {
             Outcome::Linearizable { .. } => Linearizability::Holds,

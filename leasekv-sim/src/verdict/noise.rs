@@ -54,7 +54,7 @@ pub fn pairs_needed(level: f64) -> usize {
     rising.len()
 }
 
-/// Converts the deviation of a rank sum from its mean to a p-value.
+/// Converts the deviation of a rank sum from its expected value to a p-value.
 fn difference(off: f64, variance: f64) -> Difference {
     let rose = off > 0.0;
     if variance <= 0.0 {

@@ -25,7 +25,7 @@ pub struct Sample {
     pub passed: bool,
     /// The first cause of a failure, or a hint. Empty if no cause is known.
     pub why: String,
-    /// The run's first [violation](super::violation), if there is one.
+    /// The first broken invariant, wrong answer or non-linearizable history in the run, if any.
     pub violation: Option<String>,
     /// The number of attempts that remained unanswered because the replica was killed before it had time to answer.
     pub doomed: u64,

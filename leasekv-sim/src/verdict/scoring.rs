@@ -122,9 +122,8 @@ pub fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdi
     }
 }
 
-/// Returns the best tiers (bonus, full or partial credit) that any replica could have reached. They assume no
-/// duplicates, only unavoidable failures, and the smallest number of messages that a correct run can have. If the run
-/// failed only because of the randomly drawn requests, no tier could be reached.
+/// Returns the best grades that an ideal replica could earn in this run: one with no duplicates, only unavoidable
+/// failures, and the minimum number of messages. If the random workload alone fails the run, no credit is achievable.
 fn reachable(config: &Config, counters: &Counters, evidence: &Evidence) -> [Tier; 4] {
     let least = least_msgs(config).ceil();
     let best = Counters {
@@ -202,9 +201,8 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         config.maximum_put_fail_fraction,
         "puts drawn",
     );
-    // A get becomes a put if its client has no key yet. This is an error of the replicas only if they were slow to
-    // store the clients' first keys. So it does not count if every put that could be answered was answered: then the
-    // randomly drawn requests are the reason.
+    // A get becomes a put if its client has no key yet, and the course limits how often that happens. Blame the
+    // replicas only if they left an answerable put unanswered; otherwise the random workload is the reason.
     let unanswered = evidence.unanswered_get + evidence.unanswered_put;
     let all_answered = evidence.unanswered_put == 0 || unanswered <= evidence.doomed;
     let without_key = match evidence.stored && !all_answered {
@@ -326,8 +324,8 @@ mod tests {
         assert!(error_of(|counters, _| counters.incorrect = 1).contains("1 incorrect"));
         assert!(error_of(|_, evidence| evidence.deaths = vec!["died".into()]).contains("died"));
         assert!(error_of(|_, evidence| evidence.stored = false).contains("no state"));
-        // The limits are 0.2 of 5 gets, 0.4 of 5 puts, 0.1 of 5 gets, and 10 requests x 5 replicas x 0.5 x 0.5
-        // messages.
+        // The run may have 1 unanswered get (0.2 × 5), 2 unanswered puts (0.4 × 5), and no get that became a put (0.1 ×
+        // 5). It needs 12.5 messages (10 requests × 5 replicas × 0.5 × 0.5).
         assert_eq!(error_of(|_, evidence| evidence.unanswered_get = 1), "");
         assert!(error_of(|_, evidence| evidence.unanswered_get = 2).contains("at most 20% of"));
         assert_eq!(error_of(|_, evidence| evidence.unanswered_put = 2), "");

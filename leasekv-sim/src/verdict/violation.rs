@@ -10,7 +10,7 @@ use super::report::Report;
 /// A promise of the consensus protocol that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The name of the promise, taken from the Raft paper where it has one.
+    /// The name of the broken invariant, as in the Raft paper where possible.
     pub promise: &'static str,
     /// The time since the start of the run.
     pub time: Duration,

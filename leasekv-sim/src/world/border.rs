@@ -1,6 +1,6 @@
 //! The interface between a driver and the simulation.
 //!
-//! A run proceeds in turns, like in the simulator of the university course:
+//! A run proceeds in turns (rounds of the main loop), as in the course's simulator:
 //!
 //! - The driver waits for a datagram, but no longer than until [`Simulation::next_deadline`].
 //! - It takes one datagram from each replica that has sent any, in the order of the replicas' indices, and passes each

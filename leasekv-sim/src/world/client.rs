@@ -20,7 +20,7 @@ use crate::record::observed::Origin;
 use crate::record::stats::Counters;
 use leasekv::id::Id;
 
-/// The number of incorrect messages and values after which the origin of wrong values is not searched any more.
+/// Tracing a wrong value to its origin is slow, so it stops after this many errors.
 const MAX_EXPLAINED: u64 = 10;
 /// The longest quotation of a wrong value, in characters.
 const QUOTED_CHARACTERS: usize = 40;
@@ -83,8 +83,8 @@ pub struct Workload {
     pub mix: f64,
     /// The number of keys that all clients share. If it is 0, each client has keys of its own.
     pub shared_keys: usize,
-    /// Whether a get must return the value of the client's own latest acknowledged put. This holds only if no other
-    /// client writes the same keys, and if no put can take effect without an answer to its client.
+    /// Whether a get must return the client's own latest acknowledged put. That requires private keys, and no put that
+    /// takes effect unacknowledged.
     pub own_values_are_current: bool,
 }
 
@@ -144,8 +144,8 @@ struct Attempt {
     client: usize,
     made: Duration,
     state: AttemptState,
-    /// Whether no replica can answer the attempt any more, because the replica that received it was killed in the same
-    /// round of the simulator's main loop.
+    /// Whether the request is unanswerable, because its replica was killed in the same loop round in which it received
+    /// the request.
     doomed: bool,
 }
 

@@ -1,8 +1,7 @@
-//! Tracks, for each put and each replica, which copies of the put that replica could have learned of through messages.
+//! Tracks what each replica can know about where a put is stored, judging only by the flow of messages.
 //!
-//! This shows whether a replica acknowledged a put before it can have known that a quorum had stored it. The tracked
-//! sets of replicas are upper limits: every message is assumed to carry everything that its sender knows, and to arrive
-//! immediately.
+//! This reveals puts that are acknowledged before a quorum could have confirmed them. The tracking is generous: it
+//! assumes that every message arrives at once and carries all that its sender knows.
 
 use std::collections::VecDeque;
 
@@ -21,8 +20,8 @@ pub struct Puts {
 #[derive(Debug)]
 struct Put {
     request: u32,
-    /// For each replica, the set of replicas that have the put, as far as this replica can know. The set is empty if
-    /// the replica itself cannot have the put.
+    /// For each replica, the replicas that it may know to hold the put. The set is empty if the put cannot have reached
+    /// it.
     known: Vec<Replicas>,
 }
 

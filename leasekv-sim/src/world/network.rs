@@ -137,8 +137,8 @@ impl Network {
         Some((sides, majority))
     }
 
-    /// Whether the simulator accepts the leader that `src` names in its messages. During a partition, it accepts only
-    /// what replicas on the majority's side say.
+    /// Whether `src` is on the majority's side of a partition. The simulator learns the current leader only from such
+    /// replicas.
     pub fn is_on_majority_side(&self, src: Id) -> bool {
         match (&self.partition, self.roster.replica_index(src)) {
             (None, _) => true,

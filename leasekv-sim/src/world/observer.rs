@@ -24,11 +24,11 @@ const MAX_TYPES: usize = 50;
 const MAX_TYPE_BYTES: usize = 160;
 /// The name under which all other message types are counted.
 const OTHER: &str = "(other)";
-/// The time after a fault during which a new leader is attributed to the fault, so it is not reported.
+/// A change of leader within this time after a fault is expected, and is not reported.
 const SETTLING: Duration = Duration::from_secs(2);
-/// Two leaders are reported if both have claimed the leadership alternately within this time.
+/// If two replicas alternate in claiming leadership within this time, they are reported as simultaneous leaders.
 const IN_TURNS: Duration = Duration::from_secs(1);
-/// The number of seconds of a run for which messages are counted separately. All later messages are counted together.
+/// Messages are counted per second for this many seconds. All later ones share one counter.
 const MAX_SECONDS: usize = 10_000;
 
 /// Collects the observations of a run.
@@ -114,8 +114,8 @@ impl Observer {
         seen.no_greeting.get_or_insert(why);
     }
 
-    /// Notes that a replica sends a message to itself. Only answers are of interest, because their receiver must be a
-    /// client.
+    /// Notes that a replica sends a message to itself. Only client answers are recorded, because they are probably
+    /// misaddressed.
     pub fn speaks_to_itself(&mut self, replica: usize, kind: &str, now: Duration) {
         if AnswerKind::ALL.iter().any(|it| it.name() == kind) {
             self.seen.misdirected.get_or_insert(Misdirected {
@@ -309,8 +309,8 @@ impl Observer {
         }
     }
 
-    /// Notes that a replica answers a get with a wrong value. `named` is the leader that the answer names, and
-    /// `is_first` tells whether the run had no incorrect message or value before.
+    /// Notes that a replica answers a get with a wrong value. `named` is the answer's `leader` field. `is_first` is set
+    /// for the first error of the run.
     pub fn wrong_value(
         &mut self,
         (by, named): (usize, Id),
@@ -410,7 +410,7 @@ impl Observer {
         self.seen.replicas[replica].cut_off = true;
     }
 
-    /// Returns all observations. `unended` are the kills of leaders after which no put was acknowledged any more.
+    /// Returns all observations. `unended` lists the leader kills from which the cluster never recovered.
     pub fn into_observed(mut self, unended: Vec<(Duration, Id)>) -> Observed {
         let open = self.asked.iter().filter(|(_, it)| it.answered.is_none());
         let mut open: Vec<Unanswered> = open

@@ -12,9 +12,8 @@ use std::time::Duration;
 
 use crate::config::Config;
 
-/// The Unix time in seconds that is assumed as the start of every run. It only matters for rounding. All start times
-/// from 2004 to 2038 give the same order: floating-point numbers have the same spacing there, and all times are
-/// multiples of it.
+/// The assumed Unix time of every run's start, in seconds. It only affects floating-point rounding, which is the same
+/// for all dates from 2004 to 2038.
 const START: f64 = 1.8e9;
 
 /// A request, an event, or the end of the run, whose time has come.
@@ -44,7 +43,7 @@ pub struct Schedule {
 /// The method by which the times of requests are calculated.
 #[derive(Clone, Debug)]
 enum Times {
-    /// Repeated addition with rounding, as in the simulator of the university course.
+    /// Each request's time is the previous one plus a step, with floating-point rounding, as in the course's simulator.
     Added {
         /// The time of the next request.
         next: f64,

@@ -129,9 +129,9 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Makes the next request, or executes the next event, if its time has come. Returns whether there was one. The
-    /// driver must call this at [`Simulation::next_deadline`], and after it has passed on the datagrams of a round of
-    /// its main loop, until this returns `false`. Additional calls do no harm.
+    /// Makes the next request or executes the next event if it is due, and returns whether there was one. Call it
+    /// repeatedly until it returns `false`: after each round of datagrams, and at [`Simulation::next_deadline`]. Extra
+    /// calls are harmless.
     pub fn fire(&mut self, now: Duration) -> bool {
         self.output.now = self.output.now.max(now);
         if self.finished {
@@ -415,8 +415,8 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Handles a message to a replica that has not sent its hello. The replica counts as dead from now on, so clients
-    /// and events no longer choose it.
+    /// Marks a replica as dead because it was sent a message before its `hello`, as the course's simulator does.
+    /// Clients and faults no longer choose it.
     fn take_for_dead(&mut self, replica: usize, by: Id) {
         let output = &mut self.output;
         output.observer.too_early(replica, by, output.now);
@@ -710,8 +710,8 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Ends a replica by the action `by`, and ignores its messages from now on. Requests that it has received in the
-    /// present round of the simulator's main loop count as `doomed`: no replica can answer them any more.
+    /// Ends a replica with the action `by`, and ignores its further messages. Requests that it received in this round
+    /// of the main loop are marked as unanswerable (`doomed`).
     fn silence(&mut self, replica: usize, by: Action<P>) {
         for attempt in self.turn.handed_to(replica) {
             self.clients.doom(attempt);

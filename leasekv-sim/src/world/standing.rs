@@ -9,8 +9,8 @@ use crate::protocol::roster::Roster;
 /// The states of all replicas of a run.
 #[derive(Clone, Debug)]
 pub struct Standings {
-    /// For each replica, whether clients and events may choose it. This is a separate list because clients take it as a
-    /// slice.
+    /// For each replica, whether it can be the target of a request or a fault. It is a separate list because clients
+    /// need a slice.
     alive: Vec<bool>,
     all: Vec<Standing>,
     /// The replicas that died although no planned event killed them, each with a description.
@@ -52,7 +52,7 @@ impl Standings {
         }
     }
 
-    /// Returns for each replica whether clients and events may choose it.
+    /// Returns for each replica whether it can be the target of a request or a fault.
     pub fn alive(&self) -> &[bool] {
         &self.alive
     }
@@ -137,8 +137,8 @@ impl Standings {
         starts.map(|(at, _)| at).min().unwrap_or(Duration::MAX)
     }
 
-    /// Handles a message to a replica that has not sent its hello. The replica counts as dead from now on, so clients
-    /// and events no longer choose it. Returns whether this is the first such message.
+    /// Marks a replica as dead because it was sent a message before its `hello`, as the course's simulator does.
+    /// Returns whether this is the first such message.
     pub fn take_for_dead(&mut self, replica: usize) -> bool {
         self.alive[replica] = false;
         !std::mem::replace(&mut self.all[replica].taken_for_dead, true)

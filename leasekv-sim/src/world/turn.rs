@@ -46,7 +46,7 @@ impl Turn {
         self.begun || now >= self.longest_wait()
     }
 
-    /// The latest end of the wait for a datagram. Zero if the present round of the main loop has already received one.
+    /// The time at which the wait for a datagram times out; zero if one has already arrived in this round.
     pub fn longest_wait(&self) -> Duration {
         match self.begun {
             true => Duration::ZERO,

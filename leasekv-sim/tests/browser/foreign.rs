@@ -113,8 +113,8 @@ fn an_answer_of_a_follower_belongs_to_its_request() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// If replicas do not report their state, the page shows what their messages contain. It finds the terms under the key
-/// that the option `--term-key` names. A dead replica does not lead any more, whatever the other replicas still say.
+/// For replicas that do not report their state, the page derives it from their messages; `--term-key` names the field
+/// with the term. A dead replica must not be shown as leader, even if the others still name it.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn terms_and_deaths_of_strangers_are_seen() {

@@ -138,7 +138,7 @@ fn a_message_is_shown(browser: &Browser, played: &Played) {
             .find(|line| line["number"] == number)
             .unwrap();
         let at = line["sent_ns"].as_u64().unwrap();
-        // Zoom in so far that no other message is as near to the middle of this message's line.
+        // Zoom in until a click on the middle of this message's line cannot hit another message.
         browser.run(&format!(
             "leasekv.diagram.setView({at} - 30e3, {at} + 120e3)"
         ));
@@ -235,7 +235,7 @@ fn filters_let_through_what_they_say(browser: &Browser, played: &Played) {
     assert_eq!(passing(), all);
 }
 
-/// Follows a request. The page must highlight everything that names an attempt of this request, in the order of time.
+/// Selects a request on the page, which must then highlight all messages about it and its retries, in order of time.
 fn a_request_is_followed(browser: &Browser, played: &Played) {
     // Choose a request that was redirected, so that it has several attempts.
     let redirected = played

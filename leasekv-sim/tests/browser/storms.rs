@@ -77,8 +77,7 @@ fn a_storm_is_drawn_as_bands() {
         .of("message")
         .filter(|it| it["effect"] == "completed");
     assert_eq!(browser.number(completed), expected.count() as f64);
-    // The details of a group of similar messages must describe the messages that the group stands for. The replicas'
-    // output can be searched.
+    // Clicking a band of merged messages must show their details. The replicas' output must be searchable.
     let band = browser.run("leasekv.showBand(leasekv.model.bands[0]); return null");
     assert_eq!(band, Value::Null);
     let panel = browser.text("#panel");

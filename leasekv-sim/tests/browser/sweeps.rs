@@ -120,8 +120,8 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// A tier of credit (bonus, full or partial) contains only values that are strictly below its threshold. So a value
-/// that equals the threshold is drawn beyond it, also if it is the only value or the greatest one.
+/// A grade requires a value strictly below its threshold. So a value equal to the threshold must be drawn on the worse
+/// side, even if it is the only or the largest value.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn bars_stand_on_the_right_side_of_thresholds() {

@@ -88,7 +88,7 @@ impl Played {
         self.of(event).next().expect("the event is in the trace")
     }
 
-    /// Returns the latest value of the field `field` that a replica had reported about its state until `time_ns`.
+    /// Returns the last value of `field` in a replica's state reports up to `time_ns`.
     pub(crate) fn told(&self, replica: &str, time_ns: u64, field: &str) -> Value {
         let told = self.of("state").filter(|line| {
             line["replica"] == replica

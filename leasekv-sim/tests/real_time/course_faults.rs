@@ -132,9 +132,9 @@ fn killed_followers_are_not_missed() {
     let events = json!([
         {"type": "kill_non_leader", "time": 1}, {"type": "kill_non_leader", "time": 3}
     ]);
-    // The leader answers the puts that a killed replica should have answered. If messages are lost, the leader first
-    // waits for some time (see the option `answerer_doubt`), so the run must not end too early.
-    // The long `start_wait` lets every follower receive heartbeats before its kill, even if some are lost.
+    // If a follower is killed before it answers a client, the leader answers instead after `answerer_doubt`; `end_wait`
+    // leaves time for that. The long `start_wait` lets every follower receive heartbeats before its kill, even if some
+    // are lost.
     let changes = json!({"events": events, "drops": 0.05, "start_wait": 6, "end_wait": 6});
     let (result, history) = run(&changes);
     assert_eq!(result["unanswered"], 0);

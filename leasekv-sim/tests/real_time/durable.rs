@@ -23,8 +23,7 @@ use serde_json::{Value, json};
 
 const REPLICAS: usize = 3;
 const REQUESTS_PER_SECOND: f64 = 200.0;
-/// The number of keys. With so many keys, most puts are among the last ones to their key, so the test notices their
-/// loss when it reads all keys at the end.
+/// The number of keys. It is high, so that few puts are overwritten and the final reads reveal a lost one.
 const KEYS: usize = 1_000;
 
 /// Returns the command that starts the replica that is built into the simulator's program.

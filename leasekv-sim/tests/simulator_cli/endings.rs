@@ -202,8 +202,8 @@ fn a_reader_that_goes_away_ends_the_run_without_a_panic() {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let first = lines.next().unwrap().unwrap();
     assert!(first.starts_with("# Running short.json with "), "{first}");
-    // When the first line `chat` arrives, the replicas have no messages to send. So only the timeout of the simulator's
-    // main loop can wake it, and the simulator must then notice that nobody reads its output.
+    // After the first `chat` line, the replicas send no messages. The simulator must still notice that its output is
+    // closed, when its main loop times out.
     lines.find(|line| line.as_ref().unwrap().ends_with("chat"));
     drop(lines);
     let begin = Instant::now();

@@ -123,8 +123,8 @@ fn requests_come_in_bursts_a_tenth_of_a_second_apart_and_the_turn_of_a_kill_doom
     let bursts = result["bursts"].as_object().unwrap();
     let turns: u64 = bursts.values().map(|turns| turns.as_u64().unwrap()).sum();
     assert!((31..=53).contains(&turns), "{result}");
-    // The simulator made about five requests in the same round of its main loop in which it killed the leader. The
-    // clients knew no leader and chose replicas at random, so only some of these requests went to the leader.
+    // About five requests were made in the same loop round as the kill. They went to random replicas, so only some were
+    // lost with the leader.
     assert_eq!(result["unanswered"], 250);
     assert!(result["doomed"].as_u64().unwrap() <= 10, "{result}");
 }

@@ -168,7 +168,8 @@ exit"#;
             // also lets the test find the replicas' processes.
             true => {
                 let copy = bench.path("leasekv");
-                // Not `fs::copy`: a child of another test could inherit the open file, which causes "Text file busy".
+                // Copy in a subprocess. With `fs::copy`, a process forked by another test could keep the file open for
+                // writing, and running it would fail with "Text file busy".
                 let copied = Command::new("cp")
                     .arg(env!("CARGO_BIN_EXE_leasekv-sim"))
                     .arg(&copy)

@@ -28,7 +28,7 @@ const PAGE_BYTES: u64 = 10_000_000;
 struct StandIn {
     /// The name of the program's file, without its extension.
     name: &'static str,
-    /// The `kind` of the cause that the JSON results must contain, or the key of a list there that must not be empty.
+    /// Where the JSON results must report the mistake: either the `kind` of a cause, or the key of a non-empty list.
     cause: &'static str,
     /// Parts of the sentence with which the test bench must name the mistake, in their order.
     says: &'static [&'static str],

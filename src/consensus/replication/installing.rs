@@ -101,8 +101,8 @@ pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn State>) -> 
     is_needed
 }
 
-/// Tells the leader that this log equals the leader's through `index`, once that is durable. The leader has all these
-/// entries, because they are committed.
+/// Acknowledges all entries through `index` to the leader, once they are durable. They are committed, so they match the
+/// leader's.
 fn answer_matched<C: Command>(core: &mut Core<C>, leader: Id, index: Index, sent_at: Time) {
     if let Some(after) = core.awaited_write()
         && !core.options.makes(Mistake::ReceiptBeforeSync)

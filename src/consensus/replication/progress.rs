@@ -37,20 +37,20 @@ pub(crate) struct Progress {
     pub next: Index,
     /// The last index that has been sent in this term.
     pub sent_through: Index,
-    /// The highest commit index that the follower was sent in an append which requires a response.
+    /// The highest commit index sent to the follower. Appends that require no response do not count.
     pub told: Index,
     /// Whether the last append had no room for all entries that the follower lacks.
     pub backlog: bool,
-    /// Whether the follower has asked for votes. The next append, which shows that there is a leader, is then sent
-    /// immediately.
+    /// Whether the follower has started a campaign. The leader then sends it an append at once, to show that it is
+    /// alive.
     pub seeks_leader: bool,
-    /// Whether the follower did not respond during the leader's election, and has sent no response since.
+    /// Whether the follower has not responded at all since before this leader's election.
     pub missing: bool,
     /// The time at which anything was last sent to the follower.
     pub sent_at: Time,
     /// The time of the oldest append without a response; `None` if no response is due.
     pub awaiting: Option<Time>,
-    /// The number of appends that require a response and were sent since the follower's last message.
+    /// The number of unanswered appends since the follower's last message.
     pub unanswered: u32,
     /// The time of the follower's last message.
     pub heard_at: Time,
@@ -180,8 +180,7 @@ impl Progress {
         }
     }
 
-    /// The index through which the follower needs no entries from the leader's log, because it has them or is being
-    /// sent a snapshot of them.
+    /// The last index that the follower already has, or will get from the snapshot that is being sent.
     pub(crate) fn has_through(&self) -> Index {
         let through = self
             .transfer()
@@ -241,7 +240,7 @@ impl Progress {
             sent_at,
             awaiting,
             unanswered,
-            // `Routes` hashes the order of these times, and nothing else about them affects behaviour.
+            // Left out: only the order of the followers' `heard_at` times matters, and `Routes` hashes that order.
             heard_at: _,
         } = self;
         (matched, next, sent_through, told).hash(hasher);

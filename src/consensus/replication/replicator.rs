@@ -103,8 +103,8 @@ impl Replicator {
         self.commits_from
     }
 
-    /// The last index that a quorum holds, according to the followers' receipts. The leader's own copy counts even
-    /// before it is durable, because this index shows which entries still have to be sent.
+    /// The last index that a quorum has, used to decide what must still be sent. The leader's own copy counts even
+    /// before it is durable.
     pub(in crate::consensus) fn held_by_quorum<C: Command>(&self, core: &Core<C>) -> Index {
         self.reached_with(core, core.log.last_index())
     }
@@ -123,8 +123,8 @@ impl Replicator {
         reached_by(core.members.quorum(), matched.chain([own]))
     }
 
-    /// The last index through which no live follower needs entries from the log. A follower that has been silent for
-    /// an election timeout counts as failed.
+    /// The last index that all live followers have, so that the log can be compacted through it. A follower that has
+    /// been silent for an election timeout does not count as live.
     pub(crate) fn needed_by_none(&self, now: Time, timing: &Timing) -> Index {
         let living = self
             .followers()
@@ -139,8 +139,8 @@ impl Replicator {
         late.min(timing.overdue()).max(timing.retry_min)
     }
 
-    /// The time from which the leader doubts that it can reach a quorum: `quorum_doubt` after the voters without an
-    /// outstanding response ceased to be a quorum. `None` while they are still a quorum.
+    /// The time at which the leader will suspect that it has lost its quorum. That is `quorum_doubt` after it began to
+    /// wait for responses that a quorum depends on. `None` if it waits for no such response.
     pub(in crate::consensus) fn doubts_from<C: Command>(&self, core: &Core<C>) -> Option<Time> {
         let due = self.voters(core);
         let due = due.map(|progress| progress.awaiting.unwrap_or(Time::NEVER));
@@ -181,8 +181,8 @@ impl Replicator {
             let due = self
                 .followers()
                 .filter(|(_, progress)| core.now >= self.heartbeat_at(core, progress, resends));
-            // A follower also responds while it is still storing entries, and its later receipt may be lost. So keep
-            // requesting responses until all sent entries are acknowledged.
+            // A follower that is still syncing responds without acknowledging, and its later acknowledgement may be
+            // lost. So keep requesting responses until all sent entries are acknowledged.
             let wanted = |progress: &Progress| {
                 let lacks_receipt = resends && progress.sent_through > progress.matched;
                 lacks_receipt || progress.owes_response() || is_far_behind(core, progress)
@@ -283,8 +283,8 @@ impl Replicator {
         core.send(id, Body::Snapshot(part));
     }
 
-    /// Handles the response of the followers on a route. Returns the commit index that the response reports, or 0 if
-    /// it is implausible or not higher than the leader's.
+    /// Handles an append response, which may contain the results of several followers. Returns the commit index that it
+    /// reports, or 0 if that is implausible or not higher than the leader's.
     pub(in crate::consensus) fn on_response<C: Command>(
         &mut self,
         core: &mut Core<C>,
@@ -363,8 +363,8 @@ impl Replicator {
         }
     }
 
-    /// Records that a follower does not know this leader. It is sent an append with the next messages, which is more
-    /// useful than a refusal: it shows that the leader works, and contains the entries that the follower lacks.
+    /// Records that a follower does not know this leader. Instead of a refusal, it will get an append, which announces
+    /// the leader and carries the missing entries.
     pub(crate) fn note_seeks_leader(&mut self, id: Id) {
         if let Some(progress) = self.find_mut(id) {
             progress.seeks_leader = true;

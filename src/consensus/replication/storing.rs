@@ -1,8 +1,9 @@
-//! The follower's side of replication (Raft §5.3): storing entries, committing the entries that a quorum holds
-//! according to the followers' receipts, forwarding the append along its route, and responding.
+//! The follower's side of replication (Raft §5.3): storing entries, forwarding the append to the next follower if it
+//! names one, and responding. A follower also commits entries itself if the append carries acknowledgements from a
+//! quorum.
 //!
-//! When a follower commits entries, it must apply the leader's rules: only entries of the current term count, each
-//! replica counts once, and a deferred append commits nothing.
+//! It must then apply the leader's rules: only entries of the current term count, each replica counts once, and nothing
+//! is committed while an old lease may be valid (`deferred`).
 
 use ::log::{error, info};
 
@@ -38,8 +39,8 @@ pub(crate) fn take_append<C: Command>(core: &mut Core<C>, leader: Id, append: Ap
         };
         // This log equals the leader's only through `matched`, so the leader's commit index applies only up to there.
         commit_through(core, append.commit.min(matched));
-        // Once this log contains all committed entries, votes that this replica may have lost with its memory can do
-        // no harm.
+        // A replica that started empty may have lost earlier state, so it must not vote. Once it has all committed
+        // entries, voting is safe again.
         core.is_newcomer &= append.commit > matched;
         if let Some(after) = core.awaited_write()
             && !core.options.makes(Mistake::ReceiptBeforeSync)
@@ -74,8 +75,8 @@ pub(super) fn answer_early<C: Command>(core: &mut Core<C>, leader: Id, sent_at: 
     respond(core, leader, vec![receipt], sent_at);
 }
 
-/// Postpones the receipt until the stored entries are durable. The append itself is forwarded immediately, without
-/// this follower's receipt, which later goes directly to the leader.
+/// Postpones the acknowledgement until the entries are durable; it then goes directly to the leader. The append itself
+/// is forwarded to the next follower immediately.
 fn answer_later<C: Command>(
     core: &mut Core<C>,
     leader: Id,
@@ -102,8 +103,8 @@ fn answer_later<C: Command>(
     }
 }
 
-/// Sends the receipts whose entries are now durable, and commits the entries that a quorum holds according to these
-/// receipts. A receipt is only sent in the term of its append.
+/// Sends the postponed acknowledgements whose entries are now durable, and commits if they complete a quorum. Those
+/// from earlier terms are dropped.
 pub(crate) fn give_receipts<C: Command>(core: &mut Core<C>) {
     while let Some(owed) = core.port.take_sendable() {
         let OwedReceipt {
@@ -129,9 +130,8 @@ pub(crate) fn give_receipts<C: Command>(core: &mut Core<C>) {
     }
 }
 
-/// The part of an append after this log's base. Entries up to the base are committed, so the leader has the same
-/// ones. If the append nevertheless contains a different entry at the base, no correct leader can have sent it. It is
-/// then returned unchanged, and refused later.
+/// Skips the entries of an append that this log has already compacted. They are committed, so they must match. If the
+/// last of them does not, the append is invalid: it is returned unchanged, and refused later.
 fn behind_base<'a, C>(
     log: &Log<C>,
     previous: LogId,
@@ -165,7 +165,7 @@ fn store<C: Command>(
         if id.term < last.term || id.term > core.term {
             return Err(format!("{id} behind {last} in term {}", core.term));
         }
-        // Entries that are already in the log stay, because the entries after them may be newer than this append.
+        // Do not truncate at an entry that already matches: a delayed append must not remove newer entries.
         if first_new.is_none() && !core.log.holds(id) {
             if id.index <= core.log.commit() {
                 return Err(format!("{id} in the place of what is committed"));
@@ -203,10 +203,9 @@ fn commit_through<C: Command>(core: &mut Core<C>, index: Index) {
     }
 }
 
-/// Commits entries that a quorum holds according to the receipts of this follower and of those before it on the route.
-/// The leader would draw the same conclusion one hop later. The leader itself counts as a holder only if replicas keep
-/// their state in memory: with stable storage, it sends entries before they are durable. Only entries of the current
-/// term count (Raft §5.4.2).
+/// Commits on a follower, one hop before the leader would, if a forwarded append has collected acknowledgements from a
+/// quorum. With stable storage the leader's own copy does not count, because it may not be durable yet. Only entries of
+/// the current term count (Raft §5.4.2).
 fn commit_on_route<C: Command>(
     core: &mut Core<C>,
     leader: Id,
@@ -244,8 +243,7 @@ fn commit_on_route<C: Command>(
 /// other followers.
 fn pass_on<C: Command>(core: &mut Core<C>, leader: Id, outcome: AppendOutcome, append: Append<C>) {
     let mut append = append;
-    // Forwarded appends and responses carry the current term and its leader. So a receipt is only sent and counted in
-    // the term of the leader that sent the append.
+    // The outgoing message carries the current term, so this acknowledgement can only count in the term of the append.
     append.receipts.push(own_receipt(core, outcome));
     match append.route.is_empty() {
         true => respond(core, leader, append.receipts, append.sent_at),

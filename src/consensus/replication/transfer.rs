@@ -20,9 +20,9 @@ pub(crate) struct Transfer {
     snapshot: Snapshot,
     /// The number of items that the follower has received.
     have: u64,
-    /// The time at which the last part or reminder was sent; `None` if the next part can be sent immediately.
+    /// The time at which the last part or progress query was sent; `None` if the next part can be sent immediately.
     sent_at: Option<Time>,
-    /// The number of messages sent for the current part: the part itself, and reminders.
+    /// The number of messages sent for the current part: the part itself, and queries whether it has arrived.
     tries: u32,
 }
 
@@ -42,8 +42,8 @@ impl Transfer {
         self.snapshot.last
     }
 
-    /// The time at which to send a part or a reminder: immediately if the part has not been sent yet, otherwise when its
-    /// response is late. The wait doubles with each reminder, up to `longest`.
+    /// The time of the next message. A new part is due immediately. If its response is late, a progress query follows;
+    /// that timeout doubles each time, up to `longest`.
     pub(crate) fn due(&self, patience: impl FnOnce() -> Duration, longest: Duration) -> Time {
         match self.sent_at {
             None => Time::ZERO,
@@ -54,7 +54,8 @@ impl Transfer {
         }
     }
 
-    /// The next part, or a reminder if the part was sent already. It counts as sent at `now`.
+    /// Returns the next part and marks it as sent at `now`. If it was sent already, returns an empty part, which asks
+    /// for the follower's progress.
     pub(crate) fn next_part(
         &mut self,
         now: Time,
@@ -96,14 +97,14 @@ impl Transfer {
         }
     }
 
-    /// Handles a response from the follower, after which the next part can be sent. A response to an earlier message
-    /// counts only if the follower has more items than before. A response to the latest one also counts if the follower
-    /// lacks the part, or has lost all items in a restart.
+    /// Handles the follower's report of how many items it has, after which the next part can be sent. A stale response
+    /// is used only if it shows progress. A current one is always used, because a part may be lost or the follower
+    /// restarted.
     pub(crate) fn answered(&mut self, response: SnapshotResponse) {
         let is_latest = self.sent_at == Some(response.sent_at);
         let is_news = is_latest || response.have > self.have;
-        // A follower that has all items sends an `AppendResponse` instead, so `have` must be lower than the number of
-        // items. A snapshot without items is also sent as one part. While that part is missing, `have` is 0.
+        // `have` must be below the number of items, because a complete snapshot is acknowledged by an `AppendResponse`.
+        // The exception is an empty snapshot, where `have` is always 0.
         let is_possible = response.have < self.snapshot.state.items().max(1);
         if response.last == self.snapshot.last && is_news && is_possible {
             self.have = response.have;

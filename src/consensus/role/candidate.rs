@@ -32,8 +32,8 @@ use crate::id::Id;
 /// State that pre-candidates and candidates share: one round of requests.
 #[derive(Clone, Debug)]
 struct Campaign {
-    /// The replicas that support this one. The list includes this replica itself, unless it may have voted for another
-    /// candidate before it lost its memory.
+    /// The replicas that have granted the request. This replica counts itself only if it cannot have forgotten an
+    /// earlier vote.
     supporters: Vec<Id>,
     /// The replicas that have responded.
     answered: Vec<Id>,
@@ -127,8 +127,7 @@ pub(crate) struct PreCandidate {
     campaign: Campaign,
     /// Whether a replica that has responded in this round has a longer log.
     outdone: bool,
-    /// The votes for this replica in the current term, from its candidacy before it gave up and asked for pre-votes
-    /// again.
+    /// The votes from this replica's timed-out candidacy in the current term. Late votes may still complete a quorum.
     votes: Vec<Id>,
 }
 
@@ -188,8 +187,7 @@ impl PreCandidate {
         response: VoteResponse,
     ) -> Option<Transition> {
         self.campaign.record(from, response);
-        // A replica with a longer log campaigns itself, because the pre-vote request shows it that the leader is
-        // silent.
+        // Hold back if the responder has a longer log: this pre-vote request will make it start its own campaign.
         self.outdone |= response.last > core.log.last();
         self.stand_if_heard_out(core)
     }

@@ -106,7 +106,8 @@ impl Follower {
         self.suspected
     }
 
-    /// Handles a message from the leader, unless the leader doubts that it can reach a quorum.
+    /// Records a heartbeat or append from the leader. Not called if the message says that the leader may have lost its
+    /// quorum.
     pub(crate) fn hear_leader<C: Command>(&mut self, core: &mut Core<C>) {
         self.heard_at = Some(core.now);
         self.suspected = false;
@@ -159,8 +160,8 @@ impl Follower {
             && !core.options.makes(Mistake::NoPreVoteRefusal);
         let suffices = voter::suffices(core, request.last);
         if !hears_leader && request.last < core.log.last() {
-            // The candidate has received nothing from the leader, but its log is shorter than this replica's, so this
-            // replica cannot vote for it. Instead, this replica starts a campaign itself.
+            // The candidate has lost contact with the leader, but its log is too short for this replica's vote. So this
+            // replica starts a campaign itself.
             self.suspected |= request.leader_suspected;
             let soon = core.now + moment(core);
             core.timers.hasten(Timer::Election, soon);

@@ -1,7 +1,7 @@
 //! Votes and pre-votes, which a replica gives in the same way in every role.
 //!
-//! A replica votes once in a term, and only for a candidate whose log contains everything that this replica's log may
-//! have committed (Raft §5.2, §5.4.1). A pre-vote commits the replica to nothing.
+//! A replica votes once in a term, and only for a candidate whose log is at least as up to date as its own (Raft §5.2,
+//! §5.4.1). A pre-vote is not binding.
 
 use ::log::info;
 
@@ -15,8 +15,8 @@ use crate::id::Id;
 /// Whether a candidate whose log ends with `last` may get this replica's vote or pre-vote.
 pub(crate) fn suffices<C: Command>(core: &Core<C>, last: LogId) -> bool {
     let holds_enough = last >= core.log.last() || core.options.makes(Mistake::NoUpToDateCheck);
-    // A newcomer may have voted and stored entries before it lost its memory, so it supports no candidate whose log has
-    // entries. A candidate with an empty log would found a new cluster, which `may_found` allows or forbids.
+    // A replica that started empty may have forgotten votes and entries, so it votes for no candidate with entries
+    // until it has caught up. A candidate without entries would create a new cluster, which needs `may_found`.
     let may_judge = match last == LogId::default() {
         true => core.may_found,
         false => !core.is_newcomer,

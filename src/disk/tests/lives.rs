@@ -42,7 +42,7 @@ struct Lives {
     settings: Settings,
     /// The state that is certainly durable.
     sure: State,
-    /// Another state that the next start may find: `sure` with the changes that were unfinished at the last crash.
+    /// The state that a restart may find instead of `sure`, if the write in progress at the last crash has survived.
     maybe: Option<State>,
     /// The snapshot that is being written.
     writing: Option<(About, Vec<u8>)>,

@@ -224,7 +224,8 @@ fn a_number_is_durable_only_after_the_last_of_its_batches() {
 
 #[test]
 fn a_full_queue_blocks_until_the_disk_continues_or_fails() {
-    // With 16 large batches, there is room once the first is taken. With 17, only the failure ends the wait.
+    // The queue holds 16 large batches. In the first case, the disk makes room. In the second, the queue stays full,
+    // and the disk's failure must unblock the caller.
     for (count, fail_at) in [(16, None), (17, Some(1))] {
         let disk = SimulatedDisk::new(0);
         let (writer, wakes, go) = start_stepwise(&disk);

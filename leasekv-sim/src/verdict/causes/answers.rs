@@ -5,17 +5,17 @@ use crate::record::observed::{KNOWN_DEAD, Origin, WrongValue};
 use crate::verdict::history_check::Linearizability;
 use leasekv::id::Id;
 
-/// The smallest number of redirects to dead replicas that is reported. Only redirects long after a replica's death
-/// count. The first limit applies to failed runs, the second one to all others.
+/// Thresholds for reporting redirects to a long-dead replica. This one applies to failed runs, the next one to passed
+/// runs.
 const TOO_MANY_TO_THE_DEAD: u64 = 10;
 const MANY_TO_THE_DEAD: u64 = 1_000;
-/// The smallest number of redirects of a single request that is reported. An election causes only a few, a partition
-/// some dozens. The first limit applies to failed runs, the second one to all others.
+/// Thresholds for reporting that one request was redirected too often. This one applies to failed runs, the next one to
+/// passed runs. An election causes only a few redirects, a partition some dozens.
 const GOES_ROUND: u64 = 20;
 const GOES_ROUND_OFTEN: u64 = 100;
 
-/// Finds puts that a replica acknowledged before it can have known that a quorum had stored them. This proves an error
-/// of the replica. It is reported as a hint if it does not explain why the run has failed.
+/// Finds puts that were acknowledged to the client before a quorum could have confirmed them. This is always a bug, but
+/// it is shown only as a hint unless it explains the run's failure.
 pub(super) fn early(seen: &Seen<'_>) -> Option<Cause> {
     let early = &seen.observed.early;
     let first = early.first.first()?;
@@ -138,7 +138,8 @@ pub(super) fn not_linearizable(seen: &Seen<'_>) -> Option<Cause> {
     let Linearizability::Violated(how) = seen.linearizability else {
         return None;
     };
-    // The last paragraph of the proof explains the diagram of operations above it. Use only this explanation.
+    // The checker's text is a diagram followed by an explanation. Keep only the explanation, which is the last
+    // paragraph.
     let said = how.rsplit("\n\n").next().unwrap_or_default();
     let said = said.lines().collect::<Vec<_>>().join(" ");
     let back = seen.observed.replicas.iter();

@@ -55,7 +55,7 @@ pub fn causes(seen: &Seen<'_>) -> Vec<Cause> {
         starting::ignores_sigterm,
     ];
     let mut found: Vec<Cause> = RULES.iter().filter_map(|rule| rule(seen)).collect();
-    // A missing replica explains all other problems, so hints are not needed.
+    // If a replica never ran, that explains all other problems, so the hints are left out.
     const MISSING: [&str; 3] = ["crash_at_start", "no_hello", "late_hello"];
     if found.iter().any(|cause| MISSING.contains(&cause.kind)) {
         found.retain(|cause| !cause.hint);

@@ -10,16 +10,15 @@ use leasekv::id::Id;
 
 /// The minimum number of unanswered requests for reporting that a replica has stopped answering.
 const MANY_WAIT: usize = 3;
-/// A replica that still sends to its peers this long after its last answer to a client is reported as running but no
-/// longer answering.
+/// A replica is reported as ignoring clients if it still talks to its peers this long after its last answer.
 const STILL: Duration = Duration::from_secs(1);
 
 /// Reports answers that a replica sent to itself instead of to clients.
 pub(super) fn misdirected(seen: &Seen<'_>) -> Option<Cause> {
     let first = seen.observed.misdirected.as_ref()?;
     let all = &seen.observed.replicas;
-    // If the replica also answers clients, its message to itself is no error: a replica may use the types `ok`,
-    // `redirect` and `fail` for its own purposes.
+    // A replica may use the types `ok`, `redirect` and `fail` internally. So a message to itself is reported only if it
+    // never answers a client.
     let answers = all.iter().any(|it| it.id == first.by && it.answers > 0);
     if answers || !seen.failed() {
         return None;
@@ -76,7 +75,7 @@ fn no_put_since(
     id: Id,
     why: &str,
 ) -> Option<Cause> {
-    // Without an unanswered request after the kill, this explanation is wrong: the clients may just have sent no put.
+    // Report this only if a request after the kill went unanswered. Otherwise the clients may just have sent no put.
     let mut missing = seen.observed.unanswered.iter();
     let first = missing.find(|it| it.time >= since)?;
     let text = format!(
@@ -102,8 +101,8 @@ fn no_put_since(
     Some(Cause::new("no_recovery", text).shown_by(evidence.into_iter(), 0))
 }
 
-/// Finds the living replica that left most requests unanswered, if there are too many of them. A replica that is cut off
-/// cannot answer.
+/// Finds the live replica with the most unanswered requests, if there are too many. Replicas that are cut off from the
+/// majority are excused.
 pub(super) fn unanswered(seen: &Seen<'_>) -> Option<Cause> {
     if !seen.has_few_answers() {
         return None;

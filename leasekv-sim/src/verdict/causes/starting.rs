@@ -150,9 +150,8 @@ fn is_back(replica: &SeenReplica) -> bool {
     !replica.started.is_zero()
 }
 
-/// Finds replicas that sent their hello only after another participant had sent them a message. They count as dead, as
-/// in the simulator of the university course. If a replica had hardly had time to start, the participant that sent the
-/// message is to blame.
+/// Finds replicas that were sent a message before their `hello`. They count as dead, as in the course's simulator. If
+/// the message came right after the start, its sender is blamed instead.
 pub(super) fn late_hello(seen: &Seen<'_>) -> Option<Cause> {
     let late = seen.observed.replicas.iter().filter_map(|replica| {
         let (early, by) = replica.too_early?;

@@ -373,7 +373,7 @@ fn what_is_only_likely_says_so_and_comes_first_if_nothing_is_sure() {
             to: Id(2),
             silence: Duration::from_millis(310),
         });
-        // This leader was replaced directly after a message, so it was not silent.
+        // This leader sent a message just before it was replaced, so it must not be reported as silent.
         scene.observed.deposed.add(Deposed {
             time: s(10),
             from: Id(2),

@@ -6,8 +6,8 @@ use leasekv::text::printable;
 
 /// The shortest time without messages from a leader that counts as a silence, in milliseconds.
 const SILENT_MS: u128 = 50;
-/// The minimum number of occurrences for reporting two simultaneous leaders. In a lossy network it also applies to
-/// leaders that were replaced after a silence, because lost messages can cause a few such cases.
+/// How often a problem with leaders must occur before it is reported. This applies to two simultaneous leaders and, in
+/// lossy networks, to silent leaders.
 const OFTEN: usize = 3;
 /// The smallest amount of a replica's output that is reported, in bytes.
 const MUCH_PRINTED_BYTES: u64 = 5_000_000;
@@ -36,7 +36,8 @@ pub(super) fn storm(seen: &Seen<'_>) -> Option<Cause> {
     })
 }
 
-/// Reports a second with more messages than the requests can explain, if the run did not end because of them.
+/// Reports a spike: a second with more messages than the requests explain. Runs that ended at the message limit are
+/// reported by `storm` instead.
 pub(super) fn many_messages(seen: &Seen<'_>) -> Option<Cause> {
     if storm(seen).is_some() {
         return None;

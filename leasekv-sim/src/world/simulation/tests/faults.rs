@@ -228,8 +228,8 @@ fn a_replica_that_is_stopped_starts_again_in_time_and_clients_know() {
             seen.push((time, word, who));
             assert!(!stage.simulation.standings.is_alive(who), "{word}");
             if matches!(word, "start" | "empty") {
-                // A restarted replica receives no messages until its new `hello`. Unlike a message before its first
-                // `hello`, such a message does not make the replica count as dead.
+                // A restarted replica receives no messages until its new `hello`. Sending it one is harmless, whereas
+                // before its first `hello` that would mark it as dead.
                 assert_eq!(stage.send(0, Id(0), Body::Unicast(who, 7)), []);
                 stage.send(who, Id::UNKNOWN, Body::Hello);
                 assert!(stage.simulation.standings.is_alive(who));
@@ -277,7 +277,7 @@ fn only_of_who_comes_back_it_is_told_that_it_had_to_be_killed() {
         stage.until(time);
         stage.input(Input::HadToBeKilled(1));
         stage.input(Input::HadToBeKilled(2));
-        // No event has stopped replica 3, so it was only killed because the run was interrupted. That is not reported.
+        // Replica 3 was killed by the end of the run, not by a planned restart, so its slow exit is not reported.
         stage.input(Input::HadToBeKilled(3));
     }
     let seen = stage.report().observed.replicas;

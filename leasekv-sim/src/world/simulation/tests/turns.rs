@@ -1,5 +1,5 @@
-//! Tests of turns, the rounds of the simulator's main loop: when requests and events are fired, which requests are lost
-//! with a killed replica, and which replicas are killed or count as dead because of a message.
+//! Tests of the rounds of the simulator's main loop: the timing of requests and events, requests that are lost with a
+//! killed replica, and messages that get a replica marked as dead.
 
 use super::*;
 
@@ -276,9 +276,8 @@ fn of_a_message_that_goes_nowhere_the_leader_is_noted_all_the_same() {
     assert_eq!(known, None);
 }
 
-/// The simulator checks an answer in this order: it has a MID and a valid type (both checked in `datagram`), its
-/// attempt was not completed before, and the attempt is known. An answer that passes these checks counts, whatever its
-/// value is.
+/// An answer is accepted if it has a MID and a valid type, is no duplicate, and belongs to a known request. The checks
+/// run in this order. An accepted answer counts even if its value is wrong.
 #[test]
 fn the_checks_of_an_answer_come_in_the_contracts_order_after_its_leader_is_noted() {
     let mut stage = stage(json!({})).ready();
