@@ -49,7 +49,7 @@ fn dropped() -> MutexGuard<'static, Vec<Box<dyn Send>>> {
     DROPPED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Frees the children of up to `branches` dropped branches, at most 1,024 elements per branch.
+/// Frees part of the dropped ropes: up to `branches` subtrees, of at most 1,024 elements each.
 pub fn free_some(branches: usize) {
     for _ in 0..branches {
         // Release the lock before dropping the children, because dropping them may add to the list.

@@ -82,7 +82,7 @@ struct Datagram<'a> {
     client: Option<Cow<'a, str>>,
 }
 
-/// A put on its way: the datagram for the next replica on the route, and the time at which it was last sent.
+/// A put in flight: its datagram for the next replica in the chain, and the time at which that was last sent.
 struct Underway {
     datagram: Vec<u8>,
     sent_at: Instant,

@@ -132,8 +132,8 @@ fn main() {
         };
         let parts = [
             share(|taken| taken.whole.saturating_sub(taken.without_checks)),
-            // A run without a history has no linearizability check either. Subtract the time of that check, so that
-            // only the time for recording the history remains.
+            // Disabling the history also disables the linearizability check. Subtract that check's time to get the cost
+            // of recording alone.
             share(|taken| {
                 let more = taken.whole.saturating_sub(taken.without_history);
                 more.saturating_sub(taken.linearizability)

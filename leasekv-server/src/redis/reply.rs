@@ -38,8 +38,8 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Creates an encoder for a reply that [`again`](Self::again) later converts to either protocol version. The
-    /// encoding is RESP3, with extra type letters for structures that differ in RESP2.
+    /// Creates an encoder for a reply that is saved and replayed later, in either protocol version (see
+    /// [`again`](Self::again)). It writes RESP3, with extra type letters for structures that differ in RESP2.
     pub(super) fn stored(to: &'a mut Vec<u8>) -> Reply<'a> {
         Reply {
             protocol: Protocol::Resp3,
@@ -249,8 +249,9 @@ impl<'a> Reply<'a> {
         self.to.len()
     }
 
-    /// The approximate length of the strings and scores written so far. It is independent of the protocol version,
-    /// which only the leader knows. So unlike the exact length, it may safely affect the outcome of a write.
+    /// The approximate size of the strings and scores written so far. Size limits use this instead of the encoded
+    /// length, which depends on the client's protocol version. Followers do not know that version, but must reach the
+    /// same result.
     pub(super) fn weight(&self) -> usize {
         self.weight
     }
@@ -260,7 +261,7 @@ impl<'a> Reply<'a> {
         self.to.truncate(end);
     }
 
-    /// Writes a reply that was encoded in RESP3 or [stored](Self::stored) before.
+    /// Replays a saved reply, converting it to this encoder's protocol version.
     pub(super) fn again(&mut self, mut reply: &[u8]) {
         while let Some(end) = memchr::memchr(b'\r', reply) {
             let (kind, line) = (reply[0], &reply[1..end]);

@@ -81,7 +81,7 @@ const WATCH: Spec = Spec {
     summary: "Let the next EXEC run nothing if one of these keys changes before",
 };
 
-/// `WATCH` in the log, where a number follows the keys: see [`transaction`](super::transaction).
+/// `WATCH` as it is stored in the log, with a random ID after the keys: see [`transaction`](super::transaction).
 pub static WATCH_WRITE: Spec = Spec {
     kind: Write,
     arity: -3,

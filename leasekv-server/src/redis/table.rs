@@ -150,7 +150,7 @@ pub struct Spec {
     /// The part of the server that handles the command.
     pub kind: Kind,
     pub(super) run: Run,
-    /// The first version of the [log's contents](super::keyspace::clock) that has the command.
+    /// The first version of the [log format](super::keyspace::clock) that supports the command.
     pub version: u32,
     /// The number of words in a request, including the command's name. A negative value is a minimum.
     pub arity: i8,
@@ -202,7 +202,7 @@ pub fn look_up(args: &[&[u8]]) -> Result<&'static Spec, Error> {
 pub fn find(name: &[u8]) -> Option<&'static Spec> {
     let mut place = place(name);
     loop {
-        // The search ends at an empty place. There always is one, because the table has more places than there are
+        // Linear probing ends at an empty slot. There always is one, because the table has more slots than there are
         // commands.
         let spec = SPECS.get(usize::from(PLACES[place]))?;
         if spec.name.as_bytes().eq_ignore_ascii_case(name) {
@@ -217,8 +217,8 @@ pub fn all() -> &'static [Spec] {
     SPECS
 }
 
-/// Finds a write command by its name. In the log, `exec` is the command that runs a whole
-/// [transaction](super::transaction), and `watch` has a number after its keys.
+/// Finds a command that can occur in the log by its name. `exec` and `watch` have special forms there: see
+/// [transaction](super::transaction).
 pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
     let spec = find(name)?;
     match (spec.kind, spec.command) {
@@ -229,7 +229,7 @@ pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
     }
 }
 
-/// A hash table with the number of each command in `SPECS`. Empty places have a number that is too high for `SPECS`.
+/// A hash table from command names to indices in `SPECS`. Empty slots have an index that is out of range.
 static PLACES: [u16; 1024] = {
     let mut places = [u16::MAX; 1024];
     let mut number = 0;
@@ -244,7 +244,7 @@ static PLACES: [u16; 1024] = {
     places
 };
 
-/// The place in the hash table at which the search for a name begins. It does not depend on upper and lower case.
+/// The first slot to probe for a command's name, ignoring case.
 const fn place(name: &[u8]) -> usize {
     let mut hash = 0_u32;
     let mut at = 0;
@@ -272,7 +272,8 @@ impl Spec {
         }
     }
 
-    /// The command that a request runs, with its arguments. For `ONCE`, this is the command after the token.
+    /// Unwraps `ONCE token command …`, the at-most-once wrapper, to the inner command and its arguments. Other requests
+    /// are returned unchanged.
     pub fn inner<'a, 'b>(&'b self, args: &'a [&'a [u8]]) -> (&'b Spec, &'a [&'a [u8]]) {
         let inner = match self.command {
             Command::Once => args.get(2).and_then(|name| find(name)),

@@ -12,7 +12,7 @@ use leasekv::consensus::Time;
 /// The reply to a request that was refused because the clients' unread replies take too much memory.
 const NO_ROOM: Error =
     Error::constant("ERR not run: clients must read their replies first (--max-buffers)");
-/// The maximum number of replies to refused requests that are in the output at the same time.
+/// Error replies for refused requests are written to the output in batches of at most this many.
 const REFUSED_AT_ONCE: usize = 10_000;
 
 /// The state of a client's connection.
@@ -46,13 +46,13 @@ pub struct Client {
     pub last: (&'static str, Time),
     /// An export of all keys that the client has requested. It is sent after all earlier replies.
     pub export: Option<Export>,
-    /// The requests that were passed to the member and have no reply yet, oldest first. With each, the length of the
-    /// replies in `later` that follow the reply to this request.
+    /// The unanswered requests, oldest first. Each has the number of bytes in `later` that must be sent right after its
+    /// reply.
     asked: VecDeque<(Asked, usize)>,
     /// The sum of the `reply_bytes` of all requests in `asked`.
     expected_bytes: usize,
-    /// An upper bound for the length of the longest write in `asked`. A read after this write may return the written
-    /// value, so the reply to the read is expected to be at least as long.
+    /// An upper bound for the size of the largest unanswered write. A later read may return that value, so this is used
+    /// to estimate the size of replies.
     longest_write: Longest,
     /// Replies that are ready, but must be sent after the reply to a request in `asked`.
     later: Vec<u8>,
@@ -75,8 +75,8 @@ pub struct Asked {
     pub reply_bytes: usize,
 }
 
-/// An upper bound for the longest of the lengths in a queue, updated in constant time. The queue is divided into an
-/// older and a newer part, and only the longest length of each part is stored.
+/// Tracks an upper bound for the maximum of a FIFO queue of lengths, in constant time. It stores only the maximum of an
+/// older and of a newer part of the queue.
 #[derive(Clone, Copy, Debug, Default)]
 struct Longest {
     /// The number of lengths in the older part of the queue.

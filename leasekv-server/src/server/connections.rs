@@ -41,8 +41,8 @@ pub struct Connection {
     pub is_dirty: bool,
     /// Whether reading is suspended, because too many requests or replies are pending.
     pub is_stopped: bool,
-    /// The time since which the other side has neither sent nor accepted any bytes, although there are bytes to send to
-    /// it. `None` if everything is sent.
+    /// The time since which the connection has had pending output but made no progress in either direction. `None` if
+    /// everything is sent.
     pub stuck_since: Option<Time>,
     /// The memory that the connection used when it was last measured.
     pub counted: Held,

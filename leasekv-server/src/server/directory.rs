@@ -18,7 +18,7 @@ const MIN_EXCESS_BYTES: usize = 64 << 20;
 /// Replaces [`MIN_EXCESS_BYTES`] while the disk is short of space. The relative threshold is then 12.5%.
 const SHORT_EXCESS_BYTES: usize = 4 << 20;
 
-/// The sequence number of jobs that were passed to the disk thread together.
+/// Identifies one submission to the disk thread. Later submissions have higher tickets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(u64);
 
@@ -30,7 +30,7 @@ pub struct Directory {
     submitted: Ticket,
     /// The format version to which the directory was last raised.
     format: u32,
-    /// Values that were stored in addition to the member's state before this start, by their numbers.
+    /// The auxiliary values found in the directory at startup, by their numbers.
     pub kept: BTreeMap<u8, Vec<u8>>,
     /// The writes of consensus that are not durable yet: for each, its ticket, its number and the time of submission.
     under_way: VecDeque<(Ticket, u64, Time)>,

@@ -1,8 +1,9 @@
 //! The event loop. In each iteration, it waits for events and reads from all connections that have data. Then the
 //! member processes everything together, and messages and replies are sent.
 //!
-//! All writes that are read in one iteration become one log entry, which needs one append and one sync. The loop never
-//! blocks: a separate thread writes to the disk, and output that a connection does not accept stays in its buffer.
+//! All writes that are read in one iteration become one log entry, which needs one append and one sync. Output that a
+//! connection does not accept stays in its buffer, and a separate thread writes to the disk. The loop blocks only if
+//! that thread's queue is full.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -47,11 +48,9 @@ const SPARE_CONNECTIONS: usize = 32;
 const READ_BYTES: usize = 256 << 10;
 /// The time after which a connection is closed if the other side accepts none of the bytes that are to be sent.
 const READER_PATIENCE: Duration = Duration::from_secs(60);
-/// The time after which a client that accepts none of its replies may be disconnected, if the replies to all clients
-/// use too much memory.
+/// When reply buffers exceed the memory limit, a client that has read nothing for this long may be disconnected.
 const CROWDED_PATIENCE: Duration = Duration::from_secs(5);
-/// The time after which a connection beyond the limit of clients is closed, unless its first bytes have shown that it
-/// comes from another member.
+/// A connection above the client limit must identify itself as a cluster member within this time, or it is closed.
 const SPARE_PATIENCE: Duration = Duration::from_secs(5);
 /// The time between two checks for connections that must be closed.
 const TICK: Duration = Duration::from_secs(1);
@@ -215,8 +214,8 @@ impl Server {
                 self.disconnect(removed, "the member was removed");
             }
             self.shared.node.speak(&mut self.links);
-            // Messages to the other members and writes to the disk are passed on before replies to clients, because
-            // clients whose writes are not committed yet are waiting for both.
+            // Start replication and the disk write before sending replies, because both determine the latency of
+            // pending writes.
             let now = self.shared.node.now();
             self.links.go_on(now, &mut self.shared.node.peers);
             self.shared.node.store();
@@ -566,9 +565,9 @@ impl Server {
         });
     }
 
-    /// Closes connections after another leader has replaced this member, so that clients that do not follow redirects
-    /// look for the new leader. Requests that were run are answered first. Clients that have not needed a leader yet
-    /// stay, and so do those that have sent `READONLY`.
+    /// Closes client connections after this member has lost the leadership, so that clients without redirect support
+    /// look for the new leader. Pending replies are sent first. `READONLY` clients, and those that have never accessed
+    /// keys, stay connected.
     fn dismiss(&mut self) {
         for connection in self.shared.connections.iter_mut() {
             let client = connection.client();
@@ -642,7 +641,7 @@ impl Server {
     /// exceed the limit.
     fn resume(&mut self) {
         let now = self.shared.node.now();
-        // Each call begins with another client, because the first one may use all the capacity that has become free.
+        // Rotate the list for fairness: the first client may use up all the free capacity.
         let mut stopped = std::mem::take(&mut self.stopped);
         let first = 1.min(stopped.len());
         stopped.rotate_left(first);

@@ -10,9 +10,8 @@
 //!
 //! All data except the text is encoded with postcard.
 //!
-//! Members that run commit 3f83848 use an older protocol: they send no introduction, and ignore the one that they
-//! receive. The answer from and to them is only a text, which is empty if the connection is accepted. They neither send
-//! notices nor understand them.
+//! Members of release 3f83848 use an older protocol. They ignore the handshake data (the introduction), and exchange no
+//! status updates. Their handshake is answered by a plain text, which is empty if the connection is accepted.
 
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +33,7 @@ pub const MAX_BYTES: usize = 64 << 20;
 /// yet.
 pub const MAX_HELLO_BYTES: usize = 4 << 10;
 
-/// The identity of the member that has opened a connection, and of the member for which the connection is meant.
+/// The first frame on a connection between members. It identifies the sender and the intended receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello<'a> {
     /// The ID of the sender's cluster.
@@ -72,7 +71,8 @@ pub fn open(hello: &Hello<'_>, introduction: &Introduction, to: &mut Vec<u8>) {
     });
 }
 
-/// Decodes the first frame. The introduction is `None` if the sender runs commit 3f83848.
+/// Decodes the first frame. The handshake data (the introduction) is `None` if the sender runs the older release
+/// 3f83848.
 ///
 /// # Errors
 ///
@@ -112,8 +112,8 @@ pub fn write_notice(notice: &Notice, to: &mut Vec<u8>) {
     to[start + 3] |= (NOTICE >> 24) as u8;
 }
 
-/// Writes a text as the answer to the first frame. The text is the reason for refusing the connection. An empty text
-/// accepts a member that has sent no introduction.
+/// Answers a handshake with a plain text: the reason for refusing the connection. An empty text accepts a member of an
+/// older release.
 pub fn write_refusal(reason: &str, to: &mut Vec<u8>) {
     write(to, |to| to.extend_from_slice(reason.as_bytes()));
 }

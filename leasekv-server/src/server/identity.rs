@@ -46,7 +46,7 @@ impl Identity {
         let mut founders = settings.peers.clone();
         founders.insert(id, settings.own_address(id, None));
         let derived = opening::whose(id, member::founders(id, &founders).peers()).cluster;
-        // A directory without a seed has no configuration either, so the options must list the cluster's members.
+        // A directory without a stored seed predates stored membership, so the options must list the cluster's members.
         let stored = stored.and_then(|it| Some((it.cluster, it.seed?)));
         let (cluster, seed) = stored.unwrap_or((derived, derived as u64));
         if seed != derived as u64 {

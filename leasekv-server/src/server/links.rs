@@ -42,7 +42,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// The pause after the other member has refused the connection. It ends early if this member accepts a connection from
 /// the other member.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
-/// The time after which a link is closed if it is still not open, or accepts none of the unsent bytes.
+/// A link is closed if connecting or sending makes no progress for this long.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// The links to all other members.
@@ -287,8 +287,8 @@ impl Links {
     fn seek(&mut self, index: usize, now: Time, peers: &mut Peers) {
         let (to, address) = (self.links[index].to, self.links[index].address.clone());
         if address == peers.own_address() {
-            // This member may have taken over a failed member's address. Report that member as unreachable, so that
-            // this one does not wait for its answer.
+            // The link leads back to this member, which may have taken over a failed member's address. Report that
+            // member as unreachable.
             let problem = Problem::Absent("that is this member's own address".to_owned());
             return self.links[index].give_up(now, &problem, peers);
         }

@@ -44,24 +44,23 @@ pub struct Node {
     /// The last known leader; at first this member. It is reported to clients as the master, even while there is no
     /// leader.
     last_leader: Id,
-    /// Whether clients may believe that this member is the leader: it has led, or has voted for itself before a
-    /// restart, and no other leader is known since then.
+    /// Whether clients may still take this member for the leader. It is set if the member has led, or may have led
+    /// before a restart, and cleared once another leader is known.
     has_led: bool,
-    /// The last time at which a leader was known that could reach a majority.
+    /// The last time at which this member knew a leader with a working majority.
     led_at: Option<Time>,
     /// The last logged reason why this member cannot serve up-to-date keys. `None` if it can.
     problem: Option<Problem>,
     /// The state of consensus that was last passed to the disk: the term, the vote and the last entry of the log.
     written: (Term, Option<Id>, LogId),
-    /// Identifies the last values from [`Peers::to_keep`] that were passed to the disk thread; `None` once they are
-    /// durable.
+    /// The pending disk write of the information about peers; `None` once it is durable.
     storing_peers: Option<Ticket>,
 }
 
 impl Node {
-    /// Opens the data directory, and starts the member with its recovered state. This waits until the
-    /// start is recorded in the directory, because only then may the other members be informed of it. The disk thread
-    /// calls `wake` when data has become durable or the disk has failed.
+    /// Opens the data directory, and starts the member with its recovered state. Blocks until this start is durably
+    /// recorded, which must precede any contact with peers. The disk thread calls `wake` when data has become durable
+    /// or the disk has failed.
     ///
     /// # Errors
     ///
@@ -172,7 +171,8 @@ impl Node {
             self.storing_peers = None;
             self.peers.note_durable(now);
         }
-        // A single server continues without its files, because no other server has its keys.
+        // Only a cluster member exits when its files were deleted. A single server keeps running, because its memory is
+        // the last copy of the keys.
         if !self.member.consensus().members().peers().is_empty() {
             self.room.check()?;
         }
@@ -223,8 +223,8 @@ impl Node {
     /// Sends messages and notices to the other members. Must be called after each [`step`](Self::step).
     pub fn speak(&mut self, links: &mut Links) {
         let now = self.now();
-        // The notice is sent first: it informs the other members of this start before they receive votes that were cast
-        // after it. Otherwise they could not detect an older copy of the directory, which lacks these votes.
+        // Send the status update first, so that peers learn of this restart before any later vote. Otherwise they could
+        // not detect a rollback to an older copy of the directory, which lacks that vote.
         if let Some(notice) = self.peers.notice(now) {
             links.tell(&notice);
         }
@@ -306,8 +306,8 @@ impl Node {
         if !consensus.leads() {
             return (!self.member.is_fresh(now)).then_some(Problem::Behind);
         }
-        // While the leader makes a new attempt to reach its followers, `doubts_quorum` returns `false`. If the problem
-        // was there before, it is still reported until a majority has answered.
+        // `doubts_quorum` is briefly `false` during each retry. Keep reporting a lost majority until a majority has
+        // actually answered.
         let was_cut_off = matches!(self.problem, Some(Problem::NoMajority(_)));
         let is_cut_off = consensus.doubts_quorum()
             || !self.peers.reaches_majority()

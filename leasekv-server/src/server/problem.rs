@@ -8,13 +8,13 @@ use leasekv::id::Id;
 /// The reason why a member cannot serve up-to-date keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Problem {
-    /// Either another member refuses to let this member take part in consensus. Or this member's directory is empty,
-    /// and it must not found a new cluster, because another member has data or may have some.
+    /// This member may not take part in consensus: a peer refuses it, or its directory is empty while a peer may have
+    /// data.
     NotAdmitted(peers::Problem),
     /// This member has joined a cluster, and has no data yet.
     Joining,
-    /// No leader is known. If too few members are reachable for a majority, the value is the ID of a member that this
-    /// member refuses to admit to the cluster. `None` if no member is refused, or if enough members are reachable.
+    /// No leader is known. If a majority is missing and this member refuses a peer, for example for a lost directory,
+    /// the value is that peer's ID.
     NoLeader(Option<Id>),
     /// This member is the leader, but a majority of the members does not answer. The value has the same meaning as in
     /// [`Problem::NoLeader`]: the ID of a refused member that could help to form a majority.

@@ -11,8 +11,8 @@ use log::{info, warn};
 
 use leasekv::disk::Failure;
 
-/// The time between two checks of the file system. If the disk becomes short of space, writes continue until the next
-/// check notices this and the leader is informed. In the meantime, they use up the reserve.
+/// The interval between checks of the free disk space. Writes continue until a check finds a shortage; the reserve
+/// absorbs them.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The default for the disk space in bytes that must stay free. On a small disk, the default is the disk's size divided
@@ -88,8 +88,8 @@ impl Room {
         let free = self.seen.free_bytes.load(Ordering::Relaxed);
         let mut needed = self.reserve_bytes.saturating_add(snapshot_bytes as u64);
         if self.was_short {
-            // Once the disk is short of space, an additional eighth of the reserve must become free. Otherwise the
-            // state could change with each key that is deleted and written again.
+            // Hysteresis: a shortage ends only when an extra eighth of the reserve is free, so that the state does not
+            // flap.
             needed = needed.saturating_add(self.reserve_bytes / 8);
         }
         let is_short = free < needed;
@@ -135,8 +135,8 @@ fn bytes(directory: &Path) -> (u64, u64) {
     let snapshots = files.filter(|(name, _)| name.starts_with("snapshot-"));
     let (unfinished, mut whole): (Vec<_>, Vec<_>) =
         snapshots.partition(|(name, _)| name.ends_with(".tmp"));
-    // Add the size of some snapshot files to the free space. An unfinished snapshot already uses a part of the space
-    // that is reserved for the next snapshot. Complete snapshots except the latest one will soon be removed.
+    // Count two kinds of snapshot files as free space: an unfinished one, whose space is already budgeted, and old
+    // ones, which will soon be removed.
     whole.sort_unstable();
     whole.pop();
     let passing = unfinished.iter().chain(&whole).map(|(_, bytes)| bytes);

@@ -18,9 +18,8 @@ use leasekv::consensus::Time;
 const MAX_WAITING: usize = 8_192;
 /// The approximate limit for the total length of the replies that a client waits for, in bytes.
 const MAX_EXPECTED_BYTES: usize = 16 << 20;
-/// The time after which requests are refused if the client accepts none of its replies and there is no memory for more.
-/// Until then, reading is suspended. Without refusals, a client that sends all its requests before it reads the first
-/// reply would wait forever.
+/// When reply memory is full, a client that reads nothing for this long gets errors for its further requests. Otherwise
+/// a client that sends a whole pipeline before reading would deadlock.
 const REFUSED_AFTER: Duration = Duration::from_secs(1);
 /// The time after which a connection is closed if all its requests are redirected. Clients without cluster support
 /// ignore redirections, but look for the leader again when they reconnect.
@@ -345,8 +344,8 @@ fn ask(
     Ok(())
 }
 
-/// Whether a read of this client is answered immediately. If so, [`Member::has_room`] already counts the reply, and the
-/// reply's length need not be estimated.
+/// Whether a read of this client would be answered immediately. If so, the real size of the reply counts towards the
+/// memory limit, and no estimate is needed.
 fn reads_at_once(client: &Client, member: &Member) -> bool {
     let consensus = member.consensus();
     client.longest_write() == 0

@@ -243,10 +243,9 @@ impl Settings {
         })
     }
 
-    /// The address at which clients and other members reach this member, whose ID is `id`. `configured` is the address
-    /// in the log's configuration, if the cluster has other members. It is overridden by `--advertise`, by a `--peers`
-    /// entry with the listening port, or, for an IP address without a `--peers` entry, by a specific `--listen`
-    /// address.
+    /// This member's public address. `configured` is its address in the cluster's configuration, if any. Three options
+    /// override that: `--advertise`; a `--peers` entry with the listening port; and a specific `--listen` address, if
+    /// `configured` is an IP address and `--peers` has no entry.
     pub fn own_address(&self, id: Id, configured: Option<&str>) -> String {
         if let Some(address) = &self.advertise {
             return address.clone();

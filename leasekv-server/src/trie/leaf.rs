@@ -137,14 +137,12 @@ impl<T: Item> Leaf<T> {
         entry.map_or(0, |entry| entry.hash)
     }
 
-    /// Reads the memory that is changed when the leaf is cloned or dropped. This loads the memory into the processor's
-    /// cache in advance.
+    /// Prefetches the leaf's reference count into the processor's cache, before the leaf is cloned or dropped.
     pub(super) fn touch(&self) -> u64 {
         self.slots.first().map_or(0, |entry| entry.hash)
     }
 
-    /// Reads the memory that is changed when the items are cloned or dropped. This loads the memory into the
-    /// processor's cache in advance.
+    /// Prefetches the items' reference counts into the processor's cache, before the items are cloned or dropped.
     pub(super) fn touch_items(&self) {
         let read = self.entries().iter().map(|entry| entry.item.touch());
         black_box(read.fold(0, |all, read| all ^ read));

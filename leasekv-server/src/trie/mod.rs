@@ -25,19 +25,19 @@ pub trait Item: Clone + Default {
     /// The key.
     fn key(&self) -> &[u8];
 
-    /// Reads the memory that is changed when the item is cloned or dropped. The result has no meaning.
+    /// Prefetches the item's reference count by reading it. The result has no meaning.
     ///
-    /// A processor can wait for several reads from memory at the same time, but not for several changes of reference
-    /// counts. So copying many items is several times faster if all of them are read first.
+    /// A processor overlaps cache misses for plain reads, but not for atomic updates. So cloning many items is several
+    /// times faster if all of them are read first.
     fn touch(&self) -> u64;
 }
 
-/// The number of bits of the hash that each of the first [`WIDE_LEVELS`] levels of branches uses. A branch on these
-/// levels has many nodes below it, so that searches are short.
+/// The first [`WIDE_LEVELS`] levels of the trie consume this many hash bits each. The wide fan-out keeps searches
+/// short.
 const WIDE_BITS: u32 = 7;
 const WIDE_LEVELS: u32 = 2;
-/// The number of bits of the hash that each level of branches after the first [`WIDE_LEVELS`] uses. It is small, so
-/// that a leaf is not split into many nearly empty ones.
+/// The levels below the first [`WIDE_LEVELS`] consume this many hash bits each. The narrow fan-out avoids nearly empty
+/// leaves after a split.
 const BITS: u32 = 2;
 /// The maximum number of levels, which use all bits of the hash.
 const MAX_LEVELS: u32 = WIDE_LEVELS + (u64::BITS - WIDE_LEVELS * WIDE_BITS) / BITS;
@@ -231,8 +231,8 @@ impl<T: Item> Trie<T> {
         let leaves = std::iter::from_fn(move || {
             let hash = next?;
             let Found { leaf, level } = self.leaf(hash);
-            // The branches above this leaf use the highest bits of the hash. The last hash of the leaf has ones in
-            // all other bits.
+            // All hashes in this leaf share their highest bits. Setting all other bits gives the leaf's highest
+            // possible hash.
             let last = hash | u64::MAX.checked_shr(used_bits(level)).unwrap_or(0);
             next = last.checked_add(1);
             Some(leaf.entries())
@@ -256,8 +256,7 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// Reads the memory that is changed when the node is cloned or dropped. This loads the memory into the processor's
-    /// cache in advance.
+    /// Prefetches the node's reference count into the processor's cache, before the node is cloned or dropped.
     fn touch(&self) -> u64 {
         match self {
             Node::Leaf(leaf) => leaf.touch(),
@@ -313,8 +312,8 @@ impl<T: Item> Node<T> {
         let item = nodes[slot(hash, level)].remove(hash, at, level + 1);
         branch.len -= 1;
         if branch.len as usize <= MIN_BRANCH {
-            // This branch has at most `MIN_BRANCH` items. A branch below it would have more, so all nodes below are
-            // leaves.
+            // All children are leaves: a child branch would have more than `MIN_BRANCH` items, which is more than this
+            // whole branch has.
             let leaves = branch.nodes_mut().iter_mut().flat_map(|node| match node {
                 Node::Leaf(leaf) => leaf.take(),
                 Node::Branch(_) => unreachable!("a branch has more items"),
@@ -365,7 +364,7 @@ fn used_bits(level: u32) -> u32 {
     wide * WIDE_BITS + (level - wide) * BITS
 }
 
-/// Returns the number of the node to which a hash belongs, among the nodes below a branch at this level.
+/// The index of the child that a hash belongs to, in a branch at this level.
 fn slot(hash: u64, level: u32) -> usize {
     let (start, end) = (used_bits(level), used_bits(level + 1));
     (hash << start >> (u64::BITS - (end - start))) as usize

@@ -43,7 +43,7 @@ use rustix::process::Signal;
 use cluster::Cluster;
 use log::Log;
 
-/// The number of workers, and the number of keys that each of them writes.
+/// The number of workers. Each writes its own keys.
 const WORKERS: usize = 4;
 const KEYS: usize = 3;
 /// The number of replies that each worker must receive between two faults.

@@ -27,7 +27,7 @@ const JOBS: usize = 10;
 struct Library {
     package: &'static str,
     example: &'static str,
-    /// The key that exists while an interrupted job waits for another run.
+    /// A Redis key that exists while an interrupted job is waiting to be retried.
     pending: &'static str,
     /// The maximum number of acknowledged jobs that do not run.
     max_lost: usize,

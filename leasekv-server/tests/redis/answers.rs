@@ -521,7 +521,7 @@ fn decimal(chance: &mut Xoshiro256PlusPlus) -> String {
         3 => chance.random::<f64>().to_string(),
         4 => format!("{:e}", f64::from_bits(chance.random::<u64>() >> 1) / 4.0),
         5 => format!("{}e{}", digits(chance, 20), chance.random_range(-40..40)),
-        // Results are rounded to 17 decimals. The exact sum of two such numbers often lies halfway between two results.
+        // Provoke rounding ties: results have 17 decimals, and the sum of two such numbers often lies exactly halfway.
         _ => (f64::from(chance.random::<u16>()) / f64::from(1 << 18)).to_string(),
     };
     format!("{sign}{text}")

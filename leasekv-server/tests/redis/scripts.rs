@@ -316,8 +316,7 @@ fn script(chance: &mut Xoshiro256PlusPlus) -> String {
     text
 }
 
-/// Whether two replies differ only because our error lacks the name of a variable, as those of the operators `..` and
-/// `^` do, or the line of the script.
+/// Whether two error replies differ only in details that ours may omit: a variable's name, or the script's line number.
 fn same_but_for_names(ours: &[u8], theirs: &[u8]) -> bool {
     let problem = match ours.windows(9).any(|part| part == b"perform a") {
         true => "attempt to perform arithmetic on ",
@@ -342,8 +341,8 @@ fn same_but_for_names(ours: &[u8], theirs: &[u8]) -> bool {
     plain(ours) == plain(theirs) || has_no_line(ours, theirs)
 }
 
-/// Whether only our error lacks the script's line number. The line is unknown after a tail call, such as `return
-/// next(...)`, of a library function that is written in Lua.
+/// Whether Redis' error has a line number and ours does not. Ours is missing after a tail call such as `return
+/// next(...)`, if that function is implemented in Lua here.
 fn has_no_line(ours: &[u8], theirs: &[u8]) -> bool {
     let [ours, theirs] = [ours, theirs].map(String::from_utf8_lossy);
     let problem = ours.strip_prefix("-ERR ").map(str::trim_end);

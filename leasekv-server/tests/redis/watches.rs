@@ -18,7 +18,7 @@ const SEQUENCES: u64 = 300;
 const PIPELINES: usize = 20;
 const CONNECTIONS: usize = 3;
 
-/// Requests about transactions that are sent outside of one, and inside. The letter K stands for a random key.
+/// Transaction commands to send outside of `MULTI`; the next list has those for inside. K stands for a random key.
 const OUTSIDE: [&str; 12] = [
     "watch K",
     "watch K K",
@@ -92,7 +92,7 @@ fn key_command(chance: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
     loop {
         let command = command(chance);
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-        // After an invalid request, `EXEC` runs nothing. So there are few of them.
+        // Keep invalid requests rare, because each one aborts its transaction.
         let mut is_invalid = || str::from_utf8(args[0]).is_ok() && chance.random_bool(0.1);
         let is_fixed = look_up(&args).map_or_else(
             |_| is_invalid(),

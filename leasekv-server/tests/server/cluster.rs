@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Cluster {
     directory: TempDir,
     addresses: Vec<SocketAddr>,
-    /// The addresses in `--peers`. Servers with higher indices are started without `--id` and `--peers`.
+    /// The addresses listed in `--peers`. Any further servers are started without `--id` and `--peers`.
     peers: Vec<SocketAddr>,
     /// Additional command-line options for all servers.
     words: Vec<String>,

@@ -89,9 +89,8 @@ fn databases_survive_a_crash_a_snapshot_and_a_dump() {
         check(&mut client);
         assert_eq!(sizes(&mut client), expected);
     }
-    // With `--hold-version` there is only database 0. So the requests of the dump that select another database fail,
-    // and the keys of all databases are written to database 0. The dump has database 0 last, so its keys get the right
-    // values in the end.
+    // With `--hold-version` there is only database 0, so the dump's `SELECT`s fail and all keys land there. Database 0
+    // is last in the dump, so its own values win.
     let other = Cluster::start(1, &["--hold-version"]);
     let mut client = other.client(0);
     assert_eq!(restore(&mut client, &cluster.dump(0)), 3);

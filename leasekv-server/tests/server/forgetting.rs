@@ -177,8 +177,8 @@ fn an_older_copy_of_a_directory_is_refused_and_the_latest_one_welcome() {
         three.restart(place);
         three.await_refusal(place, "this directory is an older copy");
         three.assert_useless(place);
-        // Without the leader, only one running member has the latest data. The refused member lacks a write, so it must
-        // not form a majority with that member.
+        // After the leader's kill, one up-to-date member and one with an old directory remain. They must not form a
+        // majority.
         three.cluster.kill(leader);
         std::thread::sleep(std::time::Duration::from_secs(2));
         three.await_refusal(place, "this directory is an older copy");

@@ -25,7 +25,7 @@ fn write(cluster: &Cluster, length: usize) {
     assert_eq!(appended, Value::Integer(length as i64));
 }
 
-/// Writes a list of one-byte elements that is longer than earlier versions of the log allow, and returns its length.
+/// Writes a list of one-byte elements that exceeds the length limit of older log formats. Returns its length.
 fn write_list(cluster: &Cluster) -> i64 {
     let some = 200_000;
     let words: Vec<&str> = ["RPUSH", "list"]

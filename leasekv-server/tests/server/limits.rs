@@ -68,7 +68,7 @@ fn writes_that_need_memory_are_refused_beyond_the_limit() {
     assert_eq!(client.ask(&["SET", "a", &value]), Value::ok());
 }
 
-/// Some members are started with a disk reserve that no disk has, so they lack space immediately.
+/// Some members get an impossibly large `--disk-reserve`, so that they are short of space from the start.
 #[test]
 fn writes_that_need_room_are_refused_once_most_disks_are_short() {
     const ENDLESS: &[&str] = &["--disk-reserve", "1000000gb"];

@@ -72,8 +72,8 @@ fn requests_whose_replies_find_no_room_are_refused() {
     assert_eq!(cluster.client(0).ask(&["GET", "n"]), last);
 }
 
-/// The replies to reads that follow a write in a pipeline are created when the write is applied. If all of them were
-/// created at the same time, they could take any amount of memory.
+/// Reads that are pipelined behind a write all become ready when the write is applied. Their replies must still stay
+/// within the memory limit.
 #[test]
 fn long_values_that_are_read_behind_a_write_are_not_all_fetched_at_once() {
     const COUNT: usize = 300;

@@ -3,8 +3,8 @@
 use crate::client::{Value, request};
 use crate::cluster::{Cluster, wait_until};
 
-/// Stores a new key. Its value has a random number, the name of a random key and the time, so it is the same on all
-/// members only if they run all scripts in the same way.
+/// A script that stores a random number, a random key name and the time. The members agree on the result only if
+/// scripts are deterministic.
 const STORE: &str = "local n = redis.call('incr', KEYS[1]) \
      redis.call('set', 'k' .. n, math.random(1000) .. redis.call('randomkey') .. redis.call('time')[2], 'px', 1000000 + n) \
      return n";

@@ -53,7 +53,7 @@ fn a_transaction_may_come_in_pieces() {
     }
 }
 
-/// A transaction of a test: it returns whether the commands were run, and an error if the client must connect again.
+/// One test transaction. It returns whether `EXEC` ran the commands, or an error if the client must reconnect.
 type Transaction<'a> = &'a (dyn Fn(&mut Client) -> io::Result<bool> + Sync);
 
 /// Repeats each of these transactions on a connection of its own, while leaders are killed.
@@ -161,8 +161,8 @@ fn clients_that_watch_a_counter_lose_no_count_even_if_leaders_are_killed() {
     );
 }
 
-/// A transaction after `WATCH` refuses `SELECT`: the server must know the database of the next request before it knows
-/// whether the transaction was run.
+/// `SELECT` is refused in a transaction after `WATCH`, because an abort would leave the database of the next request
+/// unknown.
 #[test]
 fn watches_have_limits() {
     let cluster = Cluster::start(1, &[]);

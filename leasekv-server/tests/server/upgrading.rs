@@ -11,8 +11,7 @@ use crate::cluster::{Addresses, Cluster, wait_until};
 
 /// The commit of the last release.
 const RELEASE: &str = "3f83848";
-/// A part of the message that a member prints when the replicated log switches to a version that the release cannot
-/// read.
+/// The log line that announces an upgrade of the log format, after which the previous release cannot read the data.
 const SWITCHED: &str = "the log's contents have version 3";
 
 /// Returns the path of the release's program. Builds it from the repository's history if that was not done before.
@@ -139,7 +138,7 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
         "lost: {lost:?}"
     );
 
-    // After the switch to a later version of the log's contents, a downgrade is impossible. The release's program must
+    // After the switch to a later version of the log format, a downgrade is impossible. The release's program must
     // report this.
     assert!(cluster.terminate(0).success());
     use_release(&mut cluster, true);

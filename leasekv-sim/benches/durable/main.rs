@@ -68,7 +68,7 @@ fn bytes(place: &Path) {
     const KEYS: u64 = 20_000;
     let measure = |options: &str, name: &str, puts: u64| {
         let mut cluster = Cluster::new(options, Some(&place.join(name)));
-        // Do not measure the first puts. The measurement begins when snapshots follow each other without a pause.
+        // Warm up until the replicas write snapshots continuously.
         cluster.serve(64, puts, KEYS);
         let (before, snapshots) = (written(), cluster.snapshots);
         cluster.serve(64, puts, KEYS);

@@ -1,7 +1,7 @@
 //! Plays failed runs of Python replicas again.
 //!
-//! A seed repeats a run, unless the program depends on something that the bench does not control, such as the address of
-//! an object or a file. The bench finds this out by playing each reported failure twice.
+//! The same seed gives the same run, unless the program depends on something outside the bench's control, such as
+//! object addresses or files. To detect that, the bench runs each reported failure twice.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -24,7 +24,7 @@ pub struct Failed {
     pub digest: u64,
 }
 
-/// Returns the command that plays the failed runs of each config again, for example after a correction of the program.
+/// Returns for each config the command that reruns its failed seeds.
 pub fn commands(sweeps: &[Sweep]) -> String {
     let mut text = String::new();
     for sweep in sweeps {

@@ -22,9 +22,9 @@ pub struct Found {
     pub shown: String,
 }
 
-/// Reads the config for a TEST argument; `-` is the standard input. Searches for a file at the given path, relative to
-/// the config directory or its parent, and in the subdirectories of the config directory. If the user has named no
-/// directory, the config directory is `configs`, and the built-in configs are searched after it.
+/// Reads the config that a TEST argument names; `-` is the standard input. The path is tried as given, then relative to
+/// the config directory, its parent and its subdirectories. Without an explicit directory, `configs` is used, and the
+/// built-in configs come last.
 ///
 /// # Errors
 ///
@@ -54,8 +54,8 @@ pub fn find(test: &Path, directory: Option<&Path>) -> Result<Found, String> {
     }
 }
 
-/// Reads the config of one of the university course's tests: from the config directory, or else the built-in one if the
-/// user has named no directory.
+/// Reads the config of one of the course's tests from the config directory. Falls back to the built-in config unless
+/// the user has named a directory.
 ///
 /// # Errors
 ///

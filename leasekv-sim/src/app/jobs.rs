@@ -67,8 +67,8 @@ impl Made {
     }
 }
 
-/// Makes all runs, and calls `hand_over` with the terminal and each result, in the order of the tasks. Ends early if a
-/// signal requests it or stdout is not read any more. The unfinished runs are then handed over as incomplete.
+/// Executes all runs, and passes each result to `hand_over` in the order of the tasks. A signal or a closed stdout ends
+/// this early; unfinished runs are then reported as incomplete.
 ///
 /// # Errors
 ///
@@ -132,14 +132,15 @@ pub fn make_all(
         if how.at_a_time > 1 {
             stage.terminal.end_progress();
         }
-        // After an early end, some tasks have no result. The results after such a gap have not been handed over yet.
+        // After an early end, some tasks have no result. Report the results that were waiting behind such a gap.
         let rest = made.iter_mut().filter_map(Option::take);
         rest.for_each(|one| hand_over(stage.terminal, one));
         result
     })
 }
 
-/// Makes runs until there are no more tasks, or a stop was requested. `starts` is described in [`processes::Order`].
+/// Executes runs until no task is left or a stop is requested. The lock `starts` lets only one run start its replicas
+/// at a time.
 fn make_some(
     queue: &Mutex<vec::IntoIter<(usize, Task)>>,
     starts: &Mutex<()>,

@@ -34,8 +34,8 @@ impl Kept {
         }
     }
 
-    /// Counts a failed run, and keeps its trace if it is the worst run of its kind. The worst run has the most
-    /// failures, and among runs with equally many failures the most messages. `said` is the reason why the run failed.
+    /// Counts a failed run, and keeps its trace if it is the worst of its kind. Runs are ranked by failed requests,
+    /// then by messages. `said` is the reason for the failure.
     pub fn take(&mut self, report: &Report, said: &str, trace: &Trace, written: &mut Written) {
         let mut what = kinds::without_particulars(said);
         let mut common = report.why().map_or_else(|| what.clone(), kinds::common);

@@ -16,7 +16,7 @@ use crate::input;
 pub struct Target {
     /// The path as the user has written it, or a name for the standard output.
     pub path: PathBuf,
-    /// The opened file, if it is not a regular one. For example, a pipe can be opened only once.
+    /// The open handle, kept only for special files such as pipes, which cannot be opened twice.
     opened: Option<File>,
 }
 

@@ -81,8 +81,7 @@ impl Task {
         }
     }
 
-    /// An error message for a program that cannot be played in virtual time, with the command that plays it in real
-    /// time.
+    /// The error message for a program that cannot run in virtual time. It includes the command for a run in real time.
     pub(super) fn refused(&self, why: &str, program: &Path) -> String {
         let program = program::shown(program);
         let command = replay::command(&self.called, Some(&program), "", false);
@@ -91,8 +90,8 @@ impl Task {
 
     /// Returns the shell command that repeats the run, without the seed.
     pub fn command(&self, replicas: &Replicas) -> String {
-        // If the current directory contains a program for the university course, that program is the default. So the
-        // command must name this project's replica explicitly.
+        // A student's program in the current directory would be the default, so the command must then select the
+        // built-in replica explicitly.
         let own = program::chosen(None).map(|_| OWN_REPLICA);
         match replicas {
             Replicas::Embedded(options) => {

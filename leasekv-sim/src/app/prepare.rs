@@ -20,7 +20,7 @@ use crate::grading::points::Points;
 use crate::input;
 use leasekv::course::arguments::{OPTIONS_VARIABLE, option_warnings, parse_options};
 
-/// The largest number of bytes that are read from the file with each test's points.
+/// The size limit in bytes for the file that assigns points to tests.
 const MAX_POINTS_BYTES: u64 = 1 << 20;
 
 /// Checks the options, and makes a plan from them.

@@ -15,9 +15,8 @@ const OF_COURSE: [&str; 2] = ["3700kvstore", "4730kvstore"];
 /// The number of bytes at the beginning of a program that are checked. The first line must be shorter.
 const START_BYTES: u64 = 256;
 
-/// Returns the path of the program to test: `given`, or else a program in the current directory with one of the
-/// university course's names. `None` selects this project's replica. It is returned if there is no such program, or if
-/// `given` is `leasekv` and no file has this name.
+/// Returns the program to test: `given`, or else `3700kvstore` or `4730kvstore` in the current directory. `None` means
+/// the built-in replica. That is the fallback, and `leasekv` also selects it unless a file has this name.
 pub fn chosen(given: Option<&Path>) -> Option<PathBuf> {
     match given {
         Some(path) if path == Path::new(OWN_REPLICA) && !path.is_file() => None,
@@ -87,7 +86,7 @@ pub fn check(program: &Path) -> Result<PathBuf, String> {
     std::path::absolute(program).map_err(|error| wrong(error.to_string()))
 }
 
-/// Checks that a program is a Python script, so that it can be played in virtual time.
+/// Checks that a program is a Python script, so that it can run in virtual time.
 ///
 /// # Errors
 ///
@@ -106,7 +105,7 @@ pub fn check_python(program: &Path) -> Result<(), String> {
     }
 }
 
-/// The first bytes of a program. There are none if it can be executed, but not read.
+/// The first bytes of a program; empty if the file is not readable.
 fn start(program: &Path) -> Vec<u8> {
     let mut start = Vec::new();
     let opened = File::open(program);
@@ -114,7 +113,7 @@ fn start(program: &Path) -> Vec<u8> {
     start
 }
 
-/// Checks the beginning of a program. Without this check, a shell would execute a text that names no interpreter.
+/// Checks that a script begins with a valid `#!` line. Without one, it would be run as a shell script.
 fn check_start(start: &[u8]) -> Result<(), String> {
     const PYTHON: &str = "the first line must be `#!/usr/bin/env python3`";
     if start.starts_with(&[0xFF, 0xFE]) || start.starts_with(&[0xFE, 0xFF]) {

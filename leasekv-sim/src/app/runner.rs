@@ -35,7 +35,7 @@ pub struct Outcome {
 /// The common result of all planned runs, or the reason why they ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// All tests have passed, and no history was proved not to be linearizable.
+    /// All tests have passed, and no linearizability violation was found.
     Passed,
     /// All tests were run. Some have failed, have a violation, or are worse than the baseline.
     Failed,

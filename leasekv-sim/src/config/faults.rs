@@ -22,8 +22,8 @@ pub(super) const KEYS: [&str; 7] = [
 
 /// The longest delay that can be configured for a message, in milliseconds.
 const MAX_DELAY_MS: f64 = 10_000.0;
-/// The largest error of a clock's rate that this project's replica tolerates, in parts per million. The replica's
-/// documentation states the same limit. A test in `drivers/virtual_time` checks that the two agree.
+/// The largest clock drift that this project's replica tolerates, in parts per million. A test in
+/// `drivers/virtual_time` checks that this equals the replica's own limit.
 pub const DRIFT_BOUND_PPM: u32 = 1_000;
 /// The largest error of a clock's rate that can be configured, in parts per million. Such a clock runs at a tenth of
 /// its speed.

@@ -86,7 +86,7 @@ pub struct Config {
     pub maximum_get_fail_fraction: f64,
     /// The largest tolerated share of puts without an answer, from 0 to 1.
     pub maximum_put_fail_fraction: f64,
-    /// The largest tolerated share of gets that become puts because their clients have no keys yet.
+    /// A get becomes a put if its client has stored no key yet. This is the largest tolerated share of such gets.
     pub maximum_get_generation_fail_fraction: f64,
     /// The largest share of appends that a replica can save by batching. It determines the smallest number of messages
     /// that a correct run can have.

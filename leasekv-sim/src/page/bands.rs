@@ -12,8 +12,8 @@ use serde::Serialize;
 use crate::record::journal::{Effect, Fate, Message};
 use leasekv::id::Id;
 
-/// The time ranges in nanoseconds in which similar messages become a band. The first range that makes the page small
-/// enough is used.
+/// Candidate time windows for merging similar messages into one band, in nanoseconds. The first one that makes the page
+/// small enough is used.
 const WINDOWS_NS: [u64; 6] = [
     20_000_000,
     100_000_000,

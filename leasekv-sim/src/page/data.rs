@@ -26,12 +26,12 @@ const FIRST: Budget = Budget {
     states: 60_000,
     output_bytes: 1_000_000,
 };
-/// The number of messages below which the limits for a page's contents are not reduced any further.
+/// An oversized page is never reduced to fewer messages than this.
 const LEAST_MESSAGES: usize = 1_000;
 /// The length below which datagrams are not cut, in bytes.
 const MIN_CUT_BYTES: usize = 64;
-/// The largest number of message types that are shown separately, and the longest name of a type in characters. The
-/// limits are needed because foreign replicas may send anything.
+/// The maximum number of message types that are shown separately. Types and their names are limited because third-party
+/// replicas may send anything.
 const MAX_KINDS: usize = 24;
 const MAX_KIND_CHARACTERS: usize = 32;
 /// The name under which all other message types are shown.
@@ -66,8 +66,8 @@ struct Messages<'a> {
     to: Vec<i32>,
     kind: Vec<usize>,
     sent: Vec<u64>,
-    /// The time of arrival. If the message did not arrive, this is the time at which the simulator processed it, as a
-    /// negative number.
+    /// The arrival time. For a message that never arrived, this is the negated time at which the simulator processed
+    /// it.
     end: Vec<i64>,
     fate: Vec<u8>,
     effect: Vec<i8>,
@@ -80,7 +80,7 @@ struct Messages<'a> {
     /// replicas report their states, because these include the term.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     term: Vec<i64>,
-    /// For each message between replicas, the clients' attempts whose message IDs (MIDs) it contains.
+    /// For each message between replicas, the client requests whose message IDs (MIDs) occur in it.
     related: BTreeMap<usize, Vec<usize>>,
     data: Vec<Cow<'a, RawValue>>,
 }

@@ -8,8 +8,7 @@ use crate::verdict::samples::{Sample, Sweep};
 /// The largest number of values of a metric that a page contains. If there are more, evenly spaced ones are selected
 /// from the sorted values, including the smallest and the largest.
 const MAX_VALUES: usize = 2_000;
-/// The number of worst seeds that are listed for each metric, and the largest number of failures that are listed for
-/// each config.
+/// The number of worst seeds that are listed for each metric.
 const WORST: usize = 5;
 const MAX_FAILURES: usize = 50;
 /// The longest description of a failure, in characters.

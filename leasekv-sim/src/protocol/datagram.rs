@@ -253,8 +253,8 @@ impl<'a> Loose<'a> {
         let shown = quoted(&text);
         match is_proper(&text) {
             true => text.parse().map_err(|_| ()),
-            // The simulator of the university course compares IDs as strings. So an ID that Python can read, but that
-            // does not have the form of four upper-case hexadecimal digits, matches no participant.
+            // The course's simulator compares IDs as strings. So a valid but differently spelt ID, such as one in lower
+            // case, matches no participant.
             false if python::reads_as_id(&text) => Ok(Roster::STRANGER),
             false => Err(()),
         }

@@ -7,7 +7,7 @@ use leasekv::id::Id;
 /// The default number of clients.
 pub const CLIENTS: usize = 8;
 
-/// The gap between the number of replicas and the first client's ID.
+/// The first client's ID is the number of replicas plus this offset.
 const CLIENT_ID_OFFSET: usize = 16;
 
 /// The IDs of a run's participants: replicas count from `0000`, clients from the number of replicas plus 16.
@@ -31,8 +31,7 @@ pub enum Party {
 }
 
 impl Roster {
-    /// An ID that no participant ever has. It replaces texts that the simulator of the university course accepts as IDs
-    /// although they match no participant.
+    /// A placeholder for IDs that are valid but match no participant.
     pub const STRANGER: Id = Id(0xFFFE);
 
     /// Creates the participants of a run with this many replicas (3 to 21 in a valid config) and the default number of

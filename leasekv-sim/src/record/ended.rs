@@ -47,8 +47,7 @@ pub struct Evidence {
     pub unanswered_get: u64,
     /// The number of puts that were not completed because the client's last attempt was never answered.
     pub unanswered_put: u64,
-    /// The number of clients' attempts, of gets and puts, that were never answered because the replica was killed in
-    /// the same round of the simulator's main loop in which it received them.
+    /// The number of unanswerable requests: their replica was killed in the same loop round in which it received them.
     pub doomed: u64,
     /// The number of requests that were not made because the run ended early by itself.
     pub not_made: u64,
@@ -57,8 +56,8 @@ pub struct Evidence {
     /// Whether the simulator knew a leader at the end of the run. The verdict depends on this only if the run had no
     /// requests.
     pub somebody_leads: bool,
-    /// One text for each replica that died although no planned event killed it, or that counts as dead because a
-    /// message was sent to it before its hello.
+    /// A description of each unplanned death. A replica also counts as dead if it was sent a message before its
+    /// `hello`.
     pub deaths: Vec<String>,
     /// Texts about the first incorrect messages and values.
     pub incorrect: Vec<String>,

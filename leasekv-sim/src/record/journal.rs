@@ -26,8 +26,7 @@ pub struct Journal<P> {
 
 /// A message and its fate. This type is also a line of a trace.
 ///
-/// The content `D` is [`Data`] while a run is played, so that no time is lost with encoding. In a trace, it is the
-/// datagram.
+/// During a run, the content `D` is the unencoded [`Data`], which saves time. In a trace, it is the encoded datagram.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Message<D = Box<RawValue>> {
     /// The message's number.

@@ -9,7 +9,7 @@ use leasekv::id::Id;
 pub struct Lateness {
     /// The number of the simulator's turns that began late or took long. A turn is a round of its main loop.
     pub turns: u64,
-    /// The worst stall of the simulator's main loop: the maximum over the rounds' start delays and durations.
+    /// The longest stall of the simulator's main loop, from a round that began late or ran long.
     pub by: Duration,
     /// The number of datagrams from replicas that were lost because the simulator's socket buffer was full.
     pub overflowed_here: u64,

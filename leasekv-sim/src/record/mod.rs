@@ -12,8 +12,8 @@
 //! | [`time`] | times in files |
 //! | [`ended`] | all data about a finished run |
 //!
-//! The modules that play a run fill these records. This module must not depend on what plays a run, on whether the run
-//! was good, or on how it is shown. It must never influence a run.
+//! The simulation and the drivers fill these records. This module must not depend on them, on the verdict or on the
+//! output, and must never influence a run.
 
 pub mod ended;
 pub mod history;

@@ -111,8 +111,7 @@ pub struct SeenReplica {
     pub hello: Option<Duration>,
     /// A description of the first message that the replica sent before its `hello`, if it sent any.
     pub no_greeting: Option<String>,
-    /// The time and the sender of the first message that was sent to the replica before the replica had sent its
-    /// `hello`.
+    /// Set if the replica was sent a message before its `hello`: the time and the sender of the first such message.
     pub too_early: Option<(Duration, Id)>,
     /// The replica's death, if it was not caused by a planned event.
     pub death: Option<Death>,
@@ -201,8 +200,7 @@ pub struct Redirects {
     pub count: u64,
     /// The number of redirects to a replica that had been dead for at least [`KNOWN_DEAD`].
     pub to_the_dead: u64,
-    /// The time of the first redirect to a replica that had been dead for at least [`KNOWN_DEAD`], and the number of
-    /// the redirected request.
+    /// The time and the request number of the first redirect to a long-dead replica (see [`KNOWN_DEAD`]).
     pub first_to_the_dead: Option<(Duration, u32)>,
 }
 
@@ -285,8 +283,7 @@ pub struct WrongValue {
     pub origin: Origin,
     /// The number of the put whose value the get should have returned.
     pub current: u32,
-    /// The time at which the put with the current value was acknowledged, and the replica that acknowledged it. `None`
-    /// if no replica has answered that put.
+    /// When, and by which replica, the put of the expected value was acknowledged. `None` if it never was.
     pub acknowledged: Option<(Duration, Id)>,
     /// The leader that the answer named.
     pub named: Id,
@@ -333,7 +330,7 @@ pub struct Deposed {
     pub from: Id,
     /// The new leader.
     pub to: Id,
-    /// The time since the old leader's last message to another replica in which it named itself as the leader.
+    /// How long the old leader had been silent towards its peers.
     pub silence: Duration,
 }
 

@@ -160,10 +160,10 @@ pub struct Output {
 pub struct Violation {
     /// The time at which the error became visible.
     pub time_ns: u64,
-    /// The kind of the violation: `invariant` is a broken promise of the consensus protocol, `history` is a history
+    /// The kind of the violation: `invariant` is a broken consensus invariant, `history` is a history
     /// that is not linearizable, and `incorrect` is an invalid message or a wrong answer.
     pub kind: String,
-    /// The name of the broken promise, of the violated property (`linearizability`), or of the kind of error.
+    /// The name of the broken invariant, of the violated property (`linearizability`), or of the kind of error.
     pub name: String,
     /// A description in one sentence.
     pub text: String,

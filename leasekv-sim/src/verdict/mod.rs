@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | [`scoring`] | the verdict by the university course's rules, and the tiers of the metrics |
 //! | [`history_check`] | the linearizability check of the clients' history |
-//! | [`violation`] | errors that fail every run, such as broken promises and wrong answers |
+//! | [`violation`] | errors that fail every run, such as broken invariants and wrong answers |
 //! | [`causes`] | the causes of a failure |
 //! | [`costs`] | the reasons why a metric missed its best tier |
 //! | [`report`] | a run with all of these results |

@@ -64,7 +64,7 @@ pub struct Sweep {
 }
 
 impl Sample {
-    /// The results of a run. `broken` is the promise of the consensus protocol that an embedded replica has broken, if
+    /// The results of a run. `broken` is the consensus invariant that an embedded replica has broken, if
     /// any.
     pub fn of(report: &Report, broken: Option<&Violation>) -> Sample {
         let counters = &report.counters;

@@ -1,5 +1,5 @@
 //! Violations: errors that fail a run even if it stays within the limits of the university course. They are broken
-//! promises of the consensus protocol, incorrect messages or answers, and histories that are not linearizable.
+//! consensus invariants, incorrect messages or answers, and histories that are not linearizable.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::history_check::Linearizability;
 use super::report::Report;
 
-/// A promise of the consensus protocol that was broken.
+/// A consensus invariant that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The name of the broken invariant, as in the Raft paper where possible.
@@ -25,7 +25,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Describes the first violation of a run, if there is one. `broken` is the promise of the consensus protocol that an
+/// Describes the first violation of a run, if there is one. `broken` is the consensus invariant that an
 /// embedded replica has broken, if any.
 pub fn violation(report: &Report, broken: Option<&Violation>) -> Option<String> {
     if let Some(broken) = broken {

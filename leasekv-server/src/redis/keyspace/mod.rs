@@ -16,7 +16,7 @@
 //! | `transactions`, `scripts` | runs the commands of a transaction or a script |
 //! | `watched` | the keys that clients watch |
 //! | `tokens` | the tokens of `ONCE`, with the replies |
-//! | [`clock`] | the log's time, and the version of the log's contents |
+//! | [`clock`] | the log's time, and the version of the log format |
 //! | [`limits`] | the limits for keys, values and replies |
 //! | [`frozen`] | immutable copies for snapshots, and their encoding |
 

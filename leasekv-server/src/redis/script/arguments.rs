@@ -130,7 +130,8 @@ impl<'a> Arguments<'a> {
         self.wrong(number, &format!("{wanted} expected, got {found}"))
     }
 
-    /// Creates the error for an invalid argument. As in Lua, the object of a method call is not counted.
+    /// Creates the error for an invalid argument. As in Lua, the argument's number in the message does not count the
+    /// `self` of a method call.
     pub(super) fn wrong(&self, number: usize, problem: &str) -> Error {
         let name = self.name;
         let is_method = self

@@ -1,14 +1,14 @@
-//! The budget of a script, in steps. It ends endless loops, and it bounds the memory for strings.
+//! Limits the work of a script, which ends endless loops and bounds the memory for strings. Work is counted in *steps*.
 //!
-//! Library functions cost steps in proportion to their work. Instructions of Lua's virtual machine are charged more
-//! than their typical cost, because a single instruction can take long:
+//! Library functions cost steps in proportion to their work. A Lua instruction costs 8 steps, which is more than its
+//! typical work, because a single instruction can be slow:
 //!
 //! - It compares two strings of any length. So instructions cost more while the script has a long string.
-//! - It may copy a whole Lua table when it adds a key. In a table of exactly 8,192 keys, each replacement of one key by
-//!   another copies all keys. A script that does only this can run for seconds on the basic budget of 250,000
-//!   instructions, and for minutes with [`MAX_CREDIT`]. For other scripts see `cargo bench --bench scripts`.
+//! - It may copy a whole Lua table when it adds a key. If the table is exactly full, that happens on every replacement
+//!   of a key. A script that does only this can run for seconds, or for minutes with the extra steps that it gets for
+//!   calling commands ([`MAX_CREDIT`]). For other scripts see `cargo bench --bench scripts`.
 //!
-//! The count must be the same on every member, so a change of any cost needs a new version of the log's contents.
+//! The count must be the same on every member, so a change of any cost needs a new version of the log format.
 
 use std::cell::Cell;
 
@@ -16,8 +16,8 @@ use super::thrown::Thrown;
 
 /// The maximum number of steps of a script.
 pub const MAX_STEPS: usize = 2_000_000;
-/// The extra steps granted for each Redis command that a script calls, usable only for instructions. Job queues process
-/// thousands of jobs in one script, and lose jobs if the script is stopped halfway.
+/// Each Redis command that a script calls raises its budget for Lua instructions by this many steps. Job queues process
+/// thousands of jobs in one script, and lose jobs if it is stopped halfway.
 const CREDIT_PER_COMMAND: usize = 4_000;
 /// The maximum total of extra steps that a script is granted for calling commands.
 pub const MAX_CREDIT: usize = 8_000_000;

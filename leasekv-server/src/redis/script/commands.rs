@@ -20,8 +20,8 @@ const VERSION: (&str, i64) = ("7.0.15", 0x07_000F);
 /// The steps that each command costs a script.
 const COMMAND_STEPS: usize = 50;
 
-/// Runs a command for a script, and writes its reply. Returns the steps that the command costs the script in addition
-/// to those for its arguments and its reply.
+/// Runs a Redis command for a script, and writes its reply. Returns any extra cost to charge to the script's budget,
+/// for example for scanning keys.
 pub type Run<'a> = dyn FnMut(&Spec, &[&[u8]], &mut Reply<'_>) -> usize + 'a;
 
 /// The context in which `redis.call` runs a script's commands.
@@ -29,7 +29,7 @@ pub(super) struct Commands<'a> {
     pub(super) run: &'a mut Run<'a>,
     /// Whether writes are refused.
     pub(super) is_readonly: bool,
-    /// The time of day by the log's clock, in milliseconds since 1970.
+    /// The script's time of day, in milliseconds since 1970. It comes from the log, so it is the same on all members.
     pub(super) day_ms: u64,
 }
 
@@ -225,7 +225,8 @@ impl Commands<'_> {
                 host.budget.earn();
                 host.budget.spend(bytes / BYTES_PER_STEP)?;
             }
-            // Earlier log versions charge the arguments as one string, which can raise the cost of later instructions.
+            // Older log formats must be replayed with their original costs: they charge all arguments like one long
+            // string.
             false => host.budget.make(bytes)?,
         }
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();

@@ -22,7 +22,7 @@ pub(super) struct Flags {
     pub(super) may_write: bool,
 }
 
-/// Reads the first line of a script. Returns its flags, and the script with an empty line instead.
+/// Parses a script's `#!` line. Returns its flags, and the script with that line blanked.
 ///
 /// # Errors
 /// If the line is invalid. The text is the same as in Redis.

@@ -27,8 +27,8 @@ pub(super) struct Settings {
     precision: usize,
     /// Whether a sparse array becomes an object. Otherwise it is an error.
     converts_sparse: bool,
-    /// An array is sparse if its highest index is above `safe_len`, and above this multiple of its number of elements.
-    /// If this is 0, no array is sparse.
+    /// An array is sparse if its highest index exceeds both `safe_len` and this ratio times its element count. 0
+    /// disables the check.
     sparse_ratio: usize,
     safe_len: usize,
 }
@@ -206,7 +206,7 @@ fn write_table(
     Ok(())
 }
 
-/// The highest index of an array; 0 if the table is empty, or becomes an object.
+/// The length of the JSON array for a table; 0 if the table is empty or must be encoded as an object.
 fn array_len(args: &Arguments, host: &Host, table: &Table) -> Result<usize> {
     let (mut len, mut count) = (0, 0);
     for pair in table.pairs::<Value, Value>() {

@@ -50,7 +50,7 @@ const SHARED: [&str; 11] = [
     "unpack",
     "xpcall",
 ];
-/// The maximum number of instructions of a script after which its Lua state is still reused.
+/// A Lua state is not reused after a script that ran more instructions than this.
 const MAX_KEPT_INSTRUCTIONS: u32 = 10_000;
 /// The maximum memory of a Lua state that is reused, in bytes. The memory grows with each script, because garbage is
 /// not collected.
@@ -64,7 +64,7 @@ pub(super) type Function = fn(&Arguments<'_>, &Host) -> Result<MultiValue>;
 /// The state that the functions of the library share.
 #[derive(Default)]
 pub(super) struct Host {
-    /// The version of the log's contents.
+    /// The version of the log format.
     pub(super) version: u32,
     pub(super) budget: Budget,
     pub(super) random: Random,
@@ -72,7 +72,7 @@ pub(super) struct Host {
     pub(super) protocol: Cell<Protocol>,
     /// The settings of `cjson`.
     pub(super) json: Cell<json::Settings>,
-    /// The right operand of a `..` or `^` whose left operand is not known yet: see `operands`.
+    /// `..` and `^` are evaluated by two metamethod calls (see `operands`). This keeps the right operand between them.
     operand: Cell<Option<Value>>,
     /// The error that has ended the script.
     failure: RefCell<Option<Failure>>,
@@ -96,8 +96,8 @@ pub(super) struct Machine {
     globals: Table,
     /// The functions of `redis`.
     redis: Table,
-    /// The scripts compiled in this state, by their texts. They are kept in Lua's registry, because Rust can hold only
-    /// about 8,000 direct references to Lua values, and cached scripts must not use up any of these.
+    /// The cache of compiled scripts, by source text. They are stored in Lua's registry, because Rust can hold only
+    /// about 8,000 direct references to Lua values, and running scripts need those.
     scripts: RefCell<HashMap<Vec<u8>, RegistryKey>>,
 }
 
@@ -184,8 +184,8 @@ fn power(args: &Arguments, host: &Host) -> Result<MultiValue> {
     libm::pow(operand(&left)?, operand(&right)?).into_lua_multi(args.lua)
 }
 
-/// The error for a value that a script has raised, and that is not a text. As in Redis, a table can have the text of an
-/// error reply in the field `err`.
+/// Converts a non-string value that a script has raised to an error. As in Redis, a table's field `err` becomes the
+/// error reply.
 fn uncaught(problem: &Value) -> Thrown {
     match problem {
         Value::Table(table) => match table.raw_get::<Value>("err") {
@@ -382,7 +382,8 @@ impl Machine {
                 Ok(VmState::Continue)
             })?;
             let words = |words: &[&[u8]]| {
-                // The table must grow as in Redis: after `ARGV[4] = nil`, `#ARGV` depends on its size.
+                // Grow the table element by element, as Redis does. If a script sets an element to `nil`, `#ARGV`
+                // depends on the table's internal capacity.
                 let table = self.lua.create_table()?;
                 for (place, word) in (1..).zip(words) {
                     host.budget.make(word.len())?;
@@ -449,8 +450,8 @@ impl Machine {
     /// Whether this Lua state can be reused: the next script must not be able to distinguish it from a new state.
     /// Creating a state takes longer than running a short script.
     ///
-    /// Scripts cannot change the library. But a very deep recursion raises the possible call depth for later scripts.
-    /// Such a recursion takes many instructions, so the state is not reused after a long script.
+    /// Scripts cannot change the library, but deep recursion permanently raises the state's maximum call depth. That
+    /// takes many instructions, so a state is discarded after any long script.
     pub(super) fn is_like_new(&self) -> bool {
         self.host.budget.instructions() <= MAX_KEPT_INSTRUCTIONS
             && self.lua.used_memory() <= MAX_KEPT_BYTES

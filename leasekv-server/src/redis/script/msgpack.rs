@@ -214,8 +214,8 @@ impl<'a> Reader<'a> {
         if depth == MAX_UNPACKED_DEPTH {
             return Err(self.args.fail("Too many nested tables in input."));
         }
-        // The table must grow as in Redis, because its size decides the order of keys, and the length if there are
-        // holes.
+        // Grow the table as Redis does. Its internal capacity determines the order of iteration, and the result of `#`
+        // if there are holes.
         let table = self.args.lua.create_table()?;
         for index in 1..=count {
             let key = match is_map {

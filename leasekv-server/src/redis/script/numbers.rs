@@ -123,7 +123,7 @@ pub(super) const BIT: &[(&str, Function)] = &[
 
 /// The lowest 32 bits of a number, which is rounded to an integer.
 fn word(args: &Arguments, number: usize) -> Result<u32> {
-    /// Adding this number moves the integer to the lowest bits of the fraction: 2^52 + 2^51.
+    /// 2^52 + 2^51. Adding it to a float leaves the rounded integer in the lowest bits of the mantissa.
     const SHIFTING: f64 = 6_755_399_441_055_744.0;
     Ok((args.number(number)? + SHIFTING).to_bits() as u32)
 }
@@ -144,8 +144,8 @@ fn shift(args: &Arguments, shift: fn(u32, u32) -> u32) -> Result<MultiValue> {
     result(args, shift(word(args, 1)?, word(args, 2)? & 31))
 }
 
-/// The hexadecimal digits of a number: 8, or as many as the second argument says. A negative number stands for capital
-/// letters.
+/// `bit.tohex`: formats a number with 8 hexadecimal digits, or as many as the second argument says. A negative count
+/// selects capital letters.
 fn tohex(args: &Arguments, _: &Host) -> Result<MultiValue> {
     let value = word(args, 1)?;
     let digits = match args.has(2) {

@@ -1,4 +1,4 @@
-//! Rewrites some operators of a script, so that the library does their work.
+//! Rewrites some operators in a script's source, so that our own functions evaluate them.
 //!
 //! - `a .. b` makes a string of any length in one instruction. It becomes `a ..joint.. b`, where `joint` is a value of
 //!   the library whose metamethod counts the bytes. Both operators have the same precedence and associativity.
@@ -16,7 +16,7 @@ pub(super) const JOINT: &str = "__script_joint";
 /// The global variable with the function that counts the values of `...`.
 pub(super) const VALUES: &str = "__script_values";
 
-/// The place of a token relative to a function's list of parameters, in which `...` must not be rewritten.
+/// Whether a token is inside a function's parameter list, where `...` must not be rewritten.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Outside,
@@ -33,8 +33,8 @@ pub(super) fn rewrite(text: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     let mut new = Vec::new();
     let (mut at, mut copied) = (0, 0);
     let mut place = Place::Outside;
-    // Whether the last token was a rewritten `...`. A statement can end with `...`, and the next one can begin with
-    // `(`. After the call that replaces `...`, Lua would take the `(` for a further call, so a semicolon is inserted.
+    // Whether the last token was a `...` that was replaced by a function call. If the next statement begins with `(`, a
+    // semicolon is inserted, or Lua would parse both as one chained call.
     let mut follows_values = false;
     while at < text.len() {
         let rest = &text[at..];

@@ -55,7 +55,7 @@ fn malformed(problem: &str) -> Thrown {
 /// Finds the first match that begins at `from` or later. If the pattern is anchored, the match must begin at `from`.
 ///
 /// # Errors
-/// If the pattern is invalid, or the budget is spent. The text of an error has no position yet.
+/// If the pattern is invalid, or the script's budget is spent. The caller adds the line number to the message.
 pub(super) fn find(
     text: &[u8],
     pattern: &[u8],
@@ -88,7 +88,7 @@ pub(super) fn find(
 }
 
 impl Search<'_> {
-    /// Compares the pattern from `at` with the text from `place`. Returns the end of the match.
+    /// Matches the pattern from offset `at` against the text from offset `place`. Returns the end of the match.
     fn run(&mut self, place: usize, at: usize) -> Result<Option<usize>, Thrown> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
@@ -186,7 +186,7 @@ impl Search<'_> {
         }
     }
 
-    /// Whether the character at `place` belongs to the class from `at` to `end`.
+    /// Whether the text's character at `place` matches the character class at `at..end` of the pattern.
     fn matches(&self, place: usize, at: usize, end: usize) -> bool {
         let Some(&byte) = self.text.get(place) else {
             return false;
@@ -282,7 +282,7 @@ impl Search<'_> {
         Ok(None)
     }
 
-    /// The length of an earlier capture if the text repeats it at `place`.
+    /// Matches a back-reference at `place`, and returns its length.
     fn repeated(&self, place: usize, digit: u8) -> Result<Option<usize>, Thrown> {
         let number = usize::from(digit - b'0').checked_sub(1);
         let capture = number.and_then(|number| self.captures.get(number));

@@ -98,7 +98,7 @@ fn wrapped(lua: &Lua, name: &str, inner: Table) -> Result<Value> {
     Ok(Value::Table(table))
 }
 
-/// The part of a text before its first zero byte, where the text of an error or a status ends in Redis.
+/// Cuts a text at its first zero byte, as Redis does for error and status replies.
 pub(super) fn first_part(text: &[u8]) -> &[u8] {
     text.split(|&byte| byte == 0).next().unwrap_or(text)
 }
@@ -117,7 +117,7 @@ impl Writer<'_, '_> {
     /// Writes the result of a script as Redis does.
     ///
     /// # Errors
-    /// If the result is too deep or too large, or has no order that is the same on all members.
+    /// If the result is too deep or too large, or if its order could differ between members.
     pub(super) fn write(&mut self, value: &Value) -> Result<()> {
         self.budget.spend(PART_STEPS)?;
         match value {
@@ -198,7 +198,7 @@ impl Writer<'_, '_> {
                 return Ok(());
             }
         }
-        // Lua allows only some thousand values to be held outside of its tables, so they are read one by one.
+        // Read the elements one by one, because Rust can hold only a few thousand Lua values at a time.
         let value = |place: usize| table.raw_get::<Value>(place);
         let mut len = 0;
         while !value(len + 1)?.is_nil() {

@@ -1,4 +1,4 @@
-//! The functions of `string`, which count the bytes that they make.
+//! The functions of Lua's `string` library. They charge each new string to the script's budget.
 
 use mlua::{IntoLuaMulti, MultiValue, Result, Value};
 
@@ -46,8 +46,8 @@ fn map(args: &Arguments, host: &Host, change: fn(&[u8]) -> Vec<u8>) -> Result<Mu
     made(args, host, &change(&text))
 }
 
-/// Converts a negative position, which counts from the end of a text, to one that counts from the start, where the
-/// first byte has the position 1. Returns 0 if the text is shorter.
+/// Converts a negative position, which counts from the end of a text, to a 1-based position. Returns 0 if it lies
+/// before the start.
 fn place(position: i64, len: usize) -> i64 {
     match position < 0 {
         true => (position + len as i64 + 1).max(0),
@@ -208,7 +208,8 @@ fn most(args: &Arguments) -> Result<usize> {
     Ok(usize::try_from(args.int_or(4, i64::MAX)?).unwrap_or(0))
 }
 
-/// Runs `string.gsub` if the replacement is a string. Otherwise returns what [`split`] does.
+/// Runs `string.gsub` if the replacement is a string. Other replacements are applied by Lua code, which gets the
+/// matches from [`split`].
 fn gsub(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let (text, pattern) = (args.text(1)?, args.text(2)?);
     if args.get(3).is_table() || args.get(3).is_function() {
@@ -261,8 +262,8 @@ fn gsub(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(results)
 }
 
-/// Returns two tables for the part of `string.gsub` in Lua. The first has the parts between the matches at odd places.
-/// The second has a table for each match: the captures, their `count`, and the `whole` match.
+/// Prepares a `string.gsub` that Lua code completes. Returns two tables. The first has the text between the matches at
+/// odd indices. The second has each match's captures, their `count`, and the `whole` match.
 fn split(args: &Arguments, host: &Host, text: &[u8], pattern: &[u8]) -> Result<MultiValue> {
     let lua = args.lua;
     let parts = lua.create_table()?;

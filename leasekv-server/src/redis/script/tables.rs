@@ -47,8 +47,8 @@ fn concat(args: &Arguments, host: &Host) -> Result<MultiValue> {
     made(args, host, &result)
 }
 
-/// Returns the first argument, for functions that change it. For a table of the library, such as `string`, returns an
-/// error, because scripts must not change it.
+/// Returns the first argument as a table that may be modified. Library tables such as `string` are read-only, and give
+/// an error.
 fn changed<'a>(args: &'a Arguments) -> Result<&'a Table> {
     let table = args.table(1)?;
     let metatable = table.metatable();
@@ -77,7 +77,7 @@ fn insert(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(MultiValue::new())
 }
 
-/// Inserts a value before the first element or behind the last one. As in Lua, all elements from the place on move.
+/// `table.insert` at a position outside the array. As in Lua, all elements from that position on are shifted.
 fn insert_outside(table: &Table, len: i64, place: i64, value: &Value) -> Result<()> {
     for place in (place..=len).rev() {
         let moved: Value = table.raw_get(place)?;
@@ -99,8 +99,7 @@ fn remove(args: &Arguments, host: &Host) -> Result<MultiValue> {
     removed.into_lua_multi(args.lua)
 }
 
-/// Sorts a table that has only strings or only numbers, which takes far fewer steps than in Lua. Returns whether the
-/// table is sorted.
+/// A fast path for `table.sort` on a table of only strings or only numbers. Returns whether it could be used.
 fn sort(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let table = args.table(1)?;
     let len = table.raw_len();

@@ -4,7 +4,7 @@ use super::*;
 use crate::redis::keyspace::clock::TYPES_VERSION;
 use crate::redis::reply::Protocol;
 
-/// Runs a script, and returns its reply. The commands in the script only return their own words, such as `get key`.
+/// Runs a script, and returns its reply. Redis commands are mocked: each returns its own text, such as `get key`.
 fn eval(text: &str) -> String {
     let mut bytes = Vec::new();
     let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
@@ -59,7 +59,7 @@ fn endless_loops_end_whatever_they_catch() {
     }
 }
 
-/// Few instructions make many bytes here, so only the count of the bytes can stop these scripts.
+/// These scripts create huge strings with few instructions, so only the limit on bytes can stop them.
 #[test]
 fn strings_are_counted_before_they_are_made() {
     assert!(is_stopped("return #string.rep('x', 1e9)"));
@@ -161,7 +161,7 @@ fn a_script_leaves_nothing_for_the_next_one() {
         eval("return math.random(100)"),
         eval("return math.random(100)")
     );
-    // How many functions can call each other does not depend on earlier scripts either.
+    // The maximum call depth must not depend on earlier scripts either.
     let deep =
         "local function f(n) local ok, d = pcall(f, n + 1) return ok and d or n end return f(1)";
     let recursion = "local d = 0 local function f() d = d + 1 return 1 + f() end pcall(f) return d";
@@ -196,7 +196,7 @@ fn errors_name_the_line_and_can_be_caught() {
     );
 }
 
-/// Lua holds at most some thousand values outside of its tables.
+/// Rust can hold only a few thousand Lua values at a time. That limit must not affect scripts.
 #[test]
 fn a_script_can_have_many_values() {
     let many = "local t, key = {}, KEYS[1] for i = 1, 10000 do t[i] = key end";

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use super::sha1;
 
-/// The maximum number of texts, and their maximum length together in bytes. When the texts in `new` reach half of
-/// either limit, they replace those in `old`.
+/// The maximum number of cached scripts. The cache has two generations: when `new` reaches half of this limit or of the
+/// size limit, it replaces `old`.
 const MAX_TEXTS: usize = 2_000;
 const MAX_BYTES: usize = 32 << 20;
 

@@ -8,7 +8,7 @@ use super::budget::MAX_STEPS;
 
 /// The name of a script in errors. It begins with `@` because it stands for a file.
 pub(super) const SCRIPT: &str = "@user_script";
-/// The name of the library that is written in Lua. It must not appear in errors.
+/// The chunk name of our helper code in Lua. It is removed from error messages.
 pub(super) const LIBRARY: &str = "@\x01";
 /// The maximum number of stack levels that are searched for the script's line.
 const MAX_LEVELS: usize = 30;
@@ -57,8 +57,7 @@ impl From<Thrown> for Error {
     }
 }
 
-/// Converts an error that a script has caught, or that has ended it. Returns `None` for values that are not a text and
-/// that no library function has raised.
+/// Converts a Lua error value. Returns `None` unless it is a string or was raised by a library function.
 pub(super) fn thrown(problem: &Value) -> Option<Thrown> {
     match problem {
         Value::Error(error) => Some(of_error(error)),
@@ -92,8 +91,8 @@ fn without_library(text: &[u8]) -> &[u8] {
     found.unwrap_or(text)
 }
 
-/// The position that Lua puts before the text of an error: the line that has called the library, such as
-/// `user_script:1: `. It is empty if no line has called it.
+/// The prefix for an error message, such as `user_script:1: `, with the script line that made the current call. Empty
+/// if there is no such line.
 fn position(lua: &Lua) -> String {
     for level in 1..MAX_LEVELS {
         let found = lua.inspect_stack(level, |frame| {

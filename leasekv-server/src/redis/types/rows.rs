@@ -130,8 +130,8 @@ pub(crate) fn restoring(
     })
 }
 
-/// The requests that restore a row of the stream `key`. `is_first` tells whether it is the stream's first row.
-/// `since_1970` converts the log's time to milliseconds since 1970.
+/// Returns the Redis requests that recreate one snapshot row of the stream `key`. `is_first` is set for the stream's
+/// first row. `since_1970` converts stored times to Unix milliseconds.
 pub(crate) fn restoring_stream(
     key: &[u8],
     row: &[u8],

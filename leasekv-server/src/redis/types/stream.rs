@@ -96,7 +96,8 @@ impl Element for Group {
     }
 }
 
-// Group and consumer names are shared in memory, but are counted for every element, because snapshots repeat them.
+// The size includes the group and consumer names. They are shared in memory, but a snapshot repeats them for every
+// element.
 impl Element for Consumer {
     fn bytes(&self) -> usize {
         self.group.len() + self.name.len()

@@ -23,8 +23,8 @@ pub(super) struct Seen {
     pub(super) is_reachable: bool,
 }
 
-/// Returns the master, and then the other voters and this member. Other learners are left out, because they may have
-/// no keys yet.
+/// Returns the members to report to clients, the leader first. Non-voting members other than this one are left out,
+/// because they may have no keys yet.
 pub(super) fn members(shared: &Shared) -> Vec<Seen> {
     let (node, leader) = (&shared.node, shared.node.leader());
     let mut ids = [

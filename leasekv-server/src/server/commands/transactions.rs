@@ -22,8 +22,8 @@ use leasekv::consensus::Time;
 const MAX_BYTES: usize = MAX_VALUE_BYTES;
 /// The maximum number of queued commands of a client. They are run in one step, during which other clients wait.
 const MAX_COMMANDS: usize = 100_000;
-/// The maximum length of a client's watched keys, in bytes. Each key takes at least one byte, so a single client cannot
-/// watch more keys than the keyspace allows for all clients together.
+/// The maximum total length of a client's watched keys, in bytes. It also keeps a single client below the global limit
+/// on the number of watched keys.
 const MAX_WATCHED_BYTES: usize = 65_536;
 
 /// The reply to `EXEC` after a command could not be queued. Some clients compare the whole text.
@@ -32,8 +32,8 @@ const ABORTED: Error =
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
 const NESTED: Error = Error::constant("ERR MULTI calls can not be nested");
 const NO_WATCH_INSIDE: Error = Error::constant("ERR WATCH inside MULTI is not allowed");
-/// The reply to `SELECT` in a transaction with watched keys. Whether the transaction is run, and so which database is
-/// selected for the client's next request, is not known before the reply to `EXEC`.
+/// The error for `SELECT` in a transaction after `WATCH`. Such a transaction may be aborted, so the database of the
+/// next pipelined request would be unknown.
 const NO_SELECT_AFTER_WATCH: Error =
     Error::constant("ERR SELECT is not allowed in a transaction after WATCH");
 
@@ -45,8 +45,8 @@ pub struct Transaction {
     count: usize,
     /// The number of the database that is selected after the queued commands.
     database: usize,
-    /// Whether `EXEC` needs a log entry, because there is a write or a `SELECT`. A transaction with a `SELECT` may read
-    /// several databases, but without a log entry, only one database is checked for expired keys.
+    /// Whether `EXEC` must go through the log. That is the case for a write, and also for a `SELECT`, because a local
+    /// read checks only one database for expired keys.
     needs_entry: bool,
     /// Whether any command could not be queued. `EXEC` then runs nothing.
     is_aborted: bool,
@@ -171,7 +171,7 @@ pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<b
     if client.transaction.is_some() {
         return Err(NO_WATCH_INSIDE);
     }
-    // Before the switch to version 2 of the log's contents, the keyspace answers each `WATCH` with an error.
+    // In version 1 of the log format, `WATCH` always fails.
     if shared.node.member.has_switched() && watches_all(client, &args[1..]) {
         return Ok(false);
     }
@@ -197,7 +197,7 @@ fn watches_all(client: &Client, keys: &[&[u8]]) -> bool {
     keys.iter().all(|key| watched.contains(key))
 }
 
-/// Ends the watches of a client without a transaction, so that all members can forget them. `watches` is
+/// Cancels a client's watches when no `EXEC` follows, so that all members can forget them. `watches` is
 /// [`Client::watches`].
 pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
     if watches.is_empty() {
@@ -297,16 +297,15 @@ pub fn discarded(error: &Error) -> Error {
     Error::new([b"EXECABORT Transaction discarded because of: ", reason].concat())
 }
 
-/// Updates the client's transaction after a request was refused without being examined, because the client does not
-/// read its replies. If the refused request was a `WATCH` or a command of a transaction, the next `EXEC` must run
-/// nothing.
+/// Handles a request that was refused because the client does not read its replies. If it was a `WATCH` or part of a
+/// transaction, the next `EXEC` must abort.
 pub fn note_refusal(client: &mut Client, name: &[u8]) {
     let ends = name.eq_ignore_ascii_case(b"exec") || name.eq_ignore_ascii_case(b"discard");
     match &mut client.transaction {
         Some(_) if ends => client.transaction = None,
         Some(transaction) => transaction.abort(),
         None if name.eq_ignore_ascii_case(b"watch") => {
-            // The log has no `WATCH` with the number 0, so the next `EXEC` runs nothing.
+            // Record a watch with the ID 0, which the log never contains, so that the next `EXEC` aborts.
             let mut unknown = Vec::new();
             pack(&[b"watch", b"", &[0; 8]], &mut unknown);
             if !client.watches.ends_with(&unknown) {

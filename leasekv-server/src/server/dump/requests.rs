@@ -9,12 +9,11 @@ use crate::redis::{Frozen, Keyspace, unpack};
 
 /// The approximate size of the part of the keyspace that is converted in one step, in bytes.
 const PART_BYTES: usize = 1 << 18;
-/// The usual maximum length of a request that restores a key, in bytes. A longer string or collection is split among
-/// several requests, because a long request would delay the other clients of the target server. For long keys the limit
-/// is higher: see [`MAX_BYTES_PER_KEY_BYTE`].
+/// The usual size limit for a request in a dump, in bytes. Larger values are split into several requests, so that a
+/// restore does not stall the target server. Long key names raise the limit: see [`MAX_BYTES_PER_KEY_BYTE`].
 const MAX_BYTES: usize = 1 << 20;
-/// The maximum length of a request that restores a long key, as a multiple of the key's length. Each request repeats
-/// the key, so with shorter requests the output would be much longer than the value.
+/// A request in a dump may be this many times as long as its key name. Each request repeats the name, so smaller
+/// requests would bloat the dump.
 const MAX_BYTES_PER_KEY_BYTE: usize = 4;
 /// An upper bound for the bytes that the protocol adds to a request, and to each of its arguments.
 const OVERHEAD_BYTES: usize = 32;
@@ -35,7 +34,7 @@ impl Export {
     /// Freezes the keyspace. Returns `None` if there are already too many exports.
     pub fn begin(keyspace: &Keyspace, max_request_bytes: usize) -> Option<Export> {
         let is_allowed = EXPORTS.fetch_add(1, Ordering::Relaxed) < MAX_EXPORTS;
-        // This value is needed even if the export is not allowed, because dropping it decrements the counter.
+        // Create the export even if it is refused below, because dropping it decrements the counter.
         let export = Export {
             keys: keyspace.freeze(),
             max_request_bytes,
@@ -72,7 +71,7 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
             let (item, behind) = unpack(rest).map_err(io::Error::other)?;
             rest = behind;
             let (database, item) = split(&item);
-            // The clock, the tokens of `ONCE`, and watched keys are left out.
+            // Skip internal items: the expiry clock, deduplication tokens, and watched keys.
             let &[letter, end, key, ref rows @ ..] = item else {
                 continue;
             };

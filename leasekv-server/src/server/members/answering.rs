@@ -83,8 +83,8 @@ fn run(words: &[&str], shared: &mut Shared) -> Result<String, Unreached> {
     })
 }
 
-/// Finds the member at `address`, ignoring `old`. Unreachable voters are ignored, too, because the new member may be
-/// about to join at a failed member's address.
+/// Finds the member at `address`, other than `old`. Unreachable voters are skipped, because a new member may be reusing
+/// a failed member's address.
 fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, Unreached> {
     let seats = node
         .member

@@ -59,7 +59,7 @@ pub fn ask(
 ///
 /// An error message: the cluster cannot be reached or refuses, or the directory cannot be created.
 pub fn join(settings: &Settings) -> Result<(), String> {
-    // The lock is taken first, so that an unusable directory leaves no learner behind.
+    // Lock the directory before joining, so that an unusable directory does not leave a dead learner in the cluster.
     let files = RealFiles::lock(&settings.data).map_err(|error| error.to_string())?;
     let address = settings
         .advertise

@@ -1,4 +1,4 @@
-//! Plays unmodified replicas in Python in virtual time, so that a run can be repeated by its seed.
+//! Runs unmodified Python replicas in virtual time, so that a seed reproduces a run.
 //!
 //! Most replicas for the course have a single thread: a loop around a UDP socket and a clock. Python imports a module
 //! called `sitecustomize` before the program. The module of this name in this folder replaces clocks, random numbers

@@ -54,8 +54,8 @@ impl Pace {
         self.draw(span(40, 160), span(200, 4_000))
     }
 
-    /// The delay with which a process continues after a sleep, or after a receive has timed out. It also breaks ties
-    /// between replicas that have the same time-out.
+    /// The wake-up latency after a sleep or a receive timeout. It is random, so that replicas with equal timeouts do
+    /// not stay in lockstep.
     pub(super) fn waking(&mut self) -> Duration {
         self.draw(span(100, 400), span(200, 8_000))
     }

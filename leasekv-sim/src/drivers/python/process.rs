@@ -27,7 +27,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The real time from the start of a process to its first report. On an overloaded machine, Python can need many seconds to
 /// start.
 const PATIENCE_AT_START: Duration = Duration::from_secs(30);
-/// The real time in which a program that exceeds [`PATIENCE`] must report which line it is executing.
+/// A program that exceeds [`PATIENCE`] is asked which line it is executing. This is the timeout for its answer, in real
+/// time.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 /// The port that the program is given. No socket is bound to it.
 const PORT: u16 = 33_000;
@@ -166,7 +167,7 @@ impl Process {
     ///
     /// # Errors
     ///
-    /// The reason in one line why the program cannot be played in virtual time.
+    /// A one-line message if the program cannot run in virtual time.
     pub(super) fn listen(&mut self, now: Duration) -> Result<Turn, String> {
         match self.read_turn() {
             Ok(turn) => {

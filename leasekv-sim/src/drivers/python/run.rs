@@ -72,7 +72,7 @@ pub struct Order<'o> {
 ///
 /// # Errors
 ///
-/// The reason in one line why the program cannot be played in virtual time, or why the run cannot be set up.
+/// A one-line message if the program cannot run in virtual time, or the run cannot be set up.
 pub fn run(
     order: &Order<'_>,
     stage: &mut Stage<'_>,
@@ -88,8 +88,8 @@ pub fn run(
     stage.terminal.end_progress();
     result?;
     let (mut report, recording) = driver.finish();
-    // After Ctrl-C the report is incomplete, so that no replica's end counts as a failure. The signal also reaches
-    // replicas that are just starting, and ends them.
+    // Ctrl-C also kills replicas that are just starting. Mark the report as incomplete, so that this does not count as
+    // a crash.
     report.complete &= !stage.signals.stop_requested();
     Ok((report, recording))
 }
@@ -109,8 +109,7 @@ struct Replica {
     /// Datagrams that have arrived, each with its number in the run's journal of messages.
     waiting: VecDeque<(Rc<[u8]>, Number)>,
     is_paused: bool,
-    /// The arrival time of the latest datagram without a configured delay. Such datagrams must arrive in the order in
-    /// which they were sent.
+    /// The arrival time of the latest undelayed datagram, used to keep such datagrams in order.
     last_in: Duration,
     /// The last lines that the replica has printed on stderr.
     tail: VecDeque<String>,
@@ -139,7 +138,8 @@ struct Driver<'o> {
     hops: StreamRng,
     rates: StreamRng,
     pace: Pace,
-    /// The simulator's own delays, which make requests late. `None` if the config requires requests exactly on time.
+    /// The simulator's modelled wake-up latency, which makes requests slightly late. `None` if the config requires
+    /// exact times.
     waits: Option<Waits>,
     now: Duration,
 }
@@ -197,7 +197,7 @@ impl<'o> Driver<'o> {
         Ok(driver)
     }
 
-    /// Plays the run to its end, or until the simulator is asked to stop.
+    /// Executes the run to its end, or until the simulator is asked to stop.
     fn play(&mut self, stage: &mut Stage<'_>) -> Result<(), String> {
         let mut turns = 0;
         let mut looked = Instant::now();

@@ -45,7 +45,7 @@ pub struct Arguments {
 #[derive(Debug)]
 pub struct Children<'w> {
     watchdog: &'w Watchdog,
-    /// The run's mark. It is in the environment of all its processes, so that they can be found.
+    /// A unique tag in the environment of all processes of this run, by which they can be found and killed.
     mark: Mark,
     /// The replicas' directories, if they have any.
     directories: Option<Directories>,

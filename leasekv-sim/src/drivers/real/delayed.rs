@@ -11,8 +11,7 @@ const MAX_HELD: usize = 100_000;
 #[derive(Debug)]
 pub struct Delayed<T> {
     held: BinaryHeap<Reverse<Held<T>>>,
-    /// The number of items that were ever held back. It is stored with each item, so that items that are due at the
-    /// same time keep their order.
+    /// A sequence number for the next item, so that items due at the same time keep their order.
     count: u64,
 }
 

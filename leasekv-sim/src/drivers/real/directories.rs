@@ -21,8 +21,8 @@ pub struct Directories {
 }
 
 impl Directories {
-    /// Creates the place for temporary directories of the run with this mark. It is inside the directory that
-    /// [`all_of`] returns for the simulator.
+    /// Creates the parent of one run's temporary directories, inside the simulator's own temporary directory
+    /// ([`all_of`]).
     ///
     /// # Errors
     ///
@@ -96,8 +96,7 @@ impl Drop for Directories {
     }
 }
 
-/// Returns the directory that contains all temporary directories of a simulator. Its name is unique, because it
-/// contains the simulator's mark.
+/// Returns the root of a simulator's temporary directories. Its name contains the simulator's unique tag.
 pub fn all_of(simulator: &Mark) -> PathBuf {
     std::env::temp_dir().join(format!("leasekv-{simulator}"))
 }

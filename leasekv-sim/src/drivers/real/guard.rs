@@ -29,9 +29,8 @@ pub fn guard(command: &mut Command, watchdog: Option<Arc<OwnedFd>>) {
                 rustix::io::Errno::SRCH.raw_os_error(),
             ));
         }
-        // Give each replica a session of its own, because the system divides a busy machine's time among the sessions.
-        // So all replicas start at about the same time, and the first one sends no messages long before the last one is
-        // ready.
+        // Give each replica its own session, because Linux shares processor time evenly among sessions. So on a busy
+        // machine, all replicas become ready at about the same time.
         rustix::process::setsid()?;
         let group = getpid().as_raw_nonzero().get();
         if let Some(watchdog) = &watchdog {

@@ -1,7 +1,6 @@
 //! One process of a replica, from its start until it and all its descendants are gone.
 //!
-//! The module `strays` finds descendants that have left the process group. Descendants that `strays` cannot find are
-//! not noticed here either.
+//! Descendants that have left the process group are tracked only as far as the module `strays` can find them.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt;

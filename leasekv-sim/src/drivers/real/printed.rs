@@ -44,7 +44,7 @@ pub struct OutputOf {
 struct SoFar {
     all: Printed,
     shown: Printed,
-    /// Whether the terminal has shown the note that there is more output than it shows.
+    /// Whether the note that the output was truncated has been shown.
     said: bool,
     kept_size: Printed,
     kept: Vec<Output>,

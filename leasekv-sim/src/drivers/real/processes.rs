@@ -44,14 +44,13 @@ const LONGEST_SLEEP: Duration = Duration::from_millis(500);
 /// The amount by which a sleep may overrun on an idle machine. For a delayed datagram, the driver wakes up this much
 /// earlier and busy-polls until the datagram is due.
 const WAIT_MAY_BE_LATE: Duration = Duration::from_micros(200);
-/// The pause between two requests of a burst, in which the replica can process the first one. The simulator of the
-/// university course needs 0.1 to 0.4 ms to create a request (measured). With this value, runs need as many messages as
-/// with that simulator. Without a pause, twice as many puts would share an append, and a run could fail because it had
-/// too few messages.
+/// The pause between two requests of a burst. It imitates the course's simulator, which takes 0.1 to 0.4 ms to create a
+/// request. Without it, twice as many puts would share an append, and a run could fall below the course's minimum
+/// number of messages.
 const MAKING_A_REQUEST: Duration = Duration::from_micros(200);
 /// The longest time for which a run keeps other runs from starting.
 const LONGEST_START: Duration = Duration::from_secs(2);
-/// The shortest delay that is reported if a round of the main loop begins late or takes long.
+/// A round of the main loop is reported as late if it is delayed by, or takes, at least this long.
 const LATE: Duration = Duration::from_millis(5);
 /// The time between two updates of the progress bar.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
@@ -186,7 +185,7 @@ pub fn run(
         driver.note(text);
     }
     let result = driver.play(stage.signals);
-    // The observation of delays needs the processes and the sockets, so it must end before them.
+    // Stop monitoring delays first, because the monitor reads from the processes and sockets.
     driver.watch.end(&ports, &mut driver.lateness);
     let endings = driver.children.stop_all();
     driver.endings.extend(endings);
@@ -369,8 +368,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Reports ended processes to the simulation. `may_tell` decides for each process whether to report it now. Its
-    /// argument is `true` if the replica's socket has unread datagrams. All other reports are postponed.
+    /// Reports ended processes to the simulation. A report is postponed if `may_tell` returns `false`; its argument
+    /// says whether the replica still has unread datagrams.
     fn tell_endings(&mut self, may_tell: impl Fn(bool) -> bool) {
         let endings = std::mem::take(&mut self.endings);
         for (replica, ending) in endings {
@@ -463,7 +462,7 @@ impl Driver<'_> {
             return;
         }
         self.last_traffic = Some(self.started.elapsed());
-        // Note the time before sending: sending wakes the receiver, and can take longer than the receiver's answer.
+        // Record the arrival before sending, because the receiver may answer before the `send` call returns.
         self.note_arrival(number);
         self.sockets.send(to, bytes);
     }

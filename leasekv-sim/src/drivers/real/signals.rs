@@ -13,8 +13,8 @@ use std::time::Duration;
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 use signal_hook::{flag, low_level::pipe};
 
-/// The minimum time between the first request to stop and another one that ends the process immediately. It is needed
-/// because the program `timeout` sends its signal twice: to the process and to its group.
+/// A second stop signal forces an immediate exit, but only after this delay. The `timeout` command sends its signal
+/// twice in a row, to the process and to its group.
 const IMPATIENT_AFTER: Duration = Duration::from_millis(300);
 
 /// The signals that request a stop.

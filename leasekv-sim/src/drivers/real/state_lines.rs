@@ -20,7 +20,7 @@ const MAX_LINES: usize = 2_000_000;
 /// the process.
 type Line = (Life, Duration, Option<String>);
 
-/// A process of a replica. Its number counts the replica's earlier starts. Each process has its own clock.
+/// One process of a replica, numbered by the replica's restarts. Each process has its own clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Life {
     replica: usize,
@@ -102,9 +102,8 @@ impl StateLines {
                 None => {}
             }
         }
-        // A process's clock has the same rate as the run's clock, but another starting point. A line cannot arrive
-        // before it was printed, and the one with the shortest delay arrived almost immediately. So the smallest
-        // difference is the offset between the two clocks.
+        // Estimate the offset between each process's clock and the run's clock. It is the smallest difference between a
+        // line's arrival time and its timestamp, because the fastest line arrived almost immediately.
         let mut ahead: HashMap<Life, u64> = HashMap::new();
         for (life, came, told) in &told {
             let least = ahead.entry(*life).or_insert(u64::MAX);

@@ -26,9 +26,8 @@ const ROUNDS: usize = 20;
 /// The time between two searches for processes that were asked to exit.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// A unique text in the environment of a replica's processes, by which they can be found and killed. A replica's mark
-/// begins with the mark of its run, which begins with the mark of the simulator. So a search for a run's or a
-/// simulator's mark finds all of its replicas.
+/// A unique tag in the environment of a replica's processes, by which they can be found and killed. Tags are
+/// hierarchical (simulator, run, replica), so a prefix finds all processes of a run or a simulator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark(String);
 

@@ -23,7 +23,8 @@ use rustix::process::{Pid, Signal};
 use super::directories;
 use super::strays::{self, Mark};
 
-/// The first argument that makes the simulator's program a watchdog. The second one is the simulator's mark.
+/// The command-line flag that starts this program as the watchdog. It is followed by the tag that identifies the
+/// simulator's processes.
 pub const ARGUMENT: &str = "--watch-replica-groups";
 
 /// The name of the watchdog's process. The system may show only the first fifteen characters.

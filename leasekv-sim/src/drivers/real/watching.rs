@@ -16,12 +16,12 @@ use leasekv::id::Id;
 
 /// The time between two checks for processes that wait for a processor.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The sockets are checked once for this many checks of the processes.
+/// The sockets are checked only on every Nth check of the processes. This is N.
 const SOCKETS_EVERY: u32 = 10;
-/// The shortest wait that is reported: the time for which a process has waited for a processor between two checks.
+/// A process is reported if it has waited at least this long for a processor between two checks.
 const LONG_WAIT: Duration = Duration::from_millis(20);
 
-/// The observation of the delays that the machine causes in one run.
+/// Monitors one run for delays that the machine causes.
 #[derive(Debug)]
 pub(super) struct Watch {
     /// Dropping this channel ends the observation.

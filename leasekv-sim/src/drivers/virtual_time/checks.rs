@@ -1,4 +1,4 @@
-//! Checks during a run that embedded replicas keep their promises, such as Raft's invariants. Only the first broken
+//! Checks during a run that embedded replicas keep their invariants. Only the first broken
 //! promise is kept.
 
 use std::time::Duration;
@@ -88,7 +88,7 @@ impl Checks {
         }
     }
 
-    /// Records that a replica has broken a promise, such as one of Raft's invariants. Only the first broken promise is
+    /// Records that a replica has broken an invariant. Only the first broken invariant is
     /// kept.
     pub(super) fn fail(&mut self, promise: &'static str, time: Duration, what: String) {
         self.violation.get_or_insert(Violation {
@@ -98,7 +98,7 @@ impl Checks {
         });
     }
 
-    /// Whether a replica has broken a promise, such as one of Raft's invariants.
+    /// Whether a replica has broken an invariant.
     pub(super) fn have_failed(&self) -> bool {
         self.violation.is_some()
     }

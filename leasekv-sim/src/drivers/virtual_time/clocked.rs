@@ -28,9 +28,7 @@ pub(super) struct Core {
     pub(super) clock: Clock,
     /// The datagrams that wait for the replica while it is paused.
     pub(super) paused: Option<VecDeque<Input>>,
-    /// The time at which a paused replica has read its clock, if the deliberate mistake `ClockReadTooEarly` is built
-    /// in. The replica then uses this outdated time after its pause. Otherwise `None`: it reads its clock after the
-    /// pause.
+    /// Only for the injected bug `ClockReadTooEarly`: the stale clock reading that the replica uses after its pause.
     pub(super) clock_read_at: Option<Duration>,
     /// The time, on the run's clock, at which the replica must be called next.
     pub(super) deadline: Duration,

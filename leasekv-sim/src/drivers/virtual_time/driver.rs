@@ -371,7 +371,7 @@ impl Driver {
         self.carry_out();
     }
 
-    /// Records the output of a step in which a replica broke a promise, such as one of Raft's invariants. The run ends
+    /// Records the output of a step in which a replica broke an invariant. The run ends
     /// before this output reaches the simulator.
     fn note_unheard(&mut self, index: usize, outputs: &[Output]) {
         let (from, now) = (self.roster.replica(index), self.now);
@@ -400,8 +400,8 @@ impl Driver {
                 Action::Stop(index) => self.end(index),
                 Action::Start { replica, wiped } => {
                     self.start_again(replica, wiped);
-                    // The simulation knows nothing about disks, and expects a hello message after each restart. Send it
-                    // one even if the replica could not start because of its disk.
+                    // The simulation expects a `hello` after each restart. Fake one even if a disk fault kept the
+                    // replica from starting.
                     let hello = hello(self.roster.replica(replica));
                     self.simulation
                         .step(self.now, Input::Message(replica, hello));
@@ -426,9 +426,8 @@ impl Driver {
         })
     }
 
-    /// Processes the next event of a replica's disk. One kind of event is the end of a sync, which is reported to the
-    /// replica immediately, or after its pause if the replica is paused. The other kind is the restart of a replica
-    /// that a disk fault has ended.
+    /// Processes the next event of a replica's disk: a completed sync, or the restart after a disk fault. A paused
+    /// replica learns of a sync only when it resumes.
     fn step_disk(&mut self, index: usize) {
         let now = self.now;
         self.next_disk = None;
@@ -549,9 +548,8 @@ impl Driver {
         self.recorder = recorder;
     }
 
-    /// Runs the replicas until each holds all entries committed so far. If a replica's disk was wiped, a majority is
-    /// enough: the wiped replica may become the leader, and replicas that knew its old incarnation ignore it and fall
-    /// behind.
+    /// Runs the replicas until all of them have all committed entries. After a disk was wiped, a majority is enough,
+    /// because some replicas ignore the wiped one even if it becomes the leader.
     fn come_to_rest(&mut self) {
         let (through, end) = (self.checks.committed(), self.now + PATIENCE);
         while !self.checks.have_failed() && !self.enough_hold(through) {

@@ -23,7 +23,7 @@ pub struct Order {
     pub keep_trace: bool,
     /// Whether to keep the clients' history in the report.
     pub keep_history: bool,
-    /// Whether to check after each step that the replicas keep their promises, such as Raft's invariants. Disable this
+    /// Whether to check after each step that the replicas keep their invariants. Disable this
     /// only to measure the cost of the checks.
     pub check_steps: bool,
     /// Whether to record all messages and changes of state.

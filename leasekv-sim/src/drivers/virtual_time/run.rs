@@ -28,7 +28,7 @@ pub struct Run {
     pub snapshots: (u64, u64),
 }
 
-/// Makes a run. The run ends early if a replica breaks a promise, such as one of Raft's invariants.
+/// Makes a run. The run ends early if a replica breaks an invariant.
 pub fn run(order: &Order) -> Run {
     let mut driver = Driver::new(order);
     driver.play();
@@ -36,8 +36,7 @@ pub fn run(order: &Order) -> Run {
     finish(driver, None)
 }
 
-/// Makes a run like [`run`]. But if an assertion in a replica's code fails, this does not panic: the run ends as if a
-/// promise had been broken, so that the events before the failure can be shown.
+/// Like [`run`], but a panic in a replica is reported as a violation, so that the events before it can still be shown.
 pub fn run_whatever_happens(order: &Order) -> Run {
     let mut driver = Driver::new(order);
     let played = catch_unwind(AssertUnwindSafe(|| {

@@ -8,8 +8,8 @@ use rand::RngExt;
 
 use crate::world::random::{Stream, StreamRng, exponential};
 
-/// Delays that were measured with Python's `select` and a timeout of 0.1 s: the minimum, and the mean of the additional
-/// delay on an idle and on a busy machine.
+/// Wake-up latencies, measured with Python's `select` and a timeout of 0.1 s. This is the minimum; the following values
+/// are the mean extra delay on an idle and on a busy machine.
 const LEAST: Duration = Duration::from_micros(100);
 const MEAN_AT_REST: Duration = Duration::from_micros(100);
 const MEAN_WHEN_BUSY: Duration = Duration::from_millis(1);

@@ -14,8 +14,8 @@ use leasekv::replica::Options;
 
 /// The number of seeds for each config of `configs/extra`.
 const SEEDS: u64 = 20;
-/// The configs in `configs/extra` with faults that the replicas must tolerate without breaking a promise. Only
-/// `beyond-bound` is missing: its clocks are worse than the replicas tolerate.
+/// All configs in `configs/extra` except `beyond-bound`, whose clock drift is too high by design. The replicas must
+/// keep all invariants in these.
 const HONEST: [&str; 19] = [
     "latency",
     "reorder-duplicate",
@@ -91,9 +91,8 @@ fn noted<'t>(trace: &'t str, beginning: &str) -> &'t str {
         .unwrap_or_else(|| panic!("no note {beginning:?}"))
 }
 
-/// Finds gets that certainly returned an outdated value: another put of the same key began after the put of that value
-/// had been acknowledged, and was itself acknowledged before the get began. All puts of a key must have different
-/// values.
+/// Finds gets that returned a stale value: one that a later, acknowledged put had overwritten before the get began. All
+/// puts of a key must have different values.
 fn stale_gets(history: &[HistoryEvent]) -> Vec<String> {
     #[derive(Clone, Copy)]
     struct Write {

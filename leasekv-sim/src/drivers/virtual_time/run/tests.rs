@@ -44,8 +44,7 @@ fn a_seed_replays_a_run_byte_for_byte() {
     assert_ne!(first.trace, run_traced("advanced-4", 8).trace);
 }
 
-/// A search for a seed with which a run reveals a mistake that was deliberately built into the replicas. It names the
-/// mistake, a config and the replicas' options.
+/// A search for a seed that exposes a deliberately injected bug, with the config and options to use.
 struct Search {
     name: &'static str,
     make: fn(&mut Order),
