@@ -69,7 +69,7 @@ pub(crate) struct Group {
 pub(crate) struct Consumer {
     pub group: Text,
     pub name: Text,
-    /// The log's time of the consumer's last request.
+    /// The time of the consumer's last request, by the clock in the log's entries.
     pub seen_ms: u64,
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct Pending {
     pub group: Text,
     pub consumer: Text,
     pub id: EntryId,
-    /// The log's time of the last delivery.
+    /// The time of the last delivery, by the clock in the log's entries.
     pub delivered_ms: u64,
     pub deliveries: i64,
 }
