@@ -50,6 +50,7 @@ pub enum Mistake {
     OverlappingChanges,
     /// Using a longer lease before its configuration is committed.
     LongerLeaseTooEarly,
-    /// Using a shorter lease only once its configuration is committed.
+    /// Keeping the old, longer lease until a change to a shorter one is committed. The change must apply as soon as it
+    /// is appended.
     ShorterLeaseTooLate,
 }

@@ -67,7 +67,7 @@ pub(super) enum Item<'a> {
     },
     /// A value that the caller stores under a number of its choice. It replaces the previous value of that number.
     Kept {
-        /// The number that the caller has chosen for the value.
+        /// The key of the value, chosen by the caller.
         number: u8,
         /// The value.
         bytes: &'a [u8],

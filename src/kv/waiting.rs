@@ -117,7 +117,7 @@ impl Waiting {
             held,
             reads,
             led_at,
-            // Only affects to which replica a client is redirected while there is no leader.
+            // Not hashed: this counter only selects the target of redirects while there is no leader.
             passed_on: _,
         } = self;
         held.fingerprint(measure, timing, hasher);

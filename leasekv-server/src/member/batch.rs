@@ -25,8 +25,8 @@ pub struct Batch {
     /// the same entry on all members. A timestamp below that of an earlier entry leaves the clock unchanged. In version
     /// 1 of the log format, it is the leader's Unix time.
     pub at_ms: u64,
-    /// Metadata records followed by the requests, all [packed](crate::redis::pack). If this is empty, the entry only
-    /// advances the expiry clock or renews the lease.
+    /// The [packed](crate::redis::pack) write requests, preceded by any [`Record`]s. An empty batch only lets keys
+    /// expire or renews the lease.
     #[serde(with = "bytes")]
     pub requests: Arc<[u8]>,
 }

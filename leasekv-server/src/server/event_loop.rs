@@ -526,8 +526,8 @@ impl Server {
         }
     }
 
-    /// Passes the member's replies on to the clients' output buffers. If another leader has just replaced this member,
-    /// connections are closed instead of redirected: see [`dismiss`](Self::dismiss).
+    /// Copies the member's replies to the clients' output buffers. If this member has just lost the leadership, a
+    /// `MOVED` reply closes the connection instead: see [`dismiss`](Self::dismiss).
     fn answer(&mut self, is_replaced: bool) {
         let Shared {
             node,

@@ -315,7 +315,7 @@ impl Node {
         is_cut_off.then(|| Problem::NoMajority(self.peers.missed()))
     }
 
-    /// Logs the problem when it begins, changes or ends.
+    /// Logs each change of whether this member is ready to serve clients, with the reason.
     fn note_problem(&mut self) {
         let problem = self.present_problem();
         if problem == self.problem {

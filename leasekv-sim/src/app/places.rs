@@ -88,8 +88,8 @@ fn take_stdout() -> io::Result<File> {
     Ok(File::from(stdout))
 }
 
-/// A file of lines that grows while runs are made. It never ends with an incomplete line, except after an error. The
-/// file is created with the first lines.
+/// A file to which the lines of each finished run are appended. It is created on the first write, and ends with a
+/// complete line unless a write has failed.
 #[derive(Debug)]
 pub struct GrowingFile {
     target: Target,

@@ -23,7 +23,7 @@ pub struct Lateness {
     pub is_estimated: bool,
 }
 
-/// A process that can wait for a processor.
+/// A process whose scheduling delays are measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiter {
     /// The simulator.

@@ -187,7 +187,7 @@ impl PreCandidate {
         response: VoteResponse,
     ) -> Option<Transition> {
         self.campaign.record(from, response);
-        // Hold back if the responder has a longer log: this pre-vote request will make it start its own campaign.
+        // Do not stand for election if the responder has a longer log. It will start its own campaign.
         self.outdone |= response.last > core.log.last();
         self.stand_if_heard_out(core)
     }

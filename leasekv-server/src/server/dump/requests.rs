@@ -34,7 +34,7 @@ impl Export {
     /// Freezes the keyspace. Returns `None` if there are already too many exports.
     pub fn begin(keyspace: &Keyspace, max_request_bytes: usize) -> Option<Export> {
         let is_allowed = EXPORTS.fetch_add(1, Ordering::Relaxed) < MAX_EXPORTS;
-        // Create the export even if it is refused below, because dropping it decrements the counter.
+        // The count of running exports is incremented even for a refused export. Dropping this value undoes that.
         let export = Export {
             keys: keyspace.freeze(),
             max_request_bytes,

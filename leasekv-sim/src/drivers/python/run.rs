@@ -138,7 +138,7 @@ struct Driver<'o> {
     hops: StreamRng,
     rates: StreamRng,
     pace: Pace,
-    /// The simulator's modelled wake-up latency, which makes requests slightly late. `None` if the config requires
+    /// Random delays added to the simulator's sleeps, which make requests slightly late. `None` if the config requires
     /// exact times.
     waits: Option<Waits>,
     now: Duration,

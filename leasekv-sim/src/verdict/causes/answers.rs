@@ -45,7 +45,7 @@ pub(super) fn early(seen: &Seen<'_>) -> Option<Cause> {
         Evidence::at(it.time, Some(it.by), Some(it.request), text)
     });
     let cause = Cause::new("early_answer", text).shown_by(evidence, count);
-    // An early acknowledgement explains a wrong get only if it was for the put that the get should have seen.
+    // A wrong get is explained only if the put that it missed was itself acknowledged without a quorum.
     let explains = match &seen.observed.wrong_value {
         Some(wrong) => early.first.iter().any(|it| it.request == wrong.current),
         None => seen.linearizability.known() == Some(false) || seen.has_few_messages(),
