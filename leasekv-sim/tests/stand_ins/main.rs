@@ -214,9 +214,9 @@ fn main() {
         Ok::<(), Failed>(())
     };
     trials.push(Trial::test("remembers", test).with_ignored_flag(missing));
-    // Make three runs at a time, unless the user has requested another number. If the machine is busier, a replica can
+    // Make two runs at a time, unless the user has requested another number. If the machine is busier, a replica can
     // start so late that its run shows another mistake.
-    arguments.test_threads.get_or_insert(3);
+    arguments.test_threads.get_or_insert(2);
     libtest_mimic::run(&arguments, trials).exit();
 }
 
