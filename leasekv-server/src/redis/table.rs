@@ -330,10 +330,12 @@ impl Spec {
     }
 
     /// Whether the command may increase the memory that the keyspace takes. Redis refuses such commands when memory
-    /// is short. A script counts if its text or one of its arguments names such a command.
+    /// is short. A script counts if its text or an element of `ARGV` names such a command.
     pub fn needs_memory(&self, args: &[&[u8]]) -> bool {
         match (self.command, args) {
-            (Command::Eval, [_, script, rest @ ..]) => may_need_memory(script, rest),
+            (Command::Eval, [_, script, _, rest @ ..]) => {
+                may_need_memory(script, &rest[self.keys(args).count().min(rest.len())..])
+            }
             _ => self.flags.contains("denyoom"),
         }
     }

@@ -123,7 +123,8 @@ fn scripts_are_refused_while_the_log_must_stay_readable_for_the_previous_release
 fn locks_can_be_released_when_memory_is_full() {
     let cluster = Cluster::start(1, &["--max-memory", "1mb"]);
     let mut client = cluster.leaders_client();
-    assert_eq!(client.ask(&["SET", "lock", "me"]), Value::ok());
+    // A key with the name of a command must not be taken for that command.
+    assert_eq!(client.ask(&["SET", "append", "me"]), Value::ok());
     assert_eq!(
         client.ask(&["SET", "large", &"x".repeat(1 << 20)]),
         Value::ok()
@@ -138,7 +139,7 @@ fn locks_can_be_released_when_memory_is_full() {
     }
     let release = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
     assert_eq!(
-        client.ask(&["EVAL", release, "1", "lock", "me"]),
+        client.ask(&["EVAL", release, "1", "append", "me"]),
         Value::Integer(1)
     );
 }
