@@ -1,8 +1,8 @@
 //! Compaction: taking snapshots of a store, removing the log entries that they cover, and installing snapshots from the
 //! leader (Raft §7).
 //!
-//! The service that applies the commands owns the store, and calls a [`Compactor`] in each step. Every call is short,
-//! however large the store is. An entry is removed only if it is committed and covered by the snapshot. Entries that a
+//! The service that applies the commands owns the store, and calls a [`Compactor`] in each step. The work is spread over
+//! many short calls. An entry is removed only if it is committed and covered by the snapshot. Entries that a
 //! live follower still lacks are kept for longer, up to a limit.
 
 use std::sync::Arc;

@@ -21,7 +21,7 @@
 //! | [`snapshot`] | writing and reading snapshots |
 //! | [`log`] | reading the log |
 //! | [`directory`] | the whole directory: opening, writing, removing old files |
-//! | [`writer`] | a thread that writes, so that other threads never wait for the disk |
+//! | [`writer`] | a thread that writes, so that other threads need not wait for the disk |
 //! | [`inspect`] | a description of a directory's contents, for people |
 //! | `mistakes` | classic mistakes that can be built in, to test the tests |
 

@@ -161,7 +161,11 @@ impl Writer {
         assert!(jobs.iter().all(|job| job.bytes() <= Batch::MAX_BYTES));
         let is_full =
             |it: &mut State| it.bytes >= MAX_WAITING_BYTES && it.progress.failure.is_none();
-        let state = self.shared.room.wait_while(self.shared.state(), is_full);
+        let mut state = self.shared.state();
+        if is_full(&mut state) {
+            log::warn!("pausing: {} MiB wait for the disk", state.bytes >> 20);
+        }
+        let state = self.shared.room.wait_while(state, is_full);
         let mut state = state.expect("no thread panics with the lock");
         if state.progress.failure.is_some() {
             return;

@@ -224,7 +224,7 @@ fn mistakes_in_elections() {
             (
                 "IgnoresClients",
                 "unanswered",
-                &["a follower must answer, too, with `redirect`"],
+                &["a non-leader must answer, too, with `redirect`"],
             ),
             ("ErrorInSecondElection", "crash", &["KeyError: 'lastTerm'"]),
         ],

@@ -128,7 +128,7 @@ pub(super) fn unanswered(seen: &Seen<'_>) -> Option<Cause> {
         let ids: Vec<Id> = mute.iter().map(|(it, _)| it.id).collect();
         let requests = mute.iter().map(|(it, _)| it.requests).sum();
         format!(
-            "{} answered no client, and got {}: a follower must answer, too, with `redirect` and the \
+            "{} answered no client, and got {}: a non-leader must answer, too, with `redirect` and the \
              leader's ID",
             replicas(&ids),
             plural(requests, "request"),
