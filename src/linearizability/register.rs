@@ -143,7 +143,7 @@ impl Search {
                 Err(TooMany) => break,
                 Ok(true) => return Decision::Linearizable,
                 Ok(false) if !self.is_narrowed => return Decision::NotLinearizable,
-                // A state that was dropped in the first pass may still reach the end.
+                // The narrow pass has skipped some states, so its failure proves nothing. Search again with all.
                 Ok(false) => {}
             }
         }

@@ -31,7 +31,7 @@ pub(crate) enum Event {
     StoredTwice,
     /// A put is committed in a later term than its own.
     CommittedInherited,
-    /// A leader logs a take-over: an entry that lets it answer puts in place of an unreachable replica.
+    /// A follower that was assigned to answer clients is unreachable, so the leader logs that it will answer them.
     TookOver,
     /// A replica applies a take-over: an entry that makes another replica answer earlier puts.
     AppliedTakeOver,
