@@ -59,6 +59,6 @@ pub const MAX_DATAGRAM_BYTES: usize = 65_507;
 /// The maximum value of a term or an index. Every JSON parser can represent it exactly.
 pub const MAX_NUMBER: u64 = (1 << 53) - 1;
 
-/// The maximum length of a `MID`, the ID that a client gives to a request, in bytes; the course's clients use 16. The
-/// limit ensures that an answer with the longest value still fits into a datagram.
+/// The maximum length of a request ID (`MID`), in bytes. The course's clients use 16. An answer repeats the ID, and
+/// must fit into a datagram even with the longest value.
 pub const MAX_MID_BYTES: usize = 256;

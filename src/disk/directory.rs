@@ -23,8 +23,8 @@ use super::real::RealFiles;
 use super::settings::Settings;
 use super::snapshot::{self, Unfinished};
 
-/// A directory without a header counts as new only if its log has at most this many bytes. The header is written before
-/// any data, so a longer log means that the header was lost.
+/// The maximum size of a log that has no data yet, in bytes. It tells why a directory has no header: with a log this
+/// short, the directory is new. With a longer log, the header was lost, because it is written before any data.
 const MAX_NEW_LOG_BYTES: usize = 64;
 
 /// The state recovered when a directory is opened. Entries and snapshots are delivered separately, as [`Found`] items.
@@ -32,7 +32,7 @@ const MAX_NEW_LOG_BYTES: usize = 64;
 pub struct Recovered {
     /// The last hard state that was written, if any.
     pub hard_state: Option<HardState>,
-    /// The latest auxiliary values stored with [`Batch::keep`], by their numbers.
+    /// The extra values that the caller stored with [`Batch::keep`]: the latest one for each numeric key.
     pub kept: BTreeMap<u8, Vec<u8>>,
     /// The unfinished end of the log that was cut off after a crash.
     pub torn: Option<TornTail>,
@@ -41,10 +41,10 @@ pub struct Recovered {
 /// The part of the log that stays valid after a new snapshot was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValidLog {
-    /// Only the entries after the snapshot stay valid, because the snapshot was made from this log.
+    /// The snapshot was taken from this log. The entries after the snapshot stay valid.
     EntriesBehind,
-    /// No entry that was written before stays valid: the snapshot came from another replica, and this log does not
-    /// contain its last entry.
+    /// The whole log is discarded. The snapshot came from another replica, and the snapshot's last entry is not in this
+    /// log.
     Nothing,
 }
 
@@ -56,7 +56,7 @@ pub struct Directory<F: Files> {
     format: u32,
     /// The segments of the log. Frames are appended to the last one.
     segments: VecDeque<Segment>,
-    /// The file of the last segment.
+    /// The open file of the last log segment, to which frames are appended.
     file: Handle<F::File>,
     /// A lower bound for the length of the last segment's file, in bytes. After the last frame, the file contains
     /// zeros as room for more frames.
@@ -230,7 +230,7 @@ impl<F: Files> Directory<F> {
         Ok(())
     }
 
-    /// Changes the directory's cluster ID, and raises the directory to the latest format.
+    /// Changes the directory's cluster ID. Also upgrades the directory to the latest format version.
     ///
     /// # Errors
     ///
@@ -479,13 +479,12 @@ fn check_owner<F: Files>(access: &Access<F>, whose: DirectoryOwner) -> Result<u3
     Ok(format)
 }
 
-/// Makes the log that was read at the start durable, and cuts off a torn end. Until now, parts of the log may have
-/// been only in the operating system's memory, so nothing may rely on them before this call. Returns the last
-/// segment's file.
+/// Syncs the log after recovery, and truncates a torn tail. Returns the last segment's file. Recovery may have read
+/// data that was only in the page cache, so nothing may rely on the log before this call.
 ///
-/// The last frame is written once more. If its sync failed in an earlier process, the operating system considers the
-/// pages clean although they are not on the disk, and another sync alone would do nothing. All earlier frames were
-/// synced before the last one was written.
+/// The last frame is rewritten first, because its sync may have failed in the previous process. After a failed sync,
+/// the kernel marks the pages clean, so another sync alone would do nothing. Earlier frames are safe: they were synced
+/// before the last one was written.
 fn secure<F: Files>(access: &mut Access<F>, log: &Log) -> Result<Handle<F::File>, Failure> {
     let segment = log.segments.last().expect("there is one");
     let mut file = access.open(&names::segment(segment.number))?;

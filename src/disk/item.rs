@@ -62,10 +62,10 @@ pub(super) enum Item<'a> {
     End {
         /// The total length of the snapshot's pieces, in bytes.
         bytes: u64,
-        /// Log frames with a lower number than this were replaced by the snapshot, so their entries are ignored.
+        /// The number of the first log frame whose entries still count. The snapshot replaces those of earlier frames.
         log_from: u64,
     },
-    /// A value that the caller stores under a number of its choice. It replaces the previous value of that number.
+    /// An extra key-value pair that the caller stores. It overwrites any earlier value for its key.
     Kept {
         /// The key of the value, chosen by the caller.
         number: u8,

@@ -16,8 +16,8 @@ use crate::consensus::{Consensus, Index};
 pub(super) struct ReadPoint {
     /// The index through which the log must be applied before the get is answered.
     through: Index,
-    /// The index of the first entry appended after the get arrived. Without a lease, the get waits until this entry is
-    /// applied.
+    /// The next free log index when the get arrived. Without a lease, the get waits until this index is applied, which
+    /// proves that this replica was still the leader.
     barrier: Index,
 }
 
@@ -51,8 +51,8 @@ impl ReadPoint {
     }
 }
 
-/// The key that the get reads. The get must wait for pending puts to this key. `None` for other requests, or if a test
-/// has disabled this wait as a deliberate bug.
+/// Returns a get's key, so that the get can wait for pending puts to it. Returns `None` if the request is not a get, or
+/// if a test injects the bug of not waiting.
 fn key<'r>(get: &'r Request, options: &Options) -> Option<&'r str> {
     match &get.operation {
         Operation::Get { key } if !options.makes(Mistake::GetOverlooksLimbo) => Some(key),

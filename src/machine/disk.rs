@@ -35,8 +35,8 @@ const STUCK_SYNC: Millis = 1_000.0..=4_000.0;
 const STARTS_AGAIN: Millis = 100.0..=500.0;
 /// The range of segment lengths, in bytes. They are short, so that many segments are created and removed.
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 2_000..=60_000;
-/// At startup, a replica keeps at most this many bytes of committed entries in its log, and applies the older ones to
-/// its store. The value is small, so that most entries are applied.
+/// The maximum size of the committed entries that stay in the log during recovery, in bytes. Older entries are applied
+/// to the store instead. The limit is small, so that this happens to most entries.
 const LOG_BYTES: usize = 500;
 /// The probability that a start is interrupted by another crash.
 const INTERRUPTED: f64 = 0.1;
@@ -61,7 +61,7 @@ pub struct DiskFaults {
 pub enum Work<C> {
     /// Changes to the replica's Raft state, and opaque bytes that the caller stores with them.
     Write(Write<C>, Vec<u8>),
-    /// A snapshot to be written in addition to the log.
+    /// A snapshot that the replica took of its own state. Later log entries stay valid.
     Copy(Snapshot),
     /// Extra values to store alongside the replica's state, each under a numeric key.
     Keep(BTreeMap<u8, Vec<u8>>),
@@ -104,12 +104,13 @@ pub struct OldCopy<C> {
 /// The result of reading the directory when a replica starts.
 #[derive(Debug)]
 pub enum Found<C, S> {
-    /// The replica's stored state, or `None` if none was stored yet, and all values that were stored with it.
+    /// Recovery succeeded. Holds the replica's state (`None` if it has stored none yet), and the extra values from
+    /// `Work::Keep`.
     Memory(Option<Box<Memory<C, S>>>, BTreeMap<u8, Vec<u8>>),
-    /// The directory is refused, with an error message. The replica cannot start now.
+    /// Opening the directory failed with this error message. The replica cannot start this time.
     Refused(String),
-    /// An error of the program: durable data is missing, there is data that was never written, or the directory is
-    /// refused although all reads were correct.
+    /// Recovery revealed a bug: it lost durable data, found data that was never written, or failed although no read
+    /// fault was injected.
     Broken(String),
 }
 
@@ -172,8 +173,8 @@ impl<C: Recorded> Disk<C> {
         self.sync_ms = ms * 0.8..=ms * 1.2;
     }
 
-    /// Queues the replica's `write`, which consists of Raft state and the caller's opaque bytes. Also queues the result
-    /// of `snapshot`, unless another snapshot is still being written.
+    /// Queues `write`: changes to the Raft state, plus opaque bytes to store with them. If no snapshot is pending, also
+    /// calls `snapshot` and queues the result.
     pub fn take(
         &mut self,
         now: Duration,
@@ -324,7 +325,7 @@ impl<C: Recorded> Disk<C> {
                 stop_at: Some(rng.random_range(1..=calls)),
                 ..Faults::default()
             });
-            // The result is ignored, because the simulated machine stops during this work or directly after it.
+            // Ignore any error: the simulated crash strikes during this work or right after it.
             let _ = self.carry_out(&works);
             self.perhaps = works;
         }

@@ -24,8 +24,8 @@ use crate::machine::ask;
 
 const SEEDS: u64 = 25;
 const RUN: Duration = Duration::from_secs(20);
-/// The quiet period at the end of a run, without faults or new requests. It lets all answers arrive. In particular, it
-/// exceeds the time that a new leader waits before it answers the clients of an unreachable replica.
+/// The quiet period at the end of a run, without faults or new requests, so that all answers can arrive. A new leader
+/// answers the clients of an unreachable replica only after a delay, so this period must be longer than that.
 const CALM: Duration = Duration::from_secs(20);
 const CLIENTS: u16 = 6;
 
@@ -36,8 +36,8 @@ fn promises_hold_whatever_happens() {
         answered.add(&play(seed, Plan::Route));
     }
     answered.is_plausible(SEEDS as usize);
-    // Duplicate answers to clients are allowed, but must stay below 0.5 %. They come in bursts, so a small sample of
-    // seeds may show three times the usual rate.
+    // Duplicate answers must stay below 0.5 %. The limit is generous, because duplicates come in bursts: with few
+    // seeds, their rate can be three times the average.
     assert!(
         answered.duplicates * 200 < answered.ok,
         "too many second answers: {answered:?}"
@@ -144,7 +144,7 @@ impl Chaos {
         let size = *[3u16, 4, 5, 5, 5, 7].choose(&mut rng).expect("not empty");
         let mut options = Options::default();
         options.routes.plan = plan;
-        // With one entry in each append, a replica may be interrupted halfway through the repair of its log.
+        // Some runs send only one entry per append. Repairing a log then takes many steps, so faults can interrupt it.
         let usual = options.consensus.limits.max_append_entries;
         let batches = [1, usual];
         options.consensus.limits.max_append_entries = *batches.choose(&mut rng).expect("not empty");

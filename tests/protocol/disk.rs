@@ -1,5 +1,5 @@
-//! A simulated disk. In scripts each write takes a given time, one after the other. In the model check it can finish at
-//! any time.
+//! A simulated disk. In scripted tests, writes run one after another and take a fixed time each. In the model checker,
+//! a write can finish at any time.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -109,7 +109,7 @@ impl<C: Command> Disk<C> {
         self.done_at = Duration::ZERO;
     }
 
-    /// The content after a restart; `None` if nothing has ever been stored.
+    /// Returns what a restarted replica would read from this disk; `None` if nothing was ever stored.
     pub(crate) fn restored(&self) -> Option<(Restored<C>, Index)> {
         Some((self.image.restored()?, self.settled))
     }

@@ -1,4 +1,4 @@
-//! A cluster that records events as text for scripts.
+//! The cluster for scripted tests. It writes a transcript of what happens.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,14 +27,14 @@ pub(crate) struct Story<M: Machine> {
     text: String,
 }
 
-/// The losses of messages that a script has set.
+/// The test script's rules for dropping messages.
 #[derive(Default)]
 struct Losses {
     /// How many upcoming messages to drop on each link, keyed by sender and receiver.
     next: BTreeMap<(Id, Id), usize>,
-    /// The interval at which messages are lost: 10 means every tenth message, 0 none.
+    /// The period of regular message loss: 10 drops every tenth message, and 0 drops none.
     every: usize,
-    /// The number of messages since `every` last caused one to be dropped.
+    /// The number of messages since the last periodic drop.
     since: usize,
 }
 
@@ -58,8 +58,8 @@ impl Losses {
     }
 }
 
-/// A script's overrides of message delays, keyed by sender and receiver. A value `(count, delays)` means that each of
-/// the next `count` messages is delivered once for each delay.
+/// The message delays that a test script has set, keyed by `(sender, receiver)`. For example, `(3, [1 ms, 5 ms])`
+/// delivers each of the next 3 messages twice: after 1 ms and after 5 ms.
 type Warps = BTreeMap<(Id, Id), (usize, Vec<Duration>)>;
 
 fn fate(warps: &mut Warps, from: Id, to: Id) -> Vec<Duration> {
@@ -94,7 +94,7 @@ impl Seen {
 
 impl<M: Machine> Story<M> {
     pub(crate) fn new(size: u16, options: &M::Options) -> Story<M> {
-        // Replicas must not compare their clocks, so these differ by many seconds.
+        // Start the clocks far apart, to expose any code that compares times from different replicas.
         let clock = |number: u16| Clock {
             start: Duration::from_secs((u64::from(number) + 1) * 1000),
             fast_ppm: 0,
@@ -193,7 +193,7 @@ impl<M: Machine> Story<M> {
         (losses.every, losses.since) = (every, 0);
     }
 
-    /// Replaces the delays of the next messages on a link. Each message arrives once for each delay in `copies`.
+    /// Delays or duplicates the next `count` messages on a link. `copies` has one delay for each copy to deliver.
     pub(crate) fn warp(&mut self, from: Id, to: Id, count: usize, copies: Vec<Duration>) {
         self.warps.borrow_mut().insert((from, to), (count, copies));
     }

@@ -73,8 +73,7 @@ const PUT_IN: &[&str] = &[
     "é",
 ];
 
-/// The decoded input; `None` for any error. So the results of two decoders can be compared, whatever errors they
-/// report.
+/// Drops the error's details, so that two decoders compare equal whenever both fail.
 fn read(outcome: Result<Incoming, Unreadable>) -> Option<Incoming> {
     outcome.ok()
 }
@@ -154,7 +153,7 @@ proptest! {
         let (mut without, mut with) = (Vec::new(), Vec::new());
         encode_letter(&mut without, Id(1), Id(2), &letter_of(vec![]));
         encode_letter(&mut with, Id(1), Id(2), &letter_of(vec![entry.clone()]));
-        // The size must be below the bound, because the comma between two entries takes one more byte.
+        // `<` rather than `<=`: the bound must also cover the comma between two entries.
         prop_assert!(with.len() - without.len() < entry.size_bound());
     }
 
@@ -215,8 +214,8 @@ proptest! {
 
 #[test]
 fn the_largest_append_fits_into_a_datagram_whatever_its_route_carries() {
-    // An append is forwarded from follower to follower. It lists the followers still to visit, and carries
-    // acknowledgements from those already visited. Here both lists hold all followers, so no real append is larger.
+    // An append travels from follower to follower. It carries the remaining route and the acknowledgements so far. For
+    // the worst case, put all followers into both lists.
     let others = 1..MAX_MEMBERS as u16;
     let log_id = LogId {
         term: Term(MAX_NUMBER),
@@ -384,7 +383,7 @@ fn a_message_takes_no_memory_but_what_is_kept_of_it() {
             answerer: Id(2),
         }))),
     }]);
-    // Three more allocations: the list of entries, the put, which several logs can share, and the route.
+    // Besides the strings, decoding an append allocates three times: the entry list, the put's `Arc`, and the route.
     let of_append = texts + 3;
     let answer = Answer {
         client: Id(0x20),

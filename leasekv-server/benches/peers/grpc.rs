@@ -23,8 +23,7 @@ const END_HEADERS: u8 = 4;
 const ACK: u8 = 1;
 
 const FRAME_HEADER_BYTES: usize = 9;
-/// The number of received bytes after which the client extends its flow-control window. The server may send up to 64
-/// KiB before that.
+/// The client extends its flow-control window each time it has received this many bytes. The window is 64 KiB.
 const TOLD_BYTES: u32 = 32 << 10;
 
 #[derive(Default)]

@@ -107,8 +107,8 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
             let state = state(server, &seen);
             let rate = |name| {
                 let more = seen.number(name).saturating_sub(last.number(name));
-                // A rate needs the previous status as well. If that could not be read (its term is 0), show a rate of
-                // 0.
+                // A rate is computed from two consecutive polls. If the previous poll failed, its term reads as 0, and
+                // the rate is shown as 0.
                 let is_known = last.number("term") > 0;
                 if is_known {
                     (more as f64 / seconds).round()
@@ -136,8 +136,8 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
     }
 }
 
-/// Formats a server's address, process ID, role and term. Values that change constantly are left out, because without a
-/// terminal a line is printed whenever this text changes.
+/// Formats a server's address, process ID, role and term. If stdout is not a terminal, each change of this text prints
+/// a new line. So the text omits values that change constantly.
 fn state(server: &mut Server, seen: &Seen) -> String {
     let (number, address, process) = (server.number, server.address, server.process());
     let begin = format!("{number}  {address}  process {process}");

@@ -28,14 +28,14 @@ struct Waiter {
 /// The blocking requests that wait for a change of their keys.
 #[derive(Debug, Default)]
 pub(super) struct Blocked {
-    /// The queue position and arrival time of each connection's latest blocking request. Kept across retries of the
-    /// request, and removed when the wait is cancelled.
+    /// For each connection, the queue position and arrival time of its latest blocking request. A retried request keeps
+    /// both. Cancelling the wait removes the entry.
     turns: BTreeMap<Connection, (Turn, Time)>,
     last_turn: Turn,
     waiters: BTreeMap<Turn, Waiter>,
     by_key: BTreeSet<(KeyMark, Turn)>,
     by_timeout: BTreeSet<(Time, Turn)>,
-    /// The keys whose waiting requests must be checked again.
+    /// The keys that may have changed. Requests that are blocked on them must be checked again.
     changed: BTreeSet<KeyMark>,
     /// The keys that newly unblocked requests are about to pop from, each with the expected log index of the pop.
     pub popping: BTreeMap<KeyMark, Index>,
@@ -59,8 +59,8 @@ impl Blocked {
         Some(self.remove(turn)?.0)
     }
 
-    /// Notes that a blocking request has run, and queues the request if its result is empty and its wait was not
-    /// cancelled. Returns whether the request was queued.
+    /// Handles the result of a blocking request. If the request found no data (`is_empty`), it joins the queue, unless
+    /// it was cancelled in the meantime. Returns whether it joined.
     pub(super) fn note_run(&mut self, request: Request, wait: Wait, is_empty: bool) -> bool {
         // The request may not have consumed the element that unblocked it, so check the other waiters again.
         self.note_changes(wait.keys.iter().copied().map(Some));
@@ -98,7 +98,7 @@ impl Blocked {
         Some((request, wait.request))
     }
 
-    /// Notes keys that have changed. `None` stands for all keys.
+    /// Marks keys as changed, so that requests blocked on them are checked again. A `None` marks all keys.
     pub(super) fn note_changes(&mut self, keys: impl Iterator<Item = Option<KeyMark>>) {
         if self.waiters.is_empty() {
             return;
@@ -120,9 +120,9 @@ impl Blocked {
             let (mut woken_by_group, mut unserved) = (BTreeMap::new(), None);
             for (_, turn) in self.by_key.range((key, 0)..=(key, Turn::MAX)) {
                 let Waiter { request, wait, .. } = &self.waiters[turn];
-                // Skip a request that was already checked for another of its keys. Also skip one that is identical to
-                // the last request that found no data; such duplicates are common among the idle workers of a job
-                // queue.
+                // Avoid repeated checks in two cases:
+                // - The request waits on several keys, and was already checked under another one.
+                // - An identical request has just found no data. This is common among idle workers of a job queue.
                 if wait.keys.len() > 1 && !examined.insert(*turn) || unserved == Some(&wait.request)
                 {
                     continue;

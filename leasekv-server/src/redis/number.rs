@@ -25,7 +25,8 @@ pub(super) fn integer(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// Parses a score or a timeout. Like Redis, it accepts `inf`, but neither NaN nor digits that overflow or underflow.
+/// Parses a score or a timeout. Like Redis, it accepts `inf`, and rejects NaN and out-of-range numbers such as `1e999`
+/// or `1e-999`.
 pub(super) fn float(text: &[u8]) -> Option<f64> {
     let number: f64 = str::from_utf8(text).ok()?.parse().ok()?;
     let mut mantissa = text

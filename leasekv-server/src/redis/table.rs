@@ -16,7 +16,7 @@ use super::transaction::commands;
 )]
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Command {
-    /// Any other command.
+    /// A command that needs no special handling, and so has no variant of its own.
     Plain,
     /// A keyspace command with subcommands, such as XGROUP.
     Container,
@@ -136,7 +136,7 @@ pub enum Kind {
 pub(super) enum Run {
     Read(Reader),
     Write(Writer),
-    /// No handler function, because the command needs more than the keys of one database.
+    /// No handler function. A handler sees only the keys of one database, and this command needs more than that.
     Special,
 }
 
@@ -145,9 +145,9 @@ pub(super) enum Run {
 pub struct Spec {
     /// The name in lower case. The name of a subcommand has the form `client|id`.
     pub name: &'static str,
-    /// The command.
+    /// The tag that code matches on to treat this command specially; `Plain` if there is no need.
     pub command: Command,
-    /// The part of the server that handles the command.
+    /// The command's class: a read, a write, or a command about the connection or the server.
     pub kind: Kind,
     pub(super) run: Run,
     /// The first version of the [log format](super::keyspace::clock) that supports the command.
@@ -156,11 +156,11 @@ pub struct Spec {
     pub arity: i8,
     /// Redis' flags, separated by spaces.
     pub flags: &'static str,
-    /// The fixed positions of keys in a request: the first, the last and the step. A negative last position counts from
-    /// the end. The first position is 0 if no key has a fixed position: see [`has_movable_keys`](Self::has_movable_keys).
+    /// The positions of the keys in a request, as `(first, last, step)`. MSET has `(1, -1, 2)`, where -1 is the last
+    /// word. `first` is 0 if no key has a fixed position: see [`has_movable_keys`](Self::has_movable_keys).
     pub keys: (i8, i8, i8),
-    /// Redis' flags for the use of the keys, separated by spaces. If the flags differ between the keys, there is a `|`
-    /// between the flags of one key and those of the next.
+    /// Redis' flags for how the command uses its keys, separated by spaces. If the keys have different flags, `|`
+    /// separates the lists, as in `RW access delete|RW insert`.
     pub key_flags: &'static str,
     /// Redis' categories for access control, separated by spaces.
     pub categories: &'static str,
@@ -217,8 +217,8 @@ pub fn all() -> &'static [Spec] {
     SPECS
 }
 
-/// Finds a command that can occur in the log by its name. `exec` and `watch` have special forms there: see
-/// [transaction](super::transaction).
+/// Looks up a command by name, but only among those that can occur in the log: writes, `exec` and `watch`. The last two
+/// have a special encoding in the log: see [transaction](super::transaction).
 pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
     let spec = find(name)?;
     match (spec.kind, spec.command) {
@@ -329,8 +329,8 @@ impl Spec {
         self.flags.ends_with("movablekeys")
     }
 
-    /// Whether the command may increase the memory that the keyspace takes. Redis refuses such commands when memory
-    /// is short. A script counts if its text or an element of `ARGV` names such a command.
+    /// Whether the command may grow the keyspace. Redis refuses such commands when memory is full. For a script this is
+    /// a guess: `true` if the name of such a command occurs in its source or in `ARGV`.
     pub fn needs_memory(&self, args: &[&[u8]]) -> bool {
         match (self.command, args) {
             (Command::Eval, [_, script, _, rest @ ..]) => {
@@ -350,7 +350,7 @@ impl Spec {
         }
     }
 
-    /// The error for a command that the present log version does not support.
+    /// The error reply for when this command needs a newer log format than the cluster uses.
     pub(super) fn too_new(&self) -> Error {
         Error::new(format!(
             "ERR '{}' needs an upgrade of all members, and none may run with --hold-version",
@@ -358,7 +358,8 @@ impl Spec {
         ))
     }
 
-    /// Whether the command needs at least the log version that supports hashes, sets, sorted sets and streams.
+    /// Whether the command dates from log version `TYPES_VERSION` or later. That version added hashes, sets, sorted
+    /// sets and streams.
     pub fn is_typed(&self) -> bool {
         self.version >= TYPES_VERSION
     }

@@ -1,11 +1,11 @@
-//! The encoding of a transaction: a request with the name `exec`, whose first argument has all commands, packed one
-//! after another. So a transaction is one write in the log, and no other request comes between its commands.
+//! A transaction is encoded as a single request, `exec COMMANDS [WATCHES]`. So it is one write in the log, and no other
+//! request can come between its commands.
 //!
-//! Each command has the prefix of its own [database](super::database).
+//! `COMMANDS` holds the commands, packed one after another. Each has its own [database](super::database) prefix.
 //!
-//! If the client watches keys, the request has a second argument with its `WATCH` requests, packed in the same way and
-//! as they are in the log: `watch KEY … NUMBER`. The number is random, and different for each request. The commands are
-//! only run if none of these keys has changed since it was watched.
+//! `WATCHES` is present if the client watches keys. It holds the client's packed `WATCH` requests in their log form,
+//! `watch KEY … NUMBER`, where `NUMBER` is a random ID of the request. The commands run only if none of these keys has
+//! changed since it was watched.
 
 use super::database::split;
 use super::packed::{Args, unpack};

@@ -10,8 +10,8 @@
 //!
 //! All data except the text is encoded with postcard.
 //!
-//! Members of release 3f83848 use an older protocol. They ignore the handshake data (the introduction), and exchange no
-//! status updates. Their handshake is answered by a plain text, which is empty if the connection is accepted.
+//! The older release 3f83848 ignores the `Introduction`, and neither sends nor receives a `Notice`. It expects plain
+//! text as the answer to its first frame. An empty text means that the connection is accepted.
 
 use serde::{Deserialize, Serialize};
 
@@ -46,15 +46,15 @@ pub struct Hello<'a> {
     pub password: &'a str,
 }
 
-/// The bit of a frame's length that marks a notice.
+/// A flag in a frame's length field. If it is set, the frame holds a `Notice` instead of a consensus message.
 const NOTICE: u32 = 1 << 31;
 
-/// A frame from another member, after its introduction.
+/// A frame that another member sends after the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
     /// A consensus message.
     Message(Message<Batch>),
-    /// A change of the sender's state.
+    /// A status update about the sender and its data directory.
     Notice(Notice),
 }
 
@@ -71,8 +71,8 @@ pub fn open(hello: &Hello<'_>, introduction: &Introduction, to: &mut Vec<u8>) {
     });
 }
 
-/// Decodes the first frame. The handshake data (the introduction) is `None` if the sender runs the older release
-/// 3f83848.
+/// Decodes the first frame of a connection. The older release 3f83848 sends only the `Hello`, so the `Introduction` is
+/// optional.
 ///
 /// # Errors
 ///
@@ -112,8 +112,8 @@ pub fn write_notice(notice: &Notice, to: &mut Vec<u8>) {
     to[start + 3] |= (NOTICE >> 24) as u8;
 }
 
-/// Answers a handshake with a plain text: the reason for refusing the connection. An empty text accepts a member of an
-/// older release.
+/// Refuses a connection, with `reason` as plain text. As a special case, an empty `reason` means "accepted": this is
+/// the answer that members of an older release expect.
 pub fn write_refusal(reason: &str, to: &mut Vec<u8>) {
     write(to, |to| to.extend_from_slice(reason.as_bytes()));
 }
@@ -126,8 +126,8 @@ pub fn write_answer(answer: &Answer, to: &mut Vec<u8>) {
     });
 }
 
-/// Decodes the answer to the first frame. `None` means that the connection is accepted by a member that runs commit
-/// 3f83848.
+/// Decodes the peer's answer to the handshake. Returns `None` for an empty frame, which is how the older release
+/// 3f83848 accepts a connection.
 ///
 /// # Errors
 ///
@@ -309,7 +309,7 @@ mod tests {
         encode(&HELLO, &mut bytes);
         assert_eq!(read_hello(&bytes), Ok((HELLO, None)));
         encode(&introduction(), &mut bytes);
-        // Members that run commit 3f83848 decode only the `Hello`, and ignore the bytes after it.
+        // The older release 3f83848 decodes only the `Hello`, and ignores the bytes after it.
         assert_eq!(postcard::from_bytes(&bytes), Ok(HELLO));
         assert_eq!(read_answer(b""), Ok(None));
         assert_eq!(read_answer(b"no"), Err("refused: no".to_owned()));

@@ -63,7 +63,7 @@ use settings::Settings;
 /// State shared by all connections.
 #[derive(Debug)]
 pub struct Shared {
-    /// The settings.
+    /// The validated options from the command line and the config file.
     pub settings: Settings,
     /// The member with its data directory.
     pub node: Node,

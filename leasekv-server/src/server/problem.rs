@@ -8,18 +8,18 @@ use leasekv::id::Id;
 /// The reason why a member cannot serve up-to-date keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Problem {
-    /// This member may not take part in consensus: a peer refuses it, or its directory is empty while a peer may have
-    /// data.
+    /// This member is barred from consensus. Either a peer refuses it, or its data directory is empty although a peer
+    /// may have data.
     NotAdmitted(peers::Problem),
     /// This member has joined a cluster, and has no data yet.
     Joining,
-    /// No leader is known. If a majority is missing and this member refuses a peer, for example for a lost directory,
-    /// the value is that peer's ID.
+    /// No leader is known. This member may be refusing a peer, for example because the peer lost its data directory. If
+    /// that peer could help to form the missing majority, the field holds its ID.
     NoLeader(Option<Id>),
-    /// This member is the leader, but a majority of the members does not answer. The value has the same meaning as in
-    /// [`Problem::NoLeader`]: the ID of a refused member that could help to form a majority.
+    /// This member is the leader, but cannot reach a majority. If it is refusing a peer that could help to form a
+    /// majority, the field holds that peer's ID.
     NoMajority(Option<Id>),
-    /// This member is a follower, and its keys may be too old.
+    /// This member is a follower that has not caught up with its leader, so its data may be stale.
     Behind,
 }
 
@@ -39,8 +39,8 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Advice to the operator about a refused member, for the end of a message. It is an empty text if there is no such
-/// member.
+/// A suffix for error messages: it tells the operator what to do about the refused member with this ID. `None` prints
+/// nothing.
 struct Missed(Option<Id>);
 
 impl fmt::Display for Missed {

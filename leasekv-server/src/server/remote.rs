@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::settings::Settings;
 use super::tls;
 
-/// The maximum length of a line or a text in a reply. Valid replies are shorter.
+/// The limit for a reply line or a bulk string that is read into memory, in bytes. Valid replies stay below it.
 const MAX_BYTES: u64 = 16 << 10;
 
 /// The reason why a request has failed.

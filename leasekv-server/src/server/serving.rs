@@ -13,16 +13,16 @@ use crate::redis::transaction::WATCH_WRITE;
 use crate::redis::{self, Command, Error, Kind, Limits, Spec, pack};
 use leasekv::consensus::Time;
 
-/// The highest number of a client's requests that may wait for the member's replies. Further requests are read later,
-/// so that a single client cannot fill a whole log entry.
+/// The maximum number of requests in flight per client. At the limit, the server pauses reading from the client, so
+/// that one client cannot fill a whole log entry.
 const MAX_WAITING: usize = 8_192;
-/// The approximate limit for the total length of the replies that a client waits for, in bytes.
+/// The server pauses reading from a client when the estimated size of its outstanding replies reaches this many bytes.
 const MAX_EXPECTED_BYTES: usize = 16 << 20;
-/// When reply memory is full, a client that reads nothing for this long gets errors for its further requests. Otherwise
-/// a client that sends a whole pipeline before reading would deadlock.
+/// Some clients send a whole pipeline before they read. If the reply buffers fill up, client and server then wait for
+/// each other. To break this deadlock, further requests get errors once the client has read nothing for this long.
 const REFUSED_AFTER: Duration = Duration::from_secs(1);
-/// The time after which a connection is closed if all its requests are redirected. Clients without cluster support
-/// ignore redirections, but look for the leader again when they reconnect.
+/// The server closes a connection that has got only redirections for this long. This helps clients without cluster
+/// support: they ignore redirections, but look up the leader again when they reconnect.
 const REDIRECTED_FOR: Duration = Duration::from_secs(1);
 
 /// The decision about a client's next request.
@@ -30,18 +30,17 @@ const REDIRECTED_FOR: Duration = Duration::from_secs(1);
 pub enum Turn {
     /// The request is run.
     Run,
-    /// The request is read later.
+    /// The request stays unread for now, which applies backpressure to the client.
     Wait,
     /// The request is answered with an error.
     Refuse,
 }
 
-/// Decides about the next request of a client. The unread replies to this client use `own_bytes` of memory, and those
-/// to all other clients `others_bytes`. `stuck_since` is [`Connection::stuck_since`].
+/// Decides whether to run, delay or refuse a client's next request. `own_bytes` is the size of this client's unread
+/// replies, and `others_bytes` is the total for all other clients. `stuck_since` is [`Connection::stuck_since`].
 ///
-/// Many clients send a whole pipeline before they read the first reply. So the replies to one client may use all of the
-/// memory for replies. Once that memory is full, requests are only run for clients whose replies use less than an equal
-/// share of it.
+/// Many clients send a whole pipeline before they read the first reply, so one client may use all reply memory. Once
+/// that memory is full, a client is served only if it uses less than its share: the limit divided by the client count.
 fn turn(
     client: &Client,
     own_bytes: usize,
@@ -80,9 +79,9 @@ pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
     })
 }
 
-/// Processes the requests at the beginning of `bytes`, and returns the number of processed bytes.
-/// [Stops](Connection::is_stopped) the connection if the next request must wait. `now` must have been read after the
-/// bytes arrived.
+/// Processes requests from the start of `bytes`, and returns the number of bytes consumed. If a request must wait,
+/// reading from the connection is [suspended](Connection::is_stopped). The caller must take the timestamp `now` after
+/// receiving the bytes.
 ///
 /// # Panics
 ///
@@ -140,7 +139,8 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
         }
     }
     client.parser = parser;
-    // Checked after the loop, so that a client gets the redirections for its whole pipeline.
+    // Disconnect a client that has been redirected for too long. This comes after the loop, so that the client first
+    // gets the redirections for its whole pipeline.
     let since = client.redirected_since;
     is_ending |= since.is_some_and(|since| now.since(since) >= REDIRECTED_FOR);
     connection.is_ending |= is_ending;
@@ -258,7 +258,7 @@ fn watch(
     Ok(())
 }
 
-/// Returns the error for a request about keys that cannot be run now.
+/// Checks whether a keyspace request can run now. Returns the error reply if it cannot.
 pub fn refusal(
     client: &mut Client,
     spec: &Spec,
@@ -344,8 +344,8 @@ fn ask(
     Ok(())
 }
 
-/// Whether a read of this client would be answered immediately. If so, the real size of the reply counts towards the
-/// memory limit, and no estimate is needed.
+/// Whether a read request from this client would be answered immediately. Only delayed replies need a size estimate for
+/// the memory limit; an immediate reply is counted at its real size.
 fn reads_at_once(client: &Client, member: &Member) -> bool {
     let consensus = member.consensus();
     client.longest_write() == 0

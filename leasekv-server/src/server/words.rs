@@ -10,10 +10,10 @@ use leasekv::text;
 /// The definition of an option: its name and its texts for `--help`.
 #[derive(Clone, Copy, Debug)]
 pub struct Word {
-    /// The name, without dashes.
+    /// The option's name, without the leading `--`.
     pub name: &'static str,
-    /// The description of the value in `--help`. Empty for a flag: a flag has no value on the command line, and the
-    /// value `yes` or `no` in the file.
+    /// The placeholder for the value in `--help`, such as `IP:PORT`. Empty for a flag. A flag is written as `--name` on
+    /// the command line, and as `name = yes` or `name = no` in the config file.
     pub value: &'static str,
     /// The description of the option in `--help`. It may have several lines.
     pub help: &'static str,
@@ -48,7 +48,8 @@ pub const WORDS: &[Word] = &[
     word("end-with-parent", "", "stop when the parent process has ended (Linux)"),
 ];
 
-/// The given options: for each name, its value and the place where it was given, for error messages.
+/// The options that the user has set, as a map from name to `(value, origin)`. Error messages use the origin to say
+/// where the option was set.
 #[derive(Debug, Default)]
 pub struct Said(BTreeMap<&'static str, (String, String)>);
 
@@ -178,7 +179,8 @@ fn without_comment(text: &str) -> Option<&str> {
     (behind.is_empty() || behind.starts_with('#')).then_some(value)
 }
 
-/// Separates the operands of a command line from its options and their values. Options in `others` are allowed, too.
+/// Splits a command line into `(positional arguments, options with their values)`. `others` defines options in addition
+/// to `WORDS`.
 pub fn split_operands<'a>(arguments: &'a [String], others: &[Word]) -> (Vec<&'a str>, Vec<String>) {
     let (mut operands, mut options) = (Vec::new(), Vec::new());
     let mut arguments = arguments.iter();

@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 
-/// A key and a number in shared memory, like the items of a keyspace.
+/// A test item: a key and a number. It is reference-counted, like a real keyspace item.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 struct Pair(Option<Arc<(Vec<u8>, u64)>>);
 
@@ -32,8 +32,8 @@ fn spread(number: u64) -> u64 {
     (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-/// Functions that assign hashes to keys: evenly distributed, equal for many keys, different only in the lowest bits,
-/// and different only in the highest bits.
+/// The hash functions to test with. The first distributes evenly, and the second has many collisions. The third varies
+/// only the low bits, and the fourth only the high bits.
 const HASHES: [fn(u64) -> u64; 4] = [
     spread,
     |number| spread(number % 97),
@@ -58,7 +58,7 @@ fn remove(trie: &mut Trie<Pair>, model: &mut Model, hash: u64, key: &[u8]) {
     assert_eq!(place.is_taken().then(|| trie.remove(&place)), old);
 }
 
-/// Checks that the trie has the same items as the model from several starting points, and that its nodes are valid.
+/// Checks that the trie's nodes are valid, and that iteration yields the model's items. Tries several start positions.
 fn check(trie: &Trie<Pair>, model: &Model) {
     check_node(&trie.root, 0, 0);
     assert_eq!(

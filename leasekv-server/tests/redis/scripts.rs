@@ -17,9 +17,12 @@ const START: &str = "math.randomseed(7) local a,b,c=1,'x',{} \
 /// The maximum number of differences that a failed test shows.
 const MOST_SHOWN: usize = 30;
 
-/// The forms of expressions. A capital letter stands for a random part: E is an expression of any type, N one that is
-/// usually a number, S one that is usually a string, T one that is usually a table, V a variable, L a literal number, Q
-/// a literal string, P a pattern and F a format.
+/// Templates for numeric Lua expressions. In all templates, a capital letter is a placeholder that is filled at random:
+///
+/// - E: an expression of any type
+/// - N, S, T: an expression that is usually a number, a string or a table, respectively
+/// - L, Q: a number literal, a string literal
+/// - V, P, F: a variable, a pattern, a format
 const NUMBERS: &[&str] = &[
     "L",
     "L",
@@ -164,11 +167,11 @@ const STATEMENTS: &[&str] = &[
 
 /// Handwritten scripts for cases that the random scripts do not cover.
 const CHOSEN: &[&str] = &[
-    // BLOCK is refused as an option, but not as a name.
+    // Scripts may not use the option BLOCK. But a group, a consumer or a stream may be named "block".
     "return redis.pcall('xRead', 'count', 1, 'BLOCK', 0, 'streams', 's', '$')",
     "return redis.call('xreadgroup', 'group', 'g', 'c', 'noack', 'block', 0, 'streams', 's', '>')",
     "return redis.pcall('xreadgroup', 'group', 'block', 'block', 'streams', 'block', '>')",
-    // Sorting must not take many steps.
+    // Sorting a large table must fit into a script's execution budget.
     "local t = {} for i = 1, 4000 do t[i] = i * 7919 % 4001 - 0.5 end table.sort(t) return {t[1], t[2000], t[4000]}",
     "local t = {} for i = 1, 2000 do t[i] = i .. '' end table.sort(t) return {t[1], t[2], t[2000]}",
     "local t = {'b', 'a\\0b', '', 'a', 'B', '\\200', 'ab'} table.sort(t) return t",
@@ -264,7 +267,7 @@ fn literals(kind: char) -> &'static [&'static str] {
     }
 }
 
-/// Replaces the capital letters of a form by random parts.
+/// Appends the template `form` to `to`, and fills each placeholder (a capital letter) with random Lua code.
 fn expand(form: &str, depth: usize, chance: &mut Xoshiro256PlusPlus, to: &mut String) {
     let bytes = form.as_bytes();
     for (place, character) in form.char_indices() {
@@ -341,8 +344,8 @@ fn same_but_for_names(ours: &[u8], theirs: &[u8]) -> bool {
     plain(ours) == plain(theirs) || has_no_line(ours, theirs)
 }
 
-/// Whether Redis' error has a line number and ours does not. Ours is missing after a tail call such as `return
-/// next(...)`, if that function is implemented in Lua here.
+/// Whether Redis' error has a line number and ours does not. We implement some built-in functions in Lua, and a tail
+/// call to one of them, such as `return next(...)`, loses the line number.
 fn has_no_line(ours: &[u8], theirs: &[u8]) -> bool {
     let [ours, theirs] = [ours, theirs].map(String::from_utf8_lossy);
     let problem = ours.strip_prefix("-ERR ").map(str::trim_end);
@@ -351,7 +354,7 @@ fn has_no_line(ours: &[u8], theirs: &[u8]) -> bool {
     })
 }
 
-/// Scripts for `cmsgpack` and `struct`: each type at the limits of its sizes, and invalid input.
+/// Returns scripts that test the Lua libraries `cmsgpack` and `struct` with boundary values and invalid input.
 fn packing_scripts() -> Vec<String> {
     let mut values = Vec::from(
         [
@@ -403,7 +406,7 @@ fn packing_scripts() -> Vec<String> {
             }
         }
     }
-    // Pack the results, because the conversion to a reply would lose fractions and maps.
+    // Return the results as MessagePack. Converting Lua values to a Redis reply would lose fractions and maps.
     let script = |call| format!("return {{cmsgpack.pack(0, {call})}}");
     calls.into_iter().map(script).collect()
 }

@@ -16,7 +16,7 @@ fn a_script_is_known_by_its_sha1_after_it_was_seen() {
     let (text, sha1) = ("return 1", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
     let unknown = Value::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned());
     assert_eq!(client.ask(&["EVALSHA", sha1, "0"]), unknown);
-    // The later request is read before the earlier one is run.
+    // In a pipeline, the server reads EVALSHA before it has run EVAL. It must know the script all the same.
     let both = [
         request(&["EVAL", text, "0"]),
         request(&["EVALSHA", sha1, "0"]),
@@ -44,7 +44,8 @@ fn a_script_is_known_by_its_sha1_after_it_was_seen() {
     assert_eq!(client.ask(&["EXEC"]), Value::List(replies));
 }
 
-/// Every member runs the scripts itself. After restarts it reads them from its log, or their results from a snapshot.
+/// Every member runs each script itself. A restarted member either replays the scripts from its log, or loads their
+/// results from a snapshot.
 #[test]
 fn all_members_have_the_same_results_after_restarts_and_snapshots() {
     let mut cluster = Cluster::start(3, &[]);
@@ -123,7 +124,7 @@ fn scripts_are_refused_while_the_log_must_stay_readable_for_the_previous_release
 fn locks_can_be_released_when_memory_is_full() {
     let cluster = Cluster::start(1, &["--max-memory", "1mb"]);
     let mut client = cluster.leaders_client();
-    // A key with the name of a command must not be taken for that command.
+    // The lock's key is named "append" on purpose: the memory check must not mistake it for the command APPEND.
     assert_eq!(client.ask(&["SET", "append", "me"]), Value::ok());
     assert_eq!(
         client.ask(&["SET", "large", &"x".repeat(1 << 20)]),

@@ -161,8 +161,8 @@ fn clients_that_watch_a_counter_lose_no_count_even_if_leaders_are_killed() {
     );
 }
 
-/// `SELECT` is refused in a transaction after `WATCH`, because an abort would leave the database of the next request
-/// unknown.
+/// The total size of watched keys is limited. Also, a transaction after `WATCH` may not contain `SELECT`: it might
+/// abort, so the server could not tell which database the next request is for.
 #[test]
 fn watches_have_limits() {
     let cluster = Cluster::start(1, &[]);

@@ -1,7 +1,7 @@
-//! Plays failed runs of Python replicas again.
+//! Repeats failed runs of Python replicas to check that they are reproducible.
 //!
-//! The same seed gives the same run, unless the program depends on something outside the bench's control, such as
-//! object addresses or files. To detect that, the bench runs each reported failure twice.
+//! A seed normally determines the whole run. But a program may depend on things that the bench does not control, such
+//! as object addresses or files. So the bench runs each reported failure a second time.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -18,7 +18,7 @@ const MAX_SEEDS: usize = 50;
 /// A failed run.
 #[derive(Debug)]
 pub struct Failed {
-    /// A copy of the run's task, without the files for its results.
+    /// The task for repeating the run: a copy of the original, but with no output files.
     pub task: Task,
     /// The digest of the run's trace.
     pub digest: u64,

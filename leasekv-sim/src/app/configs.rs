@@ -22,9 +22,11 @@ pub struct Found {
     pub shown: String,
 }
 
-/// Reads the config that a TEST argument names; `-` is the standard input. The path is tried as given, then relative to
-/// the config directory, its parent and its subdirectories. Without an explicit directory, `configs` is used, and the
-/// built-in configs come last.
+/// Finds and reads the config for the command-line argument TEST. `-` means stdin. The search order is:
+///
+/// 1. the path as given;
+/// 2. the parent of `directory`, then `directory` itself (default: `configs`), then its subdirectories;
+/// 3. the built-in configs, but only if `directory` is `None`.
 ///
 /// # Errors
 ///
@@ -54,8 +56,8 @@ pub fn find(test: &Path, directory: Option<&Path>) -> Result<Found, String> {
     }
 }
 
-/// Reads the config of one of the course's tests from the config directory. Falls back to the built-in config unless
-/// the user has named a directory.
+/// Reads `NAME.json` from `directory`, for a test in the course's suite. If `directory` is `None`, tries `configs` and
+/// then the built-in configs.
 ///
 /// # Errors
 ///
@@ -106,7 +108,7 @@ fn subdirectories(directory: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// The names of configs, by the subdirectory that contains them. The name of the config directory itself is empty.
+/// Config names, grouped by subdirectory. Top-level configs are under the key `""`.
 type Names = BTreeMap<String, BTreeSet<String>>;
 
 fn names(directory: &Path, with_built_in: bool) -> Names {

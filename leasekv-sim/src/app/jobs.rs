@@ -1,8 +1,7 @@
-//! Makes runs, several at the same time if requested, and passes each result to the caller.
+//! Executes simulation runs, in parallel if requested, and passes each result to the caller.
 //!
-//! Each thread makes one run after the other, with its own sockets and replicas. All threads share the watchdog, the
-//! terminal and the signals. A thread ends all replicas of a run before it begins the next run. This module must never
-//! judge or show a run.
+//! Each thread executes one run at a time, with its own sockets and replicas, and stops those replicas before its next
+//! run. All threads share the watchdog, the terminal and the signals. This module must never judge or display a run.
 
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -37,7 +36,7 @@ pub struct How<'p> {
     pub show_output: bool,
     /// Whether to keep the traces of failed runs.
     pub keep_failed: bool,
-    /// The place for the replicas' directories, if they are kept after the run.
+    /// The parent of the replicas' data directories; `None` if they are not kept after the run.
     pub directories: Option<&'p Path>,
 }
 
@@ -83,7 +82,7 @@ pub fn make_all(
     let indexed: Vec<(usize, Task)> = tasks.into_iter().enumerate().collect();
     let queue = Mutex::new(indexed.into_iter());
     let starts = Mutex::new(());
-    // The results by the number of their task. They arrive in the order in which the runs end.
+    // Runs finish in any order. Buffer their results by task index, so that they can be reported in task order.
     let mut made: Vec<Option<Made>> = (0..total).map(|_| None).collect();
     let mut result = Ok(());
     thread::scope(|scope| {
@@ -132,7 +131,8 @@ pub fn make_all(
         if how.at_a_time > 1 {
             stage.terminal.end_progress();
         }
-        // After an early end, some tasks have no result. Report the results that were waiting behind such a gap.
+        // Results are reported in task order, so after an early stop a missing result holds back all later ones. Report
+        // those now.
         let rest = made.iter_mut().filter_map(Option::take);
         rest.for_each(|one| hand_over(stage.terminal, one));
         result
@@ -153,11 +153,11 @@ fn make_some(
         let Some((number, task)) = next else { return };
         let made = make(task, starts, how, stage);
         if made.is_err() {
-            // Stop all other runs, because they would fail in the same way.
+            // The run could not be executed. The other runs would hit the same error, so stop them.
             stage.signals.abandon();
         }
-        // A run is incomplete if it was interrupted, or if a replica in virtual time has violated one of Raft's
-        // invariants or another guarantee. In both cases no more runs are made.
+        // This thread stops after an incomplete run. Such a run was either interrupted, or cut short because a replica
+        // in virtual time violated an invariant.
         let is_last = made.as_ref().is_ok_and(|made| !made.report.complete);
         // Wait until the run's own output was written, so that it appears above the result.
         stage.terminal.text(String::new());

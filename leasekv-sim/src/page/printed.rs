@@ -1,4 +1,4 @@
-//! The replicas' output as a page contains it: the first and the last lines of each replica, within a total limit.
+//! Trims the replicas' output for the HTML report. Keeps each replica's first and last lines, up to a total size limit.
 
 use serde::Serialize;
 
@@ -7,7 +7,7 @@ use leasekv::id::Id;
 
 /// The longest line of output that a page contains, in bytes.
 const MAX_LINE_BYTES: usize = 1_000;
-/// The printed lines, with one list for each field.
+/// The replicas' output in columns: line `i` consists of `time[i]`, `replica[i]`, `stderr[i]` and `text[i]`.
 #[derive(Default, Serialize)]
 pub(super) struct Output<'a> {
     time: Vec<u64>,

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use crate::config::Metric;
 use crate::verdict::samples::{Sample, Sweep};
 
-/// The largest number of values of a metric that a page contains. If there are more, evenly spaced ones are selected
-/// from the sorted values, including the smallest and the largest.
+/// The maximum number of data points per metric in the HTML report. A longer series is sorted and then sampled evenly,
+/// keeping its minimum and maximum.
 const MAX_VALUES: usize = 2_000;
 /// The number of worst seeds that are listed for each metric.
 const WORST: usize = 5;
@@ -108,7 +108,7 @@ fn worst(
         .collect()
 }
 
-/// Summarizes values: a sorted selection, their number, the median and the 99th percentile.
+/// Describes a distribution as JSON: the count, a sorted sample of the values, the median and the 99th percentile.
 fn spread(mut values: Vec<f64>) -> Value {
     values.sort_unstable_by(f64::total_cmp);
     let count = values.len();

@@ -20,7 +20,7 @@ pub struct Ended {
     pub seed: u64,
     /// The run's duration.
     pub lasted: Duration,
-    /// Whether the run ended by itself, in time or early. `false` if it was interrupted.
+    /// Whether the simulation itself ended the run, on schedule or early. `false` if the run was stopped from outside.
     pub complete: bool,
     /// The leader that the simulator knew at the end, or [`Id::UNKNOWN`].
     pub leader: Id,
@@ -34,22 +34,23 @@ pub struct Ended {
     pub warnings: Vec<String>,
     /// The history that the clients saw, if it was kept.
     pub history: Option<Vec<HistoryEvent>>,
-    /// Delays that the machine caused. There are none in virtual time.
+    /// The delays caused by the host that ran the simulator. A run in virtual time has none.
     pub lateness: Lateness,
     /// Leaders, faults and waiting requests over time.
     pub timeline: Timeline,
 }
 
-/// Findings of a run besides its counters.
+/// Facts about a run, such as unanswered requests and dead replicas. The verdict is based on these and on the counters.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Evidence {
     /// The number of gets that were not completed because the client's last attempt was never answered.
     pub unanswered_get: u64,
     /// The number of puts that were not completed because the client's last attempt was never answered.
     pub unanswered_put: u64,
-    /// The number of unanswerable requests: their replica was killed in the same loop round in which it received them.
+    /// The number of requests that could not be answered, because the simulator killed the replica right after
+    /// delivering them (in the same iteration of its main loop).
     pub doomed: u64,
-    /// The number of requests that were not made because the run ended early by itself.
+    /// The number of planned requests that were never sent because the run ended early. An interruption does not count.
     pub not_made: u64,
     /// Whether any put was answered with `ok`.
     pub stored: bool,
@@ -59,6 +60,6 @@ pub struct Evidence {
     /// A description of each unplanned death. A replica also counts as dead if it was sent a message before its
     /// `hello`.
     pub deaths: Vec<String>,
-    /// Texts about the first incorrect messages and values.
+    /// Descriptions of the first few incorrect messages and values that replicas sent.
     pub incorrect: Vec<String>,
 }

@@ -19,7 +19,7 @@ const DRAWN_LETTERS: usize = 16;
 pub struct Kind {
     /// The config's name.
     pub config: String,
-    /// The text that the failures of these runs have in common, see [`common`].
+    /// The key by which these runs were grouped, see [`common`].
     pub common: String,
     /// The description of one of the failures, without the parts that differ from run to run.
     pub what: String,
@@ -31,8 +31,8 @@ pub struct Kind {
     pub trace: Option<PathBuf>,
 }
 
-/// Returns the key by which failures are grouped. It has the name of the cause, plus the last output line for a crash,
-/// or the whole description for an unspecific cause.
+/// Returns the key for grouping similar failures, as `kind: detail`. For a crash, the detail is the last line of
+/// output. The kinds `incorrect` and `rule` say little by themselves, so their detail is the cause's description.
 pub fn common(cause: &Cause) -> String {
     let detail = match cause.kind {
         "incorrect" | "rule" => &cause.text,

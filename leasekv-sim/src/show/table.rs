@@ -13,11 +13,11 @@ use crate::config::Metric;
 use crate::verdict::report::Report;
 use crate::verdict::scoring::Tier;
 
-/// The explanation of the word `doomed`, which is shown below the table if the table contains it.
+/// The footnote for a table in which the word `doomed` appears.
 const DOOMED: &str =
     "doomed: sent to a replica at the moment of its kill, nobody could have answered";
 
-/// The mark of measurements from runs that shared the machine with other runs.
+/// The footnote mark for timings that were measured while other runs were using the machine.
 const SHARED: char = '*';
 
 /// Returns a table with one row for each run, and the number of passed runs out of `tests`. `columns` is the width of
@@ -63,7 +63,7 @@ fn rows(reports: &[Report], paint: Paint, narrow: Option<u16>) -> Table {
             .set_content_arrangement(ContentArrangement::Dynamic)
             .set_width(columns),
     };
-    // In a narrow table, replace a separator by a line break.
+    // If the table must be narrow, this breaks `text` into lines at the separator `otherwise`.
     let or_line = |text: &str, otherwise: &str| match narrow {
         None => text.to_owned(),
         Some(_) => text.replace(otherwise, "\n"),

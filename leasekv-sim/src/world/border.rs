@@ -26,11 +26,11 @@ pub enum Input<'a, P> {
     Message(usize, Envelope<'a, P>),
     /// The replica with this index has sent an invalid message. Contains the reason.
     Malformed(usize, String),
-    /// The replica with this index has sent a datagram that is empty or not UTF-8 text. Contains the reason. The
-    /// simulation then has the replica killed, and counts it as dead.
+    /// A replica has sent a datagram that is empty or not UTF-8: `(replica index, reason)`. The simulation responds by
+    /// killing the replica, and counts it as dead.
     Unreadable(usize, String),
-    /// The process of the replica with this index has ended by itself. Contains its exit status. The death counts even
-    /// if the driver notices it only after the end of the run, or after an event has killed the same replica.
+    /// A replica's process has exited on its own: `(replica index, exit status)`. This counts as a death even if the
+    /// driver notices it late, after the run has ended or after a planned kill of that replica.
     Died(usize, String),
     /// The replica with this index was asked to exit, did not do so in time, and was killed.
     HadToBeKilled(usize),

@@ -111,8 +111,7 @@ impl Network {
         Some(inside.map(|replica| self.roster.replica(replica)).collect())
     }
 
-    /// Returns the present partition in the form in which faults are recorded. The sides are in the order of their
-    /// first replicas.
+    /// Describes the current partition as a fault record. The sides are sorted by their lowest replica index.
     pub fn partition(&self) -> FaultKind {
         let (sides, majority) = self.sides().unwrap_or_default();
         FaultKind::Split { sides, majority }
@@ -160,7 +159,7 @@ impl Network {
 
     fn stands_between(&self, src: Id, to: usize) -> bool {
         let Some(from) = self.roster.replica_index(src) else {
-            // An unknown sender is on no side. Its messages do not reach the majority's side.
+            // The sender is not a known replica. During a partition, treat it as cut off from the majority only.
             return self
                 .partition
                 .as_ref()

@@ -125,8 +125,8 @@ fn a_stand_in_without_replication_fails_and_every_file_is_well_formed() {
         assert!(result["request_latency_ms"][quantile].as_f64().unwrap() > 0.0);
     }
     assert_eq!(result["unanswered"], result["doomed"]);
-    // Each of the 100 requests has an answer, unless the leader was killed in the same round of the simulator's main
-    // loop in which it received the request.
+    // 100 requests and their answers make 200 messages. Only `doomed` requests lack an answer: the leader was killed
+    // just as it received them.
     let (messages, doomed) = (of("message") as u64, result["doomed"].as_u64().unwrap());
     assert!(messages + doomed >= 200, "{messages} {doomed}");
 
@@ -141,8 +141,8 @@ fn a_stand_in_without_replication_fails_and_every_file_is_well_formed() {
 
 #[test]
 fn a_history_that_cannot_be_explained_is_a_finding_beside_the_courses_verdict() {
-    // With shared keys, the university course's rules do not check values. Each echo replica has values of its own, so
-    // the history is not linearizable.
+    // The echo replicas do not replicate their data, so the history is not linearizable. The course's rules miss this,
+    // because they do not check values when clients share keys.
     let bench = Bench::new(json!({
         "shared_keys": 2, "tests": {
             "maximum_appends_batched_fraction": 1,
@@ -303,8 +303,8 @@ fn all_runs_the_seventeen_tests_in_their_groups() {
 
 #[test]
 fn a_death_in_the_last_moment_or_just_before_a_scheduled_kill_counts() {
-    // After the death of replica 0003, the process `sleep` keeps its stderr open. So the simulator must not wait for
-    // the end of the output.
+    // Replica 0003 dies, but leaves a `sleep` process behind that holds its stderr open. The simulator must notice the
+    // death without waiting for EOF.
     let script = r#"[ "$2" = 0003 ] || exec "$ECHO" "$@"
 "$ECHO" "$@" &
 sleep WHEN

@@ -70,8 +70,8 @@ fn written(disk: &SimulatedDisk) -> Vec<(String, usize)> {
     disk.lengths().into_iter().map(written).collect()
 }
 
-/// Changes each byte in the given ranges of the files, one at a time. The directory must then be refused, or contain
-/// exactly `state`. Returns how often it was refused and how often it was opened.
+/// Corrupts one byte at a time in the given file ranges, and reopens the directory. Opening must either fail or recover
+/// exactly `state`. Returns the counts `(failed, recovered)`.
 fn change_each(
     disk: &SimulatedDisk,
     state: &State,

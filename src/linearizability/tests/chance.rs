@@ -6,8 +6,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Tries all orders of the operations that are not in `placed`, which has one bit for each operation. `hopeless`
-/// contains the situations that have been tried without success.
+/// Searches by backtracking for a valid order of the remaining operations. `placed` is a bit mask of the operations
+/// that are already ordered. `hopeless` caches the `(placed, value)` states that led nowhere.
 fn has_an_order<'a>(
     operations: &[&'a Operation],
     placed: u32,
@@ -68,8 +68,7 @@ fn any_history() -> impl Strategy<Value = Vec<Operation>> {
     })
 }
 
-/// A history that a correct store could have produced, because each operation takes effect at a moment between its
-/// invocation and return. One value may be replaced by a wrong one.
+/// Generates a linearizable history, and then sometimes overwrites one operation's value at random.
 fn likely_history() -> impl Strategy<Value = Vec<Operation>> {
     let falsified = prop::option::of((any::<prop::sample::Index>(), 0..5_usize));
     (any_history(), falsified).prop_map(|(mut operations, falsified)| {
@@ -90,8 +89,8 @@ fn likely_history() -> impl Strategy<Value = Vec<Operation>> {
     })
 }
 
-/// Checks that the verdict is the same as that of brute force. The operations of a violation must themselves be a
-/// violation, and none of their gets may be redundant.
+/// Checks that `check` and brute force agree. If `check` reports a counterexample, brute force must reject that too,
+/// and must accept it once any one of its gets is removed.
 fn agrees_with_brute_force(operations: &[Operation]) -> Result<(), TestCaseError> {
     match check(operations) {
         Outcome::Linearizable { .. } => prop_assert!(brute_force(operations)),

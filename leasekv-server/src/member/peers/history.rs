@@ -22,9 +22,9 @@ struct Start {
 /// A position in the history of a data directory: a run of the member's process, and how far its writes had progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moment {
-    /// The sequence number of the process's run: 1 after the first start, 2 after the second, and so on.
+    /// The number of times that the member's process had been started, so 1 during its first run.
     start: u64,
-    /// The random ID of that run of the process.
+    /// The random ID that was chosen when the process started.
     mark: u32,
     /// The write counter: it is reset at each process start, and increases as the member writes to its data directory.
     count: u64,
@@ -55,7 +55,7 @@ impl History {
         self.starts.push(Start { mark, count: 0 });
     }
 
-    /// Sets the counter that increases while the member writes to its directory. It begins at 0 with each start.
+    /// Updates the write counter of the running process. The counter begins at 0 with each process start.
     pub fn count(&mut self, count: u64) {
         if let Some(last) = self.starts.last_mut() {
             last.count = count;
@@ -72,8 +72,8 @@ impl History {
         })
     }
 
-    /// Whether this history has passed through the position `moment`. Also `true` if the position is so old that its
-    /// record was dropped, because it can then no longer be checked.
+    /// Whether `moment` lies in this history's past or present. A very old `moment` cannot be checked, because old
+    /// records are dropped; the result is then `true`.
     pub fn includes(&self, moment: &Moment) -> bool {
         if moment.start <= self.forgotten {
             return true;

@@ -23,35 +23,35 @@ const DISMANTLED_AT_ONCE: usize = 8;
 /// A cleared database is freed gradually. Each write frees this many of its expiry times.
 const ENDS_FORGOTTEN_AT_ONCE: usize = 256;
 
-/// The sample size for the average expiry time: this many of the earliest times, and this many of the latest. With no
-/// more keys than this, the average is exact.
+/// The average expiry time is estimated from the N earliest and the N latest expiry times. This is N. The estimate is
+/// exact for up to N expiring keys.
 const AVERAGED: usize = 50_000;
 
 #[derive(Debug)]
 pub(crate) struct Items {
-    /// The seed of the hashes. It prevents clients from choosing many keys with the same hash.
+    /// The seed for hashing keys. It keeps clients from crafting hash collisions.
     seed: u64,
     /// The replicated expiry clock after the last write. A key that has expired by this time is treated as missing,
     /// even if it is not removed yet.
     pub(super) clock: Clock,
-    /// All items, by the hashes of their keys. The unused lowest bits of the hashes are zero.
+    /// All items, indexed by key hash. A hash fills the top `HASH_BITS` bits of a `u64`, and the other bits are zero.
     trie: Trie<Item>,
     /// The total memory of the items, in bytes.
     bytes: usize,
-    /// The expiry times with the hashes of their keys. Keys with the same expiry time and the same hash share one
-    /// element.
+    /// The expiry index: a sorted set of `(expiry time, key hash)`. Two keys may share a pair if their hashes collide.
     ends: Ends,
-    /// The watched keys that have not changed.
+    /// The keys that clients `WATCH`. A key leaves this set when it changes.
     pub(super) watched: Watched,
     /// Items and expiry times that were cleared and are not freed yet.
     cleared: Vec<(Trie<Item>, Ends)>,
-    /// The key hashes of the collections changed by the current log entry, used to wake blocked clients. `None` stands
-    /// for all keys.
+    /// The collections that the current log entry has changed, as key hashes. Clients blocked on these keys must be
+    /// woken. A `None` means that every key may have changed.
     pub(super) changed: Vec<Option<u64>>,
-    /// The counter from which random numbers are derived. Each write resets it, so all members get the same numbers.
+    /// The state of the random number generator: a counter. Each write resets it, so that all members draw the same
+    /// numbers.
     pub(super) draws: AtomicU64,
-    /// The work that commands have spent examining elements. It is charged to the calling script's execution budget,
-    /// and measured in that budget's units.
+    /// A running total of the cost of examining elements, in script steps. When a script calls a command, the increase
+    /// is charged to the script's budget.
     pub(super) visits: AtomicUsize,
 }
 
@@ -115,7 +115,7 @@ impl Items {
         SipHasher13::new_with_keys(self.seed, 0).hash(key) >> unused << unused
     }
 
-    /// The position of a key, even if the key has expired and is not removed yet.
+    /// Looks up a key's position in the trie. Also finds a key that has expired but is still stored.
     pub(super) fn kept(&self, key: &[u8]) -> Place {
         self.trie.find(self.hash(key), key)
     }
@@ -182,7 +182,7 @@ impl Items {
         self.trie.insert(place, item);
     }
 
-    /// Changes the item at a position, and updates the data that depends on its size and expiry time.
+    /// Calls `change` on the item at `place`. Keeps watches, the memory total and the expiry index up to date.
     pub(super) fn change<R>(&mut self, place: &Place, change: impl FnOnce(&mut Item) -> R) -> R {
         self.watched.note_change(place.hash());
         self.change_unwatched(place, change)

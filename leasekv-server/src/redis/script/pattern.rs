@@ -5,7 +5,7 @@ use super::thrown::Thrown;
 
 /// The maximum number of captures in a pattern.
 const MAX_CAPTURES: usize = 32;
-/// The maximum depth of the search, which is limited by the stack.
+/// The maximum recursion depth of the matcher. It prevents a stack overflow.
 const MAX_DEPTH: usize = 200;
 
 const ESCAPE: u8 = b'%';
@@ -15,7 +15,7 @@ const ESCAPE: u8 = b'%';
 pub(super) enum Capture {
     /// The bytes between two positions.
     Part(usize, usize),
-    /// A position, which `()` captures.
+    /// A position in the text. In Lua, the empty capture `()` yields the current position.
     Place(usize),
     /// The beginning of a capture whose end was not found yet. Using this capture is an error.
     Open(usize),
@@ -160,7 +160,8 @@ impl Search<'_> {
         }
     }
 
-    /// The end of the single character or class that begins at `at`.
+    /// Skips one character class of the pattern, such as `x`, `%d` or `[a-z]`. Takes its offset, and returns the offset
+    /// after it.
     fn class_end(&self, at: usize) -> Result<usize, Thrown> {
         match self.pattern[at..] {
             [ESCAPE] => Err(malformed("malformed pattern (ends with '%')")),
@@ -259,7 +260,8 @@ impl Search<'_> {
         Ok(found)
     }
 
-    /// Finds the end of `%bxy`: a text that begins with `x`, ends with `y`, and has as many of both.
+    /// Matches Lua's balanced pattern `%bxy`, and returns the end of the match. For example, `%b()` matches all of
+    /// `(a(b)c)`.
     fn balanced(&self, place: usize, at: usize) -> Result<Option<usize>, Thrown> {
         let [begin, end, ..] = self.pattern[at..] else {
             return Err(malformed("unbalanced pattern"));

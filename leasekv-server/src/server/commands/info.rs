@@ -8,7 +8,7 @@ use crate::redis;
 use crate::server::Shared;
 use leasekv::consensus::RoleName;
 
-/// The field names of the databases.
+/// The label of each database's line in the output of `INFO`.
 const DATABASES: [&str; redis::database::DATABASES] = [
     "db0", "db1", "db2", "db3", "db4", "db5", "db6", "db7", "db8", "db9", "db10", "db11", "db12",
     "db13", "db14", "db15",

@@ -18,22 +18,22 @@ use leasekv::course::arguments::DIRECTORY_VARIABLE;
 use leasekv::course::state;
 use leasekv::id::Id;
 
-/// The module that runs inside the process, as the file `sitecustomize.py`.
+/// The source of `sitecustomize.py`, which Python loads into each replica's process to put it on virtual time.
 pub(super) const MODULE: &str = include_str!("sitecustomize.py");
-/// The environment variable with the module's settings.
+/// The environment variable that passes settings to `sitecustomize.py`.
 const VARIABLE: &str = "LEASEKV_VIRTUAL_TIME";
-/// The real time that a program may compute without waiting or looking at the clock.
+/// The real-time limit for a busy program: within this time, it must block or read the clock.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The real time from the start of a process to its first report. On an overloaded machine, Python can need many seconds to
-/// start.
+/// The real-time limit for a new process to send its first report to the simulator. On an overloaded machine, Python
+/// can take many seconds to start.
 const PATIENCE_AT_START: Duration = Duration::from_secs(30);
 /// A program that exceeds [`PATIENCE`] is asked which line it is executing. This is the timeout for its answer, in real
 /// time.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 /// The port that the program is given. No socket is bound to it.
 const PORT: u16 = 33_000;
-/// The largest number of datagrams or lines in one report. A program that sends or prints more before it waits is
-/// refused.
+/// The maximum number of datagrams that a program may send, or lines that it may print, without blocking in between.
+/// The simulator rejects a program that exceeds it.
 const MAX_PARTS: u32 = 1_000_000;
 
 /// A line that a replica has printed.
@@ -77,7 +77,7 @@ pub(super) struct Settings<'s> {
     pub start: Duration,
     /// The deviation of the clock's rate, in parts per billion.
     pub rate_ppb: i64,
-    /// The folder that contains the module.
+    /// The folder that contains `sitecustomize.py`. It is prepended to `PYTHONPATH`.
     pub module: &'s Path,
     /// The replica's directory, if it has one.
     pub directory: Option<PathBuf>,
@@ -92,7 +92,7 @@ pub(super) struct Settings<'s> {
 pub(super) struct Process {
     child: Child,
     stream: UnixStream,
-    /// Whether the process has already made a report.
+    /// Whether the simulator has received the first report from the process.
     has_begun: bool,
 }
 
@@ -181,8 +181,8 @@ impl Process {
         }
     }
 
-    /// Asks a process that computes for too long which line it is executing. Returns the reason why the program is
-    /// refused.
+    /// Handles a process that has been busy for too long: sends it SIGUSR1, so that it reports its current line.
+    /// Returns the error message for the user.
     fn ask_where(&mut self) -> String {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         let asked = pid.is_some_and(|pid| kill_process(pid, Signal::USR1).is_ok());

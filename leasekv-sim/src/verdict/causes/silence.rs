@@ -1,4 +1,4 @@
-//! Rules that explain failed runs by requests that are never answered.
+//! Diagnoses runs that failed because requests went unanswered.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::record::journal::Fate;
 use crate::record::observed::{SeenReplica, Unanswered};
 use leasekv::id::Id;
 
-/// The minimum number of unanswered requests for reporting that a replica has stopped answering.
+/// A replica must leave at least this many requests unanswered before it is reported as having stopped answering.
 const MANY_WAIT: usize = 3;
 /// A replica is reported as ignoring clients if it still talks to its peers this long after its last answer.
 const STILL: Duration = Duration::from_secs(1);
@@ -17,8 +17,8 @@ const STILL: Duration = Duration::from_secs(1);
 pub(super) fn misdirected(seen: &Seen<'_>) -> Option<Cause> {
     let first = seen.observed.misdirected.as_ref()?;
     let all = &seen.observed.replicas;
-    // A replica may use the types `ok`, `redirect` and `fail` internally. So a message to itself is reported only if it
-    // never answers a client.
+    // A replica may send itself `ok`, `redirect` or `fail` messages on purpose. So blame it only if it has never
+    // answered a client.
     let answers = all.iter().any(|it| it.id == first.by && it.answers > 0);
     if answers || !seen.failed() {
         return None;
@@ -75,7 +75,8 @@ fn no_put_since(
     id: Id,
     why: &str,
 ) -> Option<Cause> {
-    // Report this only if a request after the kill went unanswered. Otherwise the clients may just have sent no put.
+    // A lack of acknowledged puts proves nothing if the clients sent none. So require an unanswered request after the
+    // kill.
     let mut missing = seen.observed.unanswered.iter();
     let first = missing.find(|it| it.time >= since)?;
     let text = format!(

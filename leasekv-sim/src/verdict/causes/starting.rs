@@ -70,7 +70,7 @@ pub(super) fn no_hello(seen: &Seen<'_>) -> Option<Cause> {
         replica.hello.is_none() && replica.death.is_none() && !is_back(replica)
     };
     let silent: Vec<&SeenReplica> = seen.observed.replicas.iter().filter(silent).collect();
-    // If the run ended very early, the replicas may only have had too little time for their hello.
+    // Do not blame the replicas if the run ended before they had time to send `hello`.
     let asked = silent.iter().any(|replica| replica.too_early.is_some());
     if silent.is_empty() || !(asked || seen.lasted >= seen.config.start_wait) {
         return None;
@@ -150,8 +150,8 @@ fn is_back(replica: &SeenReplica) -> bool {
     !replica.started.is_zero()
 }
 
-/// Finds replicas that were sent a message before their `hello`. They count as dead, as in the course's simulator. If
-/// the message came right after the start, its sender is blamed instead.
+/// Finds replicas whose `hello` came too late: a message had already been sent to them. The course's simulator counts
+/// them as dead, and so does this one. If the replica started quickly and the sender was a peer, that peer is blamed.
 pub(super) fn late_hello(seen: &Seen<'_>) -> Option<Cause> {
     let late = seen.observed.replicas.iter().filter_map(|replica| {
         let (early, by) = replica.too_early?;
@@ -193,8 +193,7 @@ pub(super) fn late_hello(seen: &Seen<'_>) -> Option<Cause> {
     Some(Cause::new("late_hello", text).shown_by(evidence, count))
 }
 
-/// Returns the replicas that died although no planned event killed them, in the order of time. `which` selects among
-/// them.
+/// Returns the replicas that died unexpectedly and pass the filter `which`, earliest death first.
 fn dead<'a>(
     seen: &Seen<'a>,
     which: impl Fn(&SeenReplica) -> bool,
@@ -206,8 +205,8 @@ fn dead<'a>(
     dead
 }
 
-/// Returns the line of a replica's last output that explains its death. That is usually the last line, which names the
-/// exception. If a shell or `env` cannot find a script's interpreter, it is the first line, followed by some advice.
+/// Picks the line of stderr that best explains a replica's death. Usually the last line does, as it names the
+/// exception. But if a script's interpreter is missing, the error is in the first line, and the rest is advice.
 fn telling_line(death: &Death) -> String {
     let words = death.last_words.iter().map(|line| line.trim());
     let mut said = words.filter(|it| !it.is_empty());

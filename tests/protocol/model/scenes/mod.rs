@@ -1,5 +1,5 @@
-//! The initial states of the checks. Many of them are in the middle of a run, so that a search can reach events that
-//! take many steps. All scenes are created with steps of the model itself.
+//! Scenes: the states from which the model checker starts. Many are set in the middle of a run, so that the search can
+//! reach events that would otherwise lie too deep. Each scene is built from ordinary steps of the model.
 
 pub(crate) mod five;
 pub(crate) mod three;
@@ -57,8 +57,8 @@ impl State {
         self.step(&Action::Deliver(letters[0].clone()))
     }
 
-    /// Lets each follower ask all others for pre-votes, so that all replicas have received messages from each other.
-    /// The responses to these pre-votes are lost, so that no follower campaigns.
+    /// Makes sure that every replica has heard from every other. To do so, each follower broadcasts a pre-vote request.
+    /// The responses are dropped, so no election starts.
     pub(crate) fn introduce_all(mut self) -> State {
         for id in self.ids().skip(1) {
             self = self.wake_at_deadline(id.0);
