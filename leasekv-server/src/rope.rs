@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// The maximum number of elements in a leaf, and of children in a branch.
 const MAX_WIDTH: usize = 32;
 
-/// The memory for a typical element without its payload, in bytes.
+/// The typical memory overhead per element, in bytes. The payload is extra.
 pub const ELEMENT_BYTES: usize = 32;
 
 /// An element of a rope. Cloning it must be cheap.
@@ -42,14 +42,15 @@ enum Node<T: Element> {
     Branch(Vec<Tree<T>>),
 }
 
-/// The process-wide list of subtrees that wait to be freed. Creating a node frees some of them, so they cannot
-/// accumulate.
+/// Locks the global list of subtrees that were dropped but not freed yet. Each allocation of a node frees a few of
+/// them, which keeps the list from growing without bound.
 fn dropped() -> MutexGuard<'static, Vec<Box<dyn Send>>> {
     static DROPPED: Mutex<Vec<Box<dyn Send>>> = Mutex::new(Vec::new());
     DROPPED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Frees part of the dropped ropes: up to `branches` subtrees, of at most 1,024 elements each.
+/// Dropped ropes are freed a little at a time. This call frees up to `branches` of their subtrees, with at most 1,024
+/// elements each.
 pub fn free_some(branches: usize) {
     for _ in 0..branches {
         // Release the lock before dropping the children, because dropping them may add to the list.
@@ -131,7 +132,8 @@ impl<T: Element> Rope<T> {
         self.range(0..self.len())
     }
 
-    /// The number of elements for which `is_before` is `true`. They must come before all others.
+    /// Like `slice::partition_point`: the position of the first element for which `is_before` is `false`. The predicate
+    /// must be `false` for all later elements, too.
     pub fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
         self.last_before(is_before).map_or(0, |(at, _)| at + 1)
     }
@@ -360,14 +362,14 @@ fn join_if_narrow<T: Element>(children: &mut Vec<Tree<T>>, left: usize) {
 pub struct Iter<'a, T: Element> {
     rope: &'a Rope<T>,
     range: Range<usize>,
-    /// The rest of the leaf at the start of the range.
+    /// The remaining elements of the leaf that `next` is reading.
     front: &'a [T],
-    /// The rest of the leaf at the end of the range.
+    /// The remaining elements of the leaf that `next_back` is reading.
     back: &'a [T],
 }
 
 impl<'a, T: Element> Iter<'a, T> {
-    /// The same elements, from the last to the first if `is_reversed`.
+    /// Iterates backwards if `is_reversed`, and forwards otherwise.
     pub fn directed(mut self, is_reversed: bool) -> impl Iterator<Item = &'a T> {
         std::iter::from_fn(move || match is_reversed {
             true => self.next_back(),

@@ -16,9 +16,10 @@ use crate::consensus::Time;
 use crate::id::Id;
 use crate::replica::{Input, Options, Output, Replica, Restored};
 
-/// The maximum number of datagrams received before the replica acts, so that its timers work even under a flood of
-/// datagrams. It is more than a socket's buffer holds on Linux. So a process that was paused receives everything that
-/// has arrived in the meantime before it answers a client.
+/// The maximum number of datagrams read per iteration of the event loop. The limit keeps a flood from starving timers.
+///
+/// A Linux socket buffer holds fewer datagrams than this. So after a pause, the process reads its whole backlog before
+/// it answers a client.
 const MAX_RECEIVED_AT_ONCE: usize = 512;
 
 /// Runs a replica until the simulator has ended. `open` opens the replica's storage, and returns the state found there.
@@ -61,8 +62,8 @@ pub fn serve<M: Memory>(
             };
             debug!("<- {}", String::from_utf8_lossy(bytes));
             if let Some(input) = read(bytes, arguments) {
-                // Read the clock after the datagram has arrived. If the process was paused in between, an earlier
-                // reading could make an expired lease look valid.
+                // Read the clock after each datagram arrives. The process can be paused at any time, and a reading from
+                // before the pause could make an expired lease look valid.
                 replica.receive(clock.now(), input);
             }
         }
@@ -84,7 +85,7 @@ pub fn serve<M: Memory>(
             debug!("-> {}", String::from_utf8_lossy(&datagram));
             mailbox.send(&datagram, care, poll.registry());
         }
-        // Store after sending, so that other replicas can start their work first.
+        // Write to disk only after sending the messages, so that the other replicas can start their work sooner.
         memory.store(&mut replica);
         // Report the replica's state on stderr last, so that it delays nothing else.
         if let Some(teller) = &mut teller {

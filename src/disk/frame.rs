@@ -33,8 +33,8 @@ pub(super) const SECTOR_BYTES: usize = 512;
 const HEADER_BYTES: usize = 26;
 /// The number of bytes that a frame has besides its body.
 pub(super) const OVERHEAD_BYTES: usize = HEADER_BYTES + 1;
-/// The longest body, in bytes. It limits the memory that a damaged length field can request, and the data that one torn
-/// frame can lose.
+/// The maximum size of a frame's body, in bytes. It bounds the allocation if a length field is corrupt, and the data
+/// loss if a write is torn.
 pub(super) const MAX_BODY_BYTES: usize = 64 << 20;
 
 const BEGIN: u8 = b'F';
@@ -117,8 +117,8 @@ struct Header {
 }
 
 impl Header {
-    /// Decodes the header at the beginning of `rest`, which starts at `offset` in its file. Returns `None` if the
-    /// header is not intact.
+    /// Decodes the frame header at `offset` in a file. `rest` holds the file's bytes from that offset on. Returns
+    /// `None` if the header is not intact.
     fn read(rest: &[u8], owner: Owner, offset: usize) -> Option<Header> {
         let header = rest.get(..HEADER_BYTES)?;
         if header[0] != BEGIN || header[HEADER_BYTES - 1] != BODY_FOLLOWS {
@@ -139,7 +139,7 @@ impl Header {
 /// An intact frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Frame {
-    /// The frame's number.
+    /// The sequence number: one more than that of the previous frame.
     pub(super) number: u64,
     /// The position of the body in the file.
     pub(super) body: Range<usize>,
@@ -166,8 +166,8 @@ pub(super) struct Fault {
     pub(super) is_torn: bool,
 }
 
-/// The length of the frame at the beginning of `rest`, which starts at `offset` in its file. Returns `None` if no frame
-/// begins there.
+/// The length of the frame at `offset` in a file, or `None` if no frame begins there. `rest` holds the file's bytes
+/// from that offset on.
 pub(super) fn length(rest: &[u8], owner: Owner, offset: usize) -> Option<usize> {
     let header = Header::read(rest, owner, offset)?;
     (header.length <= MAX_BODY_BYTES).then_some(header.length + OVERHEAD_BYTES)
@@ -188,7 +188,7 @@ pub(super) fn read(
     read_first(&bytes[offset..], owner, offset, number)
 }
 
-/// Like [`read`], but for the frame at the beginning of `rest`, which starts at `offset` in its file.
+/// Like [`read`], but `rest` holds only the file's bytes from `offset` on.
 pub(super) fn read_first(
     rest: &[u8],
     owner: Owner,
@@ -266,7 +266,7 @@ fn no_header(rest: &[u8], offset: usize) -> Fault {
     let (found, is_torn) = if rest.len() < HEADER_BYTES {
         ("the file ends within the beginning of a frame", true)
     } else if is_blank(&rest[..HEADER_BYTES])
-        // A complete header ends with `R`. Only zeros from that position on mean that the write was interrupted.
+        // The header's last byte should be `R`. If that byte and all later ones are zero, the write was interrupted.
         || is_blank(&rest[HEADER_BYTES - 1..])
         || blank_sectors(its_sectors, offset) > 0
     {
@@ -281,8 +281,9 @@ fn no_header(rest: &[u8], offset: usize) -> Fault {
     }
 }
 
-/// Finds the first frame after `offset` that has a higher number than `number`. Returns its offset and its number. Such
-/// a frame was written only after everything before it had become durable.
+/// Searches past `offset` for a frame numbered higher than `number`. Returns the first match as (offset, number). A
+/// match proves that the bytes before it were synced, because a frame is only written once all earlier ones are
+/// durable.
 pub(super) fn later(
     bytes: &[u8],
     owner: Owner,
@@ -293,7 +294,8 @@ pub(super) fn later(
         .filter(|&at| bytes[at] == BEGIN)
         .find_map(|at| {
             let header = Header::read(&bytes[at..], owner, at)?;
-            // A larger frame number is implausible, because no more frames fit between `offset` and `at`.
+            // Each frame takes at least `OVERHEAD_BYTES`. That limits how far the numbering can have advanced since
+            // `offset`.
             let most = number + ((at - offset) / OVERHEAD_BYTES) as u64;
             let is_plausible = number < header.number && header.number <= most;
             is_plausible.then_some((at, header.number))
@@ -346,7 +348,8 @@ mod tests {
 
     #[test]
     fn every_changed_bit_is_seen_and_is_no_torn_tail() {
-        // Bodies that contain blank sectors and end with zeros, at various offsets within a sector.
+        // The second frame's body is all zeros, so it resembles unwritten sectors. The padding shifts that frame
+        // relative to the sector boundaries.
         for padding in (0..SECTOR_BYTES).step_by(37) {
             let padding = vec![1; padding];
             let good = file(&[&padding, &[0; 1_700]]);
@@ -397,8 +400,8 @@ mod tests {
                 let good = file(&[&vec![1; padding], body]);
                 let offset = padding + OVERHEAD_BYTES;
                 let ways = 1 << good.len().div_ceil(SECTOR_BYTES);
-                // Simulate all ways in which a crash can interrupt the write: for each length of the file, any of the
-                // frame's sectors may have reached the disk.
+                // Try every possible torn write. `length` is where the write stopped, and `way` is a bit mask of the
+                // sectors that reached the disk.
                 let torn = (offset..=good.len())
                     .flat_map(|length| (0..ways).map(move |way| (length, way)));
                 for (length, way) in torn {
@@ -440,7 +443,7 @@ mod tests {
         assert_eq!(later(&good, OWNER, 0, 3), Some((second, 4)));
         assert_eq!(later(&good, OWNER, second, 4), Some((third, 5)));
         assert_eq!(later(&good, OWNER, third, 5), None);
-        // The next frames have numbers that are too high to follow frame 1 so closely, so they are ignored.
+        // If the first frame were number 1, frames 4 and 5 could not come right after it. So they are ignored.
         assert_eq!(later(&good, OWNER, 0, 1), None);
     }
 }

@@ -9,8 +9,8 @@ pub(super) type Hashes = HashSet<u64, BuildHasherDefault<AsItIs>>;
 /// A map whose keys are already hashes.
 pub(super) type ByHash<T> = HashMap<u64, T, BuildHasherDefault<AsItIs>>;
 
-/// The hash of a string, combined with the ID of the client that it belongs to (0 if irrelevant). The probability that
-/// any two of a thousand strings have the same hash is below 10^-13.
+/// Hashes `text` together with the client ID `whose`; pass 0 if the client does not matter. Among a thousand strings,
+/// the probability of a collision is below 10^-13.
 ///
 /// The string is mixed in eight bytes at a time: the multiplication spreads each bit upwards, and the shift moves the
 /// upper half down.

@@ -13,10 +13,11 @@ use crate::consensus::fingerprint::Measure;
 use crate::consensus::{Consensus, Time};
 use crate::id::Id;
 
-/// The requests that wait for a leader or, at the leader, for a quorum or a lease.
+/// Client requests that cannot be served yet. A follower holds them until it knows a leader. A leader holds them until
+/// it has a quorum or a lease.
 #[derive(Clone, Debug)]
 pub(super) struct Waiting {
-    /// Requests that wait for a leader. At the leader, these are puts that must wait before they enter the log.
+    /// At the leader: puts that cannot be appended to the log yet. At other replicas: requests that wait for a leader.
     pub held: Queue<()>,
     /// Gets that wait at the leader.
     pub reads: Queue<ReadPoint>,
@@ -40,10 +41,10 @@ impl Waiting {
         self.held.len() + self.reads.len()
     }
 
-    /// Queues a request, or returns it as an error if there is no room. For a get at the leader, `point` says how far
-    /// the log must be applied first; otherwise it is `None`.
+    /// Queues a request, or hands it back if the queue is full. `point` is only given for a get at the leader, and says
+    /// how far the log must be applied before the get is answered.
     ///
-    /// The wait grows with the time without a leader, so that many clients are not redirected again and again.
+    /// The longer there has been no leader, the longer the request is held. This avoids a storm of redirects.
     pub(super) fn add(
         &mut self,
         now: Time,
@@ -94,9 +95,8 @@ impl Waiting {
         Some(self.reads.pop_ended(now)?.request)
     }
 
-    /// Chooses the replica to which a client is redirected while no leader is known. The choice rotates among the
-    /// peers that have recently been silent, because a leader may be among them. If there are none, it rotates among
-    /// all peers.
+    /// Picks a peer to redirect a client to while no leader is known. Goes round-robin through the peers that have been
+    /// silent lately, because one of them may lead without this replica knowing. If no peer is silent, uses all peers.
     pub(super) fn next_to_try(&mut self, consensus: &Consensus<Command>) -> Id {
         let peers = consensus.members().peers();
         let unheard = peers.iter().copied();
@@ -122,7 +122,7 @@ impl Waiting {
         } = self;
         held.fingerprint(measure, timing, hasher);
         reads.fingerprint(measure, timing, hasher);
-        // The time since there was a leader matters only if it affects how long requests are held.
+        // `led_at` only affects how long requests are held. If the options fix that duration, leave it out of the hash.
         if timing.client_hold < timing.client_hold_max {
             measure
                 .age(*led_at, 8 * timing.client_hold_max)

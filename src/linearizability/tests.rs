@@ -52,8 +52,8 @@ fn assert_linearizable(picture: &str) {
     assert_eq!(outcome, Outcome::Linearizable { keys: 1 });
 }
 
-/// Asserts that the history is a violation, that exactly the operations in these lines (from 1) prove it, and that
-/// this is its explanation.
+/// Asserts that the history in `picture` is not linearizable. The checker must blame exactly the operations on `lines`
+/// (counted from 1), and give `explanation` as the reason.
 #[track_caller]
 fn assert_violation(picture: &str, lines: &[u16], explanation: &str) {
     let operations = history(picture);
@@ -178,8 +178,8 @@ fn a_retried_put_explains_a_value_that_comes_back() {
 
 #[test]
 fn equal_values_are_used_in_the_order_that_works() {
-    // The first put of `a` must explain the first get, because only the second put of `a` lasts long enough to explain
-    // the last get.
+    // The last get can only have read from the long `put a`. So the checker must match the first get with the short
+    // `put a`.
     assert_linearizable(
         "
         put a   |-------|
@@ -277,7 +277,7 @@ fn concurrent_puts_are_seen_in_opposite_orders() {
 
 #[test]
 fn a_value_comes_back_too_often() {
-    // There are two puts of `a`, but the gets need `a` to be written three times.
+    // The gets see a, b, a, b, a. That takes three puts of `a`, but there are only two.
     assert_violation(
         "
         put a   |-----------------------------|
@@ -298,7 +298,8 @@ fn a_value_comes_back_too_often() {
 
 #[test]
 fn a_put_that_could_explain_a_get_is_never_left_out() {
-    // Without the put in line 3, lines 1, 2 and 4 would look like a stale read.
+    // The get in line 4 is valid: it reads the put in line 3. The checker must not omit that put and then report lines
+    // 1, 2 and 4 as a stale read.
     assert_violation(
         "
         put a   |-|

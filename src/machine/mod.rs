@@ -1,8 +1,8 @@
-//! A simulated machine in virtual time for one replica of any kind. The replica's code and its directory's format are
-//! real. The clocks and the disk are simulated, and tests can make them fail.
+//! A simulated computer that runs one replica in virtual time. The replica can be of any kind, and uses its real code
+//! and file formats. The clocks and the disk are simulated, and tests can make them fail.
 //!
-//! The bench's virtual-time driver and the tests of the server's members share this module. They provide the random
-//! numbers, the network and the clients.
+//! Both the simulator and the server's tests use this module. They provide the random numbers, the network and the
+//! clients.
 //!
 //! | file | contents |
 //! | --- | --- |

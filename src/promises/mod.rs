@@ -48,7 +48,8 @@ struct Before {
     led: Option<Term>,
     commit: Index,
     time: Duration,
-    /// The end of the replica's lease on the common clock, determined after the step; `None` without a lease.
+    /// The lease's expiry in simulation time, or `None` without a lease. This value is taken after the step, not
+    /// before.
     lease_end: Option<Duration>,
 }
 
@@ -57,8 +58,8 @@ struct Before {
 pub struct Promises {
     raft: Raft<Command>,
     answers: Answers,
-    /// The highest index that each replica has ever applied, across restarts. Up to this index, the replica owes no
-    /// client an answer to a put.
+    /// For each replica, the highest index that it has ever applied, even before a restart. The replica has no puts
+    /// left to answer up to that index.
     answered: Vec<Index>,
 }
 
@@ -97,8 +98,7 @@ impl Promises {
         self.raft.committed()
     }
 
-    /// The number of times that a replica has removed log entries which a snapshot covers, and the number of snapshots
-    /// that were installed.
+    /// Returns (log compactions, installed snapshots), counted over all replicas.
     pub fn snapshots(&self) -> (u64, u64) {
         self.raft.snapshots()
     }
@@ -111,8 +111,8 @@ impl Promises {
     pub fn check(&mut self, step: &Step<'_>) -> Checked {
         let view = &step.view;
         let (id, consensus) = (view.id(), view.consensus());
-        // A step may handle several inputs, and a replica may answer a get before its term ends in the same step. So
-        // `check_get` needs the state before the step, too.
+        // Within one step, a leader may answer a get and then step down. So `check_get` also needs the state from
+        // before the step.
         let (led, commit) = self.raft.last_seen(id);
         let before = Before {
             led,
@@ -149,7 +149,7 @@ impl Promises {
         Ok(())
     }
 
-    /// Processes the newly committed entries, which follow index `before`. Replica `id` was the first to commit them.
+    /// Records the entries after index `before`, which replica `id` has just committed ahead of all other replicas.
     fn follow_commits(&mut self, id: Id, before: Index) -> Checked {
         for index in (before.next().0..=self.committed().0).map(Index) {
             let entry = self.raft.committed_entry(index);
@@ -162,8 +162,8 @@ impl Promises {
         Ok(())
     }
 
-    /// Checks an answer to a get: only leaders may answer, and not under a lease once a later term has committed
-    /// anything.
+    /// Checks that a replica was allowed to answer a get. It must have been the leader. If it relied on a lease, no
+    /// later term may have committed an entry yet.
     fn check_get(&self, view: &View<'_>, mid: &str, before: Before) -> Checked {
         let id = view.id();
         if view.role() != RoleName::Leader && before.led.is_none() {
@@ -177,8 +177,8 @@ impl Promises {
             return broken("lease", what);
         }
         let term = before.led.unwrap_or(view.term());
-        // A get is answered under a lease, or after a new entry was committed. So if this step committed nothing, there
-        // was a lease.
+        // A leader answers a get either under its lease, or when a new commit confirms its leadership. If this step
+        // committed nothing, the leader must have relied on its lease.
         let is_leased = view.lease_left().is_some() || view.commit() == before.commit;
         match is_leased && term < self.raft.committing_term() {
             true => broken(
@@ -197,8 +197,8 @@ impl Promises {
         self.raft.synced(id, write);
     }
 
-    /// Records that a snapshot which a replica made of its own log is durable, even if this has not been reported to
-    /// the replica yet.
+    /// Records that replica `id` has synced a snapshot of its own log to disk. The replica may not know yet that the
+    /// sync has finished.
     pub fn snapshot_synced(&mut self, id: Id, snapshot: &Snapshot) {
         self.raft.snapshot_synced(id, snapshot);
     }
@@ -223,8 +223,8 @@ impl Promises {
         self.answers.forget(id);
     }
 
-    /// Hashes the history for the model checker: everything that can still lead to a violation and does not follow
-    /// from the replicas' state.
+    /// Hashes what the checks remember, for the model checker. Omits facts that can no longer lead to a violation, and
+    /// facts that follow from the replicas' state.
     pub fn fingerprint(&self, hasher: &mut impl Hasher) {
         self.raft.fingerprint(hasher);
         self.answers.fingerprint(hasher);

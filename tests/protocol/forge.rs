@@ -31,8 +31,8 @@ pub(crate) fn give_log<M: Subject>(
         };
         let payload = match previous.term < term {
             true => Payload::Noop,
-            // A put's entry names the replica that answers its client. Derive that replica from the term alone, so that
-            // the forged entry is identical in all logs.
+            // Each put entry says which replica must answer the client. The forged entry must be identical in all logs,
+            // so this choice depends only on the term.
             false => {
                 let named = members[(term.0 % members.len() as u64) as usize];
                 Payload::Command(M::command(&format!("x{at}"), at, named))
@@ -55,7 +55,8 @@ pub(crate) fn give_log<M: Subject>(
         previous = at;
     }
     story.cluster.lose_all();
-    // Advance the clock, so that the forged appends no longer make the replica refuse pre-votes.
+    // A replica refuses pre-votes if it has just heard from a leader. Advance its clock, so that the forged appends are
+    // no longer recent.
     story.cluster.node(id).clock.start += Duration::from_millis(2_200);
 }
 
@@ -167,7 +168,7 @@ pub(crate) fn forged<M: Subject>(story: &Story<M>, command: &Command) -> Result<
     Ok(M::letter(message, note))
 }
 
-/// The arguments of a `forge` command.
+/// The arguments of a test script's `forge` command, which injects a made-up message.
 struct Forger<'a> {
     command: &'a Command,
     sender: Id,

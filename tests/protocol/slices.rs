@@ -1,4 +1,5 @@
-//! If a long log is committed all at once, it is applied in several steps, and no client can read a state in between.
+//! Tests that a replica applies a large backlog of committed entries in several steps. Clients must not see the
+//! intermediate states.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::machine::{Machine, ask};
 use crate::pinned;
 
 const PUTS: u64 = 3_000;
-/// An upper bound for the number of entries that a replica applies in one step: half of the log in this test.
+/// The most entries that the replica may apply in one step: half of `PUTS`.
 const MOST_IN_A_STEP: u64 = 1_500;
 
 fn request(number: u64, operation: Operation) -> Request {
@@ -32,7 +33,7 @@ struct Alone {
 }
 
 impl Alone {
-    /// Calls the replica until it has no more writes, and returns its answers.
+    /// Runs the replica and completes its disk writes until none are left. Returns the replica's answers to clients.
     fn call(&mut self) -> Vec<Answer> {
         let mut answers = Machine::advance(&mut self.replica, self.now).answers;
         while let Some(write) = Machine::writes(&mut self.replica) {

@@ -36,8 +36,8 @@ pub(crate) trait Language: Send {
     /// Appends a request that reads a key.
     fn get(&mut self, key: &[u8], to: &mut Vec<u8>);
 
-    /// Parses the next response in the received bytes. Returns the number of parsed bytes, and the response if it is
-    /// complete. Bytes that the protocol requires as an answer are appended to `output`.
+    /// Parses the next response in `input`. Returns the number of bytes consumed, and the response if it is complete.
+    /// If the server expects an acknowledgement, as for an HTTP/2 PING, appends it to `output`.
     fn answer(&mut self, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>);
 }
 

@@ -36,12 +36,14 @@ impl Table {
         self.row(what, figures, String::new(), String::new());
     }
 
-    /// Adds a row of results. The target is a minimum ratio of leasekv's result to that of each system in `wanted`.
+    /// Adds a row of results. For each `(system, factor)` in `wanted`, leasekv's result should be at least `factor`
+    /// times that system's result.
     pub(crate) fn at_least(&mut self, what: &str, figures: &[(Kind, f64)], wanted: &[(Kind, f64)]) {
         self.compared(what, figures, wanted, "at least");
     }
 
-    /// Adds a row of results. The target is a maximum ratio of leasekv's result to that of each system in `wanted`.
+    /// Adds a row of results. For each `(system, factor)` in `wanted`, leasekv's result should be at most `factor`
+    /// times that system's result.
     pub(crate) fn at_most(&mut self, what: &str, figures: &[(Kind, f64)], wanted: &[(Kind, f64)]) {
         self.compared(what, figures, wanted, "at most");
     }
@@ -59,12 +61,12 @@ impl Table {
         self.row(what, figures, shares.join(", "), wanted);
     }
 
-    /// Adds a row of results. The target is a minimum for leasekv's result.
+    /// Adds a row of results. leasekv's result should be at least `wanted`.
     pub(crate) fn above(&mut self, what: &str, figures: &[(Kind, f64)], wanted: f64) {
         self.row(what, figures, String::new(), format!("at least {wanted}"));
     }
 
-    /// Adds a row of results. The target is a maximum for leasekv's result.
+    /// Adds a row of results. leasekv's result should be at most `wanted`.
     pub(crate) fn below(&mut self, what: &str, figures: &[(Kind, f64)], wanted: f64) {
         self.row(what, figures, String::new(), format!("at most {wanted}"));
     }
@@ -81,7 +83,7 @@ fn figure(figures: &[(Kind, f64)], wanted: Kind) -> Option<f64> {
     found.map(|(_, figure)| *figure)
 }
 
-/// Formats a number with three digits, or more if its integer part has more.
+/// Formats a number with fewer decimals the larger it is: 1.23, 12.3, 123, 1234.
 fn rounded(figure: f64) -> String {
     match figure {
         100.0.. => format!("{figure:.0}"),

@@ -35,8 +35,8 @@ impl Member {
                     "member {old} runs an older release, or with --hold-version: upgrade it first"
                 )));
             }
-            // Force the upgrade of the log format. A failed member never reports which format it supports, so waiting
-            // for it would make it impossible to replace.
+            // Upgrade the log format without waiting for every member to confirm that it supports the new one. A failed
+            // member would never confirm, and so could never be replaced.
             self.required_version = CONFIGURED_VERSION;
             return waiting("the cluster switches to the present data format");
         };
@@ -53,7 +53,8 @@ impl Member {
                 waiting("a majority has to store the last change")
             }
             Err(unreached) => {
-                // Force a new entry to find out which followers are alive: they do not respond to heartbeats.
+                // The leader needs to know which followers are alive. Followers do not acknowledge heartbeats, so send
+                // them a new entry.
                 self.requests.gathered.needs_entry = true;
                 Err(unreached)
             }
@@ -88,15 +89,16 @@ impl Member {
         }
     }
 
-    /// Logs the first configuration as soon as the log format supports configurations. Afterwards, adapts the lease
-    /// duration to the commit latency.
+    /// Appends the cluster's initial configuration to the log, once the log format supports that. Later calls adapt the
+    /// lease duration to the commit latency.
     pub(super) fn tend_configuration(&mut self) {
         if self.version() < CONFIGURED_VERSION || !self.may_configure() {
             return;
         }
         let (present, longest) = (self.consensus.lease(), self.options.consensus.timing.lease);
         let lease = match self.consensus.members().votes_alone() {
-            // No other member can take over, so a short lease would only cost syncs.
+            // This is the only voter, so there is no failover to speed up. A short lease would only need more renewals,
+            // which cost disk syncs.
             true => longest,
             false => self
                 .pace
@@ -112,8 +114,8 @@ impl Member {
         }
     }
 
-    /// Records the addresses that members have announced. The leader writes a changed address to the configuration once
-    /// the address is known to work.
+    /// Records the address that each peer has announced. If a peer has moved and its new address works, the leader also
+    /// updates the cluster's configuration.
     pub(super) fn follow_addresses(&mut self, peers: &Peers) {
         for (id, address, works) in peers.announced() {
             self.addresses

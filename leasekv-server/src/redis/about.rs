@@ -107,8 +107,8 @@ fn counted_keys(spec: &Spec, reply: &mut Reply) {
             ),
             reply,
         ),
-        // The keys are the first half of the words after STREAMS. The search for STREAMS starts at its position in the
-        // shortest request, which ends with `STREAMS key id`.
+        // In `STREAMS key1 key2 id1 id2`, the keys are the first half of the arguments. The shortest request ends with
+        // `STREAMS key id`, so clients can start looking for STREAMS at position `arity - 3`.
         None => search(
             flags,
             ("keyword", spec.arity.abs() - 3),

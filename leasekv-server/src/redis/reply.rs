@@ -20,9 +20,9 @@ pub enum Protocol {
 #[derive(Debug)]
 pub struct Reply<'a> {
     protocol: Protocol,
-    /// Whether the reply is [stored](Self::stored).
+    /// Whether the reply is being saved for later replay instead of sent; see [`stored`](Self::stored).
     is_stored: bool,
-    /// The sum that [`weight`](Self::weight) returns.
+    /// The approximate size of the strings and scores written so far; see [`weight`](Self::weight).
     weight: usize,
     to: &'a mut Vec<u8>,
 }
@@ -38,8 +38,8 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Creates an encoder for a reply that is saved and replayed later, in either protocol version (see
-    /// [`again`](Self::again)). It writes RESP3, with extra type letters for structures that differ in RESP2.
+    /// Creates an encoder that saves a reply, so that [`again`](Self::again) can replay it later as RESP2 or RESP3. The
+    /// saved form is RESP3 plus a few private type bytes, such as `N` for RESP2's null array.
     pub(super) fn stored(to: &'a mut Vec<u8>) -> Reply<'a> {
         Reply {
             protocol: Protocol::Resp3,
@@ -137,7 +137,7 @@ impl<'a> Reply<'a> {
         self.to.extend_from_slice(text);
     }
 
-    /// Writes null in place of an array.
+    /// Writes a null array: `*-1` in RESP2, and the ordinary null in RESP3.
     pub fn null_array(&mut self) {
         let text: &[u8] = match self.protocol {
             _ if self.is_stored => b"N\r\n",
@@ -187,7 +187,8 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Begins a map of `len` [named](Self::named) replies. In RESP2 it is an array of arrays.
+    /// Begins a map with `len` entries, as in the reply to XREAD. Start each entry with [`named`](Self::named). In
+    /// RESP2 the map is an array of `[name, value]` arrays.
     pub(super) fn all_named(&mut self, len: usize) {
         match self.protocol {
             _ if self.is_stored => self.header(b'M', len),
@@ -196,7 +197,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Writes the name of the reply that the caller writes next.
+    /// Writes the key of a map entry, such as a stream's name in the reply to XREAD. The caller writes the value next.
     pub(super) fn named(&mut self, name: &[u8]) {
         self.begin_named();
         self.bulk(name);
@@ -230,7 +231,7 @@ impl<'a> Reply<'a> {
         self.verbatim_as(b"txt", text.as_bytes());
     }
 
-    /// Writes a text with its format, which has three letters. In RESP2 it is a bulk string.
+    /// Writes a verbatim string. `format` is a three-letter code such as `txt`. RESP2 gets a plain bulk string.
     pub(super) fn verbatim_as(&mut self, format: &[u8], text: &[u8]) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text),
@@ -249,9 +250,10 @@ impl<'a> Reply<'a> {
         self.to.len()
     }
 
-    /// The approximate size of the strings and scores written so far. Size limits use this instead of the encoded
-    /// length, which depends on the client's protocol version. Followers do not know that version, but must reach the
-    /// same result.
+    /// The approximate size of the strings and scores written so far, for checking size limits.
+    ///
+    /// All members must agree on whether a reply is too large. They cannot use its encoded length for that, because
+    /// followers do not know the client's protocol version.
     pub(super) fn weight(&self) -> usize {
         self.weight
     }

@@ -7,7 +7,7 @@ use super::stream::{Output, Stream};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
-/// The number of low bits of a connection's number that contain its index.
+/// The width of a slot index. The index is stored in the low bits of `Connection::number`.
 const INDEX_BITS: u32 = 20;
 
 /// The capacity that the output buffer of an idle connection keeps. It is small, because thousands of connections may
@@ -17,7 +17,7 @@ const KEPT_BYTES: usize = 4 << 10;
 /// A connection that the other side has opened.
 #[derive(Debug)]
 pub struct Connection {
-    /// A number that this process uses for no other connection. Its low bits are the index in [`Connections`].
+    /// The connection's ID, which this process never reuses. Its low bits are the slot index in [`Connections`].
     pub number: u64,
     /// The address of the other side.
     pub from: SocketAddr,
@@ -39,10 +39,10 @@ pub struct Connection {
     pub is_ready: bool,
     /// Whether the connection is in the event loop's list of connections that may have to be written to or closed.
     pub is_dirty: bool,
-    /// Whether reading is suspended, because too many requests or replies are pending.
+    /// Whether the server has paused reading from this connection, because too many requests or replies are pending.
     pub is_stopped: bool,
-    /// The time since which the connection has had pending output but made no progress in either direction. `None` if
-    /// everything is sent.
+    /// The start of the current stall: output is waiting, and no bytes have moved in either direction since this time.
+    /// `None` if no output is waiting.
     pub stuck_since: Option<Time>,
     /// The memory that the connection used when it was last measured.
     pub counted: Held,
@@ -51,9 +51,10 @@ pub struct Connection {
 /// The memory that the buffers of a client's connection use, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Held {
-    /// Unprocessed input, plus the memory counted by [`Client::queued_bytes`].
+    /// The memory for unprocessed input, a transaction's queued commands, subscriptions and the like; see
+    /// [`Client::queued_bytes`].
     pub requests: usize,
-    /// Replies that were not sent yet, replies that are expected, and the queue of requests without a reply.
+    /// The memory for unsent replies and for tracking unanswered requests, plus an estimate for their future replies.
     pub replies: usize,
 }
 
@@ -100,8 +101,7 @@ impl Connection {
         self.output.is_empty() && self.client().is_none_or(Client::is_answered)
     }
 
-    /// The memory that the connection uses now. It is 0 for all but clients, because the memory limits apply
-    /// only to them.
+    /// The connection's current memory use. Memory limits apply only to Redis clients, so other connections report 0.
     fn held(&mut self) -> Held {
         match &self.remote {
             Remote::Client(client) => Held {
@@ -113,8 +113,8 @@ impl Connection {
         }
     }
 
-    /// Adds the replies to refused requests to the output, if all other replies are sent. Returns whether there are
-    /// bytes to send.
+    /// Writes an error reply for each refused request, but only after all other replies have been sent. Returns whether
+    /// there is output to send.
     pub fn write_refusals(&mut self) -> bool {
         if let Remote::Client(client) = &mut self.remote {
             client.write_refusals(&mut self.output);
@@ -182,7 +182,7 @@ impl Connections {
         self.slots.len() - self.free.len()
     }
 
-    /// Returns the index that belongs to a connection's number.
+    /// Extracts the slot index from a `Connection::number`.
     pub fn index_of(number: u64) -> usize {
         (number & (Self::MAX as u64 - 1)) as usize
     }
@@ -219,20 +219,20 @@ impl Connections {
         self.slots[index] = Some(connection);
     }
 
-    /// Frees the index of a connection that was taken out, after it was closed.
+    /// Frees the slot of a closed connection. Call this after `take`, instead of `put_back`.
     pub fn remove(&mut self, connection: &Connection) {
         self.held.requests -= connection.counted.requests;
         self.held.replies -= connection.counted.replies;
         self.free.push(Self::index_of(connection.number));
     }
 
-    /// Returns mutable access to all connections except those that are taken out.
+    /// Iterates mutably over the open connections. Skips any that a caller has borrowed with `take`.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
         let slots = self.slots.iter_mut().flatten();
         slots.map(|connection| &mut **connection)
     }
 
-    /// All connections except those that are taken out.
+    /// Iterates over the open connections. Skips any that a caller has borrowed with `take`.
     pub fn iter(&self) -> impl Iterator<Item = &Connection> {
         self.slots.iter().flatten().map(|connection| &**connection)
     }

@@ -10,7 +10,7 @@ pub mod answering;
 pub mod asking;
 pub mod recovery;
 
-/// The name of the internal command.
+/// The internal Redis command that asks a server to list or change the cluster's members.
 const COMMAND: &str = "LEASEKV.MEMBER";
 /// The prefix of errors after which the request should be retried.
 const TRY_AGAIN: &str = "TRYAGAIN ";

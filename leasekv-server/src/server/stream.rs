@@ -38,8 +38,8 @@ impl Stream {
         }
     }
 
-    /// Whether there may be more to read after a read of `filled` bytes into a buffer of `buffer` bytes. Without TLS, a
-    /// partly filled buffer means that the socket is empty.
+    /// Whether another read may return more data. The last read returned `filled` bytes and had room for `buffer`. A
+    /// short read proves that the socket is drained, but only without TLS.
     pub fn may_have_more(&self, filled: usize, buffer: usize) -> bool {
         filled == buffer || !matches!(self, Stream::Plain(_))
     }
@@ -156,8 +156,8 @@ impl Output {
         }
     }
 
-    /// Removes the sent bytes from the buffer if they are more than half of it. Because this happens so rarely, each
-    /// byte is moved at most once on average.
+    /// Discards the sent bytes once they fill more than half of the buffer. Waiting that long keeps the copying cheap:
+    /// on average, each byte is moved at most once.
     fn drop_sent(&mut self) {
         if self.sent > self.bytes.len() / 2 {
             self.bytes.drain(..self.sent);

@@ -32,7 +32,7 @@ fn push_during(
 ) -> HashSet<String> {
     const CLIENTS: usize = 8;
     let (is_over, count) = (AtomicBool::new(false), AtomicUsize::new(0));
-    // The clients only get the addresses, because `faults` needs exclusive access to the cluster.
+    // `faults` borrows the cluster mutably, so the client threads use a copy of its addresses.
     let addresses = cluster.addresses();
     std::thread::scope(|scope| {
         let push = |client: usize| {
@@ -186,7 +186,8 @@ fn the_keys_of_a_stopped_server_make_another_one() {
 fn a_full_disk_ends_the_server_and_loses_nothing() {
     let mut cluster = Cluster::start(1, &[]);
     cluster.terminate(0);
-    // Limits each file to 1000 blocks. The signal for a longer write is ignored, so the write returns an error.
+    // Simulate a full disk with a file size limit of 1000 blocks. Ignore SIGXFSZ, so that a write beyond the limit
+    // fails instead of killing the server.
     cluster.set_shell("trap '' XFSZ; ulimit -f 1000; ");
     cluster.restart(0);
     let mut client = cluster.leaders_client();

@@ -14,7 +14,7 @@ const RELEASE: &str = "3f83848";
 /// The log line that announces an upgrade of the log format, after which the previous release cannot read the data.
 const SWITCHED: &str = "the log's contents have version 3";
 
-/// Returns the path of the release's program. Builds it from the repository's history if that was not done before.
+/// Returns the path of the previous release's server binary. Builds it from the Git history if it is missing.
 fn release() -> PathBuf {
     let repository = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
     let directory = repository.join("target").join(format!("release-{RELEASE}"));
@@ -46,7 +46,7 @@ fn release() -> PathBuf {
     program
 }
 
-/// Selects the program for servers that are started from now on: the release or the present one.
+/// Selects the binary for servers started from now on: the previous release if `is_release`, else the current build.
 fn use_release(cluster: &mut Cluster, is_release: bool) {
     let program = release();
     let program = program.to_str().expect("a plain name");
@@ -54,7 +54,7 @@ fn use_release(cluster: &mut Cluster, is_release: bool) {
     cluster.set_shell(if is_release { &instead } else { "" });
 }
 
-/// Creates a cluster of three members that have only ever run the release.
+/// Creates a cluster of three members that run the previous release, starting from empty directories.
 fn old_cluster() -> Cluster {
     let mut cluster = Cluster::start(3, &[]);
     for place in 0..3 {
@@ -67,7 +67,8 @@ fn old_cluster() -> Cluster {
     cluster
 }
 
-/// Stops a member and restarts it with the selected program. Waits until the member has caught up with the leader.
+/// Restarts a member on the previous release if `is_release`, else on the current build. Waits until the member has
+/// caught up with the leader.
 fn replace(cluster: &mut Cluster, place: usize, is_release: bool) {
     assert!(cluster.terminate(place).success());
     use_release(cluster, is_release);
@@ -106,7 +107,8 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
             // Two members are upgraded, and then downgraded again.
             for (place, is_release) in [(0, false), (1, false), (1, true), (0, true)] {
                 replace(&mut cluster, place, is_release);
-                // The release does not know this command, so no member may run it yet.
+                // Some members still run the previous release, which lacks INCRBYFLOAT. So even an upgraded leader must
+                // refuse the command.
                 let reply = cluster.leaders_client().ask(&["INCRBYFLOAT", "sum", "0.5"]);
                 assert!(matches!(reply, Value::Error(_)), "{reply:?}");
             }
@@ -138,8 +140,7 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
         "lost: {lost:?}"
     );
 
-    // After the switch to a later version of the log format, a downgrade is impossible. The release's program must
-    // report this.
+    // The log format has been upgraded, so the previous release must refuse to start, and say why.
     assert!(cluster.terminate(0).success());
     use_release(&mut cluster, true);
     cluster.spawn(0, &[]);

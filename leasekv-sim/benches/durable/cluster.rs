@@ -25,7 +25,7 @@ const TICK: Duration = Duration::from_micros(100);
 pub(crate) struct Cluster {
     members: Vec<Member>,
     post: VecDeque<(Id, Id, Letter)>,
-    /// The channel that receives the index of a replica whenever its disk has made progress.
+    /// Wake-ups from the disk writer threads. Each carries the index of the replica whose disk has made progress.
     woken: Receiver<usize>,
     now: Time,
     asked: u64,

@@ -11,11 +11,11 @@ use super::seeds::Seeds;
 
 /// The largest number of runs of each test.
 const MAX_RUNS: u64 = 100_000;
-/// The largest number of runs at the same time. It is limited because the watchdog's list of
-/// replicas has a limit.
+/// The maximum number of parallel runs. The watchdog process, which kills leftover replicas, can track only a limited
+/// number of replicas.
 const MAX_JOBS: u64 = 32;
 
-/// The arguments of each kind of command.
+/// The usage lines in `--help`, without the program's name.
 const USAGES: [&str; 5] = [
     "[OPTIONS] TEST",
     "--from TRACE --report FILE",

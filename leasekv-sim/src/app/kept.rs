@@ -14,14 +14,14 @@ use crate::trace::{Trace, file};
 use crate::verdict::report::Report;
 use crate::verdict::samples::Sweep;
 
-/// The largest number of kinds of failures that are kept separately. All others are counted as one more kind.
+/// Failed runs are grouped by kind of failure. Beyond this many groups, new kinds are counted as "something else".
 const MAX_KINDS: usize = 100;
 
-/// The kinds of failures, and the directory with their traces.
+/// Groups failed runs by kind of failure, and saves the trace of each group's worst run in a directory.
 #[derive(Debug)]
 pub struct Kept {
     directory: PathBuf,
-    /// The kinds of failures, each with the metrics `failures` and `total_msgs` of its worst run.
+    /// One entry per kind of failure. The array is the score of the worst run: `[failures, total_msgs]`.
     kinds: Vec<(Kind, [f64; 2])>,
 }
 
@@ -34,8 +34,8 @@ impl Kept {
         }
     }
 
-    /// Counts a failed run, and keeps its trace if it is the worst of its kind. Runs are ranked by failed requests,
-    /// then by messages. `said` is the reason for the failure.
+    /// Records a failed run; `said` is its error message. Saves the trace if this is the worst run so far with this
+    /// kind of failure. The worst run has the most failed requests or, in a tie, the most messages.
     pub fn take(&mut self, report: &Report, said: &str, trace: &Trace, written: &mut Written) {
         let mut what = kinds::without_particulars(said);
         let mut common = report.why().map_or_else(|| what.clone(), kinds::common);
@@ -85,7 +85,7 @@ impl Kept {
         }
     }
 
-    /// Whether the run with this seed is the worst of its kind.
+    /// Whether the run with this config and seed is the worst among the runs that failed in the same way.
     pub fn is_worst(&self, config: &str, seed: u64) -> bool {
         let mut kinds = self.kinds.iter();
         kinds.any(|(kind, _)| kind.config == config && kind.worst_seed == seed)

@@ -103,7 +103,7 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     }
     let tasks = match (&options.seeds, options.runs) {
         (Some(seeds), _) if is_embedded || seeds.count() == 1 => {
-            // With embedded replicas, one task stands for the runs with all seeds.
+            // Embedded (in-process) replicas need no task per seed: a single task runs all seeds.
             let first = seeds.iter().next();
             tasks
                 .iter_mut()
@@ -142,8 +142,7 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     })
 }
 
-/// Prepares the result files and the baseline for `--merge`, which reads the results of earlier runs and makes no new
-/// ones.
+/// Prepares for `--merge`, which only combines earlier results: checks the output files and reads the baseline.
 ///
 /// # Errors
 ///
@@ -210,8 +209,8 @@ fn refuse_disks(config: &Config) -> Result<(), String> {
     }
 }
 
-/// Determines the kind of the replicas. Options for this project's replica are checked here, because otherwise each
-/// process would report the same error.
+/// Decides which replica program to run, and how. If it is leasekv, also validates its options, so that a mistake is
+/// reported once instead of by every replica process.
 fn replicas(options: &Options) -> Result<Replicas, String> {
     let read = || parse_options(std::env::var_os(OPTIONS_VARIABLE));
     let program = match program::chosen(options.replica.as_deref()) {

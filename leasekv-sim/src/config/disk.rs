@@ -8,7 +8,7 @@ use leasekv::machine::disk::DiskFaults;
 /// The key in the config file that this module reads.
 pub(super) const KEY: &str = "disk";
 
-/// The faults of a simulated disk unless the config sets others.
+/// The default fault rates of a simulated disk. A config can override them.
 pub const USUAL_DISK: DiskFaults = DiskFaults {
     slow: 0.02,
     stuck: 0.0,

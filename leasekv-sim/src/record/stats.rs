@@ -9,7 +9,7 @@ use std::time::Duration;
 const MAX_TYPES: usize = 50;
 /// The longest name of a message type that is kept, in characters.
 const MAX_TYPE_CHARACTERS: usize = 40;
-/// The name under which all other message types are counted.
+/// The catch-all name for message types that exceed `MAX_TYPES` or `MAX_TYPE_CHARACTERS`.
 const OTHER_TYPES: &str = "(other)";
 
 /// Counts and latencies of a run so far.
@@ -19,25 +19,25 @@ pub struct Counters {
     pub total_msgs: u64,
     /// The number of messages between replicas that the network lost.
     pub lost: u64,
-    /// The number of messages between replicas that a partition or a cut blocked.
+    /// The number of messages between replicas that were blocked by a partition or a cut link.
     pub cut: u64,
     /// The number of messages between replicas by their `type`.
     pub messages_by_type: BTreeMap<String, u64>,
     /// The number of requests and answers that were lost between clients and replicas.
     pub client_lost: u64,
-    /// A histogram of burst sizes. A burst is the requests made in one round of the simulator's main loop; empty rounds
-    /// are not counted.
+    /// A histogram of requests per round of the simulator's main loop: `3 => 10` means that 10 rounds made 3 requests
+    /// each. Rounds without requests are not counted.
     pub bursts: BTreeMap<u32, u64>,
-    /// Like `bursts`, but a burst's size includes events (such as faults) as well as requests.
+    /// Like `bursts`, but counts each round's events (such as faults) as well as its requests.
     pub bursts_with_events: BTreeMap<u32, u64>,
-    /// The number of gets among the requests that were drawn at random before the run.
+    /// The number of gets in the random workload, as planned before the run.
     pub generated_get: u64,
-    /// The number of puts among the requests that were drawn at random before the run.
+    /// The number of puts in the random workload, as planned before the run.
     pub generated_put: u64,
-    /// The number of gets that became puts because the client had no key yet. `generated_get` and `generated_put` do
-    /// not take this into account.
+    /// The number of planned gets that were sent as puts, because the client had no key to read yet. They still count
+    /// in `generated_get`, not in `generated_put`.
     pub failed_to_generate_get: u64,
-    /// The number of duplicate answers: those to a request message that already had an `ok`.
+    /// The number of duplicate answers. An answer is a duplicate if the same message was already answered with `ok`.
     pub duplicates: u64,
     /// The number of `redirect` answers.
     pub redirects: u64,
@@ -49,8 +49,8 @@ pub struct Counters {
     pub incorrect: u64,
     /// The number of requests that were answered with `ok`.
     pub completed: u64,
-    /// The time from each request message to its first answer, in the order of the answers. A retry counts as a new
-    /// message.
+    /// The latency of each attempt, from sending to the first answer. A retry is a new attempt. Listed in the
+    /// order in which the answers arrived.
     pub answer_latencies: Vec<Duration>,
     /// The time from each completed request's first attempt to its `ok`, in the order of completion.
     pub request_latencies: Vec<Duration>,
@@ -59,7 +59,7 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Counts messages between replicas of one type.
+    /// Records that replicas sent each other `number` messages of type `kind`.
     pub fn count_messages(&mut self, kind: &str, number: u64) {
         self.total_msgs += number;
         if let Some(count) = self.messages_by_type.get_mut(kind) {

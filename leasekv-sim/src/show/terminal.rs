@@ -15,7 +15,8 @@ use crate::record::status::Status;
 /// The largest number of lines that wait to be written. If there are more, the threads that read the replicas' output
 /// have to wait.
 const MAX_WAITING: usize = 4096;
-/// The largest number of the simulator's own lines that wait to be written. Further ones are dropped.
+/// The maximum number of lines to buffer when the terminal is slow. Applies to the simulator's own output, which must
+/// not block: further lines are dropped.
 const MAX_BACKLOG: usize = 100_000;
 
 enum Order {
@@ -135,7 +136,8 @@ impl Terminal {
         self.try_writing();
     }
 
-    /// Writes a text unchanged. Blocks until everything before it was handed to the writing thread.
+    /// Writes `text` without adding a newline. Blocks until the writer thread's queue has accepted all earlier output
+    /// and this text.
     pub fn text(&mut self, text: String) {
         while let Some(line) = self.backlog.pop_front() {
             let _ = self.orders.send(Order::Text(line));
@@ -143,7 +145,7 @@ impl Terminal {
         let _ = self.orders.send(Order::Text(text));
     }
 
-    /// Updates the progress bar for a run, if there is one and the terminal is fast enough.
+    /// Shows a run's status in the progress bar. Does nothing if there is no bar, or if the terminal cannot keep up.
     pub fn progress(&mut self, status: Status) {
         self.show(|| Sight::Run(status));
     }

@@ -16,7 +16,8 @@ pub fn operations(history: &[HistoryEvent]) -> Vec<Operation> {
     let mut under_way: FxHashMap<Mid, usize> =
         FxHashMap::with_capacity_and_hasher(history.len() / 2 + 1, FxBuildHasher);
     let mut operations: Vec<Operation> = Vec::with_capacity(history.len() / 2 + 1);
-    // For each operation, whether the check needs it. It does not need operations without effect and unanswered gets.
+    // One flag per operation: whether to include it in the check. Unanswered gets are left out, and so are operations
+    // that had no effect.
     let mut counts: Vec<bool> = Vec::with_capacity(history.len() / 2 + 1);
     for event in history {
         if event.event == HistoryKind::Invoke {
@@ -62,8 +63,9 @@ pub enum Linearizability {
 }
 
 impl Linearizability {
-    /// Checks the history of a run. A put answered with `redirect` or `fail` is treated as having had no effect. If its
-    /// value appears anyway, that is attributed to the client's immediate retry, which has the same value.
+    /// Checks the history of a run. A put answered with `redirect` or `fail` is assumed to have had no effect. If it
+    /// did take effect, that causes no false alarm: the client retries at once with the same value, so the retry
+    /// explains it.
     pub fn of(history: &[HistoryEvent]) -> Linearizability {
         match check(&operations(history)) {
             Outcome::Linearizable { .. } => Linearizability::Holds,

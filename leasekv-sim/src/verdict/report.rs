@@ -26,13 +26,13 @@ pub struct Report {
     pub seed: u64,
     /// The run's duration.
     pub lasted: Duration,
-    /// Whether the run ended by itself, in time or early. `false` if it was interrupted.
+    /// Whether the run ended without being interrupted. A run that stopped early by itself counts as complete.
     pub complete: bool,
     /// The leader that the simulator knew at the end, or [`Id::UNKNOWN`].
     pub leader: Id,
-    /// Counts and latencies.
+    /// Message and request counts, and request latencies.
     pub counters: Counters,
-    /// The findings on which the verdict depends, in addition to the counters.
+    /// Further inputs to the verdict, such as the number of unanswered requests.
     pub evidence: Evidence,
     /// The reasons why the run ended early. Empty if it did not.
     pub warnings: Vec<String>,
@@ -97,12 +97,12 @@ impl Report {
         self.linearizability.known() == Some(false)
     }
 
-    /// Whether the run has passed, and its history is not proved to violate linearizability.
+    /// Whether the run passed and no linearizability violation was found.
     pub fn is_good(&self) -> bool {
         self.passed() && !self.is_disproved()
     }
 
-    /// The first cause of a failure. `None` if the run is good or was not judged.
+    /// The main reason why the run failed. `None` if it did not fail, or was interrupted.
     pub fn why(&self) -> Option<&Cause> {
         let failed = self.complete && !self.is_good();
         self.causes.first().filter(|_| failed)

@@ -1,4 +1,4 @@
-//! Tests of pages about runs without a violation.
+//! Browser tests of the HTML report, for runs that violate no guarantee.
 
 use std::collections::{HashMap, HashSet};
 
@@ -318,7 +318,7 @@ fn a_lane_tells_its_state(browser: &Browser, played: &Played) {
             "{field} {told}: {panel}"
         );
     }
-    // The page must also know the right states at all other moments at which a replica's state changed.
+    // Replay the trace. At every state change of a replica, the page must agree with the trace.
     let mut now: HashMap<&str, [Value; 4]> = HashMap::new();
     let mut moments: HashMap<(&str, u64), [Value; 4]> = HashMap::new();
     for line in played.of("state") {
@@ -394,7 +394,7 @@ fn a_foreign_replica_is_drawn_from_outside() {
     );
     assert!(browser.number("leasekv.model.reigns.length") >= 2.0);
     assert!(browser.number("document.querySelectorAll('.event.election').length") >= 2.0);
-    // Show a time without messages near the lane.
+    // Zoom in on a quiet moment, so that the click hits the replica's lane and not a message.
     browser.run("leasekv.diagram.setView(2.5e9, 2.501e9)");
     browser.drawn();
     let y = browser.number("leasekv.diagram.laneY(1)");
@@ -406,7 +406,7 @@ fn a_foreign_replica_is_drawn_from_outside() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// The page must draw every message, and each change of the view in a single frame, however many messages there are.
+/// Even with 20,000 messages, the page must show them all, and redraw only once per step of zooming and panning.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn twenty_thousand_messages_stay_fluid_and_small() {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 const BROWSER: &str = "/usr/bin/chromium";
 const DRIVER: &str = "/usr/bin/chromedriver";
-/// The maximum number of checks whether the browser's driver has started. There is one every 0.1 s.
+/// How many times to poll chromedriver, at intervals of 0.1 s, while waiting for it to start.
 const ATTEMPTS: usize = 300;
 
 /// A headless browser with one page. Dropping it ends the browser and its driver.

@@ -1,5 +1,5 @@
-//! Runs many seeds of random faults, and checks that the tests find each bug of [`Mistake`] when it is built in
-//! deliberately.
+//! Tests the storage under random faults, with many seeds. Also injects each bug in [`Mistake`], to check that these
+//! tests catch it.
 
 use super::lives::{Counts, play};
 use crate::disk::mistakes::Mistake;
@@ -7,7 +7,7 @@ use crate::disk::mistakes::Mistake;
 /// The default number of seeds. The environment variable below overrides it.
 const SEEDS: u64 = 2_000;
 const SEEDS_VARIABLE: &str = "LEASEKV_DISK_SEEDS";
-/// The number of seeds within which the tests must find each deliberately built-in bug.
+/// Each injected bug must be caught within this many seeds.
 const SEEDS_FOR_MISTAKES: u64 = 400;
 
 #[test]

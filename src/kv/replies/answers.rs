@@ -60,17 +60,17 @@ pub(in crate::kv) struct Replies {
     ledger: Ledger,
     /// The index through which each replica has applied the log, as last reported. For this replica it is exact.
     applied: BTreeMap<Id, Index>,
-    /// The index through which all puts are known to have been answered, according to this or another replica.
+    /// The index up to which all puts have been answered. This knowledge may come from another replica.
     told_settled: Index,
-    /// For each restarted replica, the last index of its log at the restart. Such a replica no longer knows which puts
-    /// up to that index it has answered.
+    /// The last log index that each restarted peer had at its restart. The peer has forgotten which of the puts up to
+    /// there it answered.
     forgotten: BTreeMap<Id, Index>,
     /// The last index of this replica's log at its restart. The replica does not know which puts up to this index it
     /// answered before the restart.
     own_forgotten: Index,
     /// Whether this replica leads.
     leads: bool,
-    /// The index of the first entry of the last term that this replica led.
+    /// The index at which this replica's most recent term as leader began.
     opening: Index,
     /// Whether new information has arrived since the last search for puts that have been answered.
     has_news: bool,
@@ -103,9 +103,9 @@ impl Replies {
         first.map_or(applied, |index| index.previous().min(applied))
     }
 
-    /// Marks the puts whose clients are known to have been answered. A put counts as answered once the replica assigned
-    /// to answer it has applied it. Only the leader may draw this conclusion: a follower's log may lack a [`TakeOver`]
-    /// entry that has reassigned the put to another replica.
+    /// Marks puts as answered. Each put is assigned to one replica, which answers the client when it applies the put.
+    /// So the leader can tell from that replica's applied index. A follower cannot, because it may have missed a
+    /// [`TakeOver`] entry that reassigned the put.
     fn settle(&mut self, leads: bool) {
         if !std::mem::take(&mut self.has_news) {
             return;
@@ -125,15 +125,15 @@ impl Replies {
         self.applied_by(duty.whose) >= duty.since
     }
 
-    /// Whether this replica may lose the job of answering the put's client. The committed entry at `since` assigned the
-    /// job to this replica, but an uncommitted [`TakeOver`] entry would reassign it.
+    /// Whether an uncommitted [`TakeOver`] entry would make another replica answer this put instead of this replica.
+    /// `since` is the index of the committed entry that assigned the put to this replica.
     fn is_contested(&self, item: &Item, since: Index, commit: Index) -> bool {
         let decided = item.duty_as_of(commit);
         decided.whose == self.own && decided.since == since && item.duty() != decided
     }
 
-    /// Whether the entry at `since` must not be applied yet. That entry assigns this replica to answer the put's
-    /// client. It has to wait in three cases:
+    /// The entry at index `since` tells this replica to answer a put. Returns `true` if the replica must wait before it
+    /// applies that entry, for one of these reasons:
     /// - An uncommitted entry may reassign the put to another replica.
     /// - The entry is not yet durable on this replica.
     /// - This replica is not the leader and may have answered before a restart. The leader will answer instead.
@@ -153,9 +153,10 @@ impl Replies {
         is_due && !is_safe || self.is_contested(item, since, log.commit())
     }
 
-    /// Whether it is too late to answer the put at `index`. This is so if the same client has a later committed put to
-    /// the same key, and that put has been answered or another replica has to answer it. The answer to the earlier put
-    /// could then arrive last, and the client would take the older value for the current one.
+    /// Whether it is too late to answer the put at `index`.
+    ///
+    /// Say a client puts `x = 1`, then `x = 2`, and both are committed. If the `ok` for `x = 1` arrives last, the
+    /// client believes that `x` is 1. That can happen once `x = 2` has been answered or is assigned to another replica.
     fn is_superseded(&self, index: Index, put: &Put, commit: Index) -> bool {
         let later = self.ledger.of_key(&put.key).rev();
         later
@@ -167,8 +168,8 @@ impl Replies {
             })
     }
 
-    /// Whether replica `from` may still owe a client the answer to a put. Only puts that were assigned to it by a log
-    /// entry in the range `(after, through]` count.
+    /// Whether replica `from` may still have a put to answer. Considers only the assignments made at log indices in
+    /// `(after, through]`.
     fn is_owed(
         &self,
         consensus: &Consensus<Command>,
@@ -188,8 +189,8 @@ impl Replies {
         TakeOver { from, by, after }
     }
 
-    /// Removes and returns all puts that this replica has added to the log. Only tests use this, to make the deliberate
-    /// mistake `RedirectInLimbo` that the checks must find.
+    /// Removes and returns all pending puts that this replica appended as leader. Only used to inject the bug
+    /// `RedirectInLimbo` in tests.
     pub(in crate::kv) fn forget_all(&mut self) -> Vec<Arc<Put>> {
         self.taken.take_all()
     }
@@ -212,7 +213,7 @@ impl Replies {
         (forgotten, own_forgotten).hash(hasher);
         taken.fingerprint(hasher);
         ledger.fingerprint(hasher);
-        // It does not matter whether this replica or another one found out that the puts have been answered.
+        // Hash only how far puts are known to be answered, not which replica found that out.
         let told_settled = self.settled_through().max(*told_settled);
         (applied, told_settled, has_news).hash(hasher);
         // Only a leader uses `opening`, which is set again whenever a replica starts to lead.
@@ -221,9 +222,11 @@ impl Replies {
 }
 
 impl Replies {
-    /// At the leader: the replica that should answer the client of the next put. It is the same as for the last
-    /// unanswered put, so that answers stay in order. `None` if there is no such put, or that replica has never
-    /// responded to this leader; the caller then chooses one.
+    /// At the leader: the replica that should answer the next put. To keep answers in order, this is the replica
+    /// assigned to the latest unanswered put.
+    ///
+    /// Returns `None` if all puts are answered, or if that replica has never responded to this leader. The caller is
+    /// then free to choose.
     pub(in crate::kv) fn answerer(
         &self,
         consensus: &Consensus<Command>,
@@ -255,17 +258,16 @@ impl Replies {
         truncated_after: Option<Index>,
     ) {
         self.leads = consensus.leads();
-        // Entries that replace removed ones are new to this replica, so it cannot have answered the puts in them before
-        // its restart.
+        // `own_forgotten` marks the puts that this replica may have answered before its restart. Entries after a
+        // truncation point are new, so exclude them.
         self.own_forgotten =
             truncated_after.map_or(self.own_forgotten, |kept| self.own_forgotten.min(kept));
         self.ledger.follow(consensus.log(), truncated_after);
         self.settle(consensus.leads());
     }
 
-    /// Records that this replica restarts from stable storage. Its log ends at `last`, and puts through `settled` are
-    /// known to have been answered. It may have answered any other put in the log before the restart, and must not
-    /// answer one twice.
+    /// Records a restart from disk. Puts up to index `settled` have been answered. Later puts, up to the log's end at
+    /// `last`, may or may not have been. This replica will not answer those, to avoid duplicates.
     pub(in crate::kv) fn start_again(&mut self, last: Index, settled: Index) {
         self.own_forgotten = last;
         self.told_settled = settled;
@@ -303,8 +305,8 @@ impl Replies {
         }
     }
 
-    /// Whether the committed entry at `index` must not be applied yet, because this replica cannot decide yet whether
-    /// to answer a put.
+    /// Whether this replica must wait before it applies the committed entry at `index`. It waits as long as it is
+    /// unsure whether to answer a put that the entry assigns to it.
     pub(in crate::kv) fn is_open(&self, log: &Log<Command>, index: Index) -> bool {
         match log.entry(index).and_then(|entry| entry.command()) {
             None => false,
@@ -368,7 +370,7 @@ impl Replies {
         answers
     }
 
-    /// Records that a snapshot from the leader was installed, so this replica skips the entries that it covers.
+    /// Records that a snapshot from the leader was installed. All entries in the snapshot now count as applied.
     pub(in crate::kv) fn installed(&mut self, log: &Log<Command>) {
         let base = log.base().index;
         // A snapshot covers only puts that are known to have been answered, so this replica need not answer any of
@@ -380,32 +382,32 @@ impl Replies {
         self.taken.take_covered(log);
     }
 
-    /// Removes and returns the puts that this replica has added to the log as the leader and that can no longer take
-    /// effect.
+    /// Removes and returns lost puts: this replica appended them as leader, but they can no longer be committed.
     pub(in crate::kv) fn overwritten(&mut self, log: &Log<Command>) -> Vec<Arc<Put>> {
         self.taken.take_overwritten(log)
     }
 
-    /// The index through which this replica must have applied the log before it answers a get of `key`. Another
-    /// replica may already have answered a put to the key at that index.
+    /// The index that this replica must apply before it answers a get of `key`. This is the index of the latest put to
+    /// the key, because another replica may already have acknowledged that put.
     pub(in crate::kv) fn needed_for_get(&self, key: &str) -> Index {
         let last = self.ledger.of_key(key).next_back();
         let last = last.map_or(Index::ZERO, |(index, _)| index);
-        // Applied puts delay no gets. Return zero for all of them, so that equivalent states have equal fingerprints.
+        // If the put is already applied, its index does not matter. Return zero, so that the model checker sees such
+        // states as equal.
         match last > self.applied_by(self.own) {
             true => last,
             false => Index::ZERO,
         }
     }
 
-    /// Whether a client has a put to the key that may not have been answered yet. The client's gets wait for that
-    /// answer, so that they agree with what the client knows about its own puts.
+    /// Whether `client` may still be waiting for the answer to a put to `key`. If so, its gets of that key are held
+    /// back, so that it sees the put acknowledged before it reads the result.
     pub(in crate::kv) fn is_own_open(&self, client: Id, key: &str) -> bool {
         self.ledger.has_open(client, key)
     }
 
-    /// At the leader: the follower assigned to answer the clients of pending puts, and the index of the first of these
-    /// puts. The leader waits for that follower to report this index as applied. `None` if no follower is awaited.
+    /// At the leader: returns `(follower, index)` if a follower still has puts to answer, starting at `index`. The
+    /// leader is waiting to hear that the follower has applied that index.
     pub(in crate::kv) fn awaited(
         &self,
         consensus: &Consensus<Command>,
@@ -418,8 +420,8 @@ impl Replies {
         Some((awaited, from))
     }
 
-    /// At the leader: the next [`TakeOver`] entry to append, if any. With it, the leader answers the clients of puts
-    /// that were assigned to a replica which has restarted or seems to have failed.
+    /// At the leader: returns a [`TakeOver`] entry to append if a replica still has puts to answer, but has restarted
+    /// or seems dead. The entry reassigns these puts to the leader.
     pub(in crate::kv) fn take_over(
         &self,
         consensus: &Consensus<Command>,
@@ -428,7 +430,7 @@ impl Replies {
     ) -> Option<TakeOver> {
         let first = self.ledger.first()?;
         if first > consensus.log().commit() {
-            // No replica can have answered a put that is not committed.
+            // None of the pending puts is committed yet, so no answer can be overdue.
             return None;
         }
         let now = consensus.now();
@@ -452,8 +454,8 @@ impl Replies {
                 time >= timing.answerer_return || self.ledger.len() > options.limits.max_unsettled;
             let after = match (is_too_long, is_gone) {
                 (true, _) => answered,
-                // The leader answers only this term's puts in place of the unresponsive replica. For puts of earlier
-                // terms, a longer timeout applies.
+                // Only the shorter timeout has expired, so take over only this term's puts. Puts from earlier terms
+                // have a longer timeout.
                 (false, true) => answered.max(self.opening),
                 (false, false) => continue,
             };
@@ -465,8 +467,8 @@ impl Replies {
         None
     }
 
-    /// At the leader: the time at which it next stops waiting for an unresponsive replica, and appends a [`TakeOver`]
-    /// entry to answer that replica's clients itself. `None` if no such timeout is running.
+    /// At the leader: the next deadline for an unresponsive replica, if any. At the deadline, the leader appends a
+    /// [`TakeOver`] entry and answers that replica's clients itself.
     pub(in crate::kv) fn take_over_at(
         &self,
         consensus: &Consensus<Command>,
@@ -490,15 +492,15 @@ impl Replies {
         self.ledger.count_open()
     }
 
-    /// The number of puts that this replica has added to the log as the leader, and that it has neither applied nor
-    /// found overwritten yet.
+    /// The number of puts that this replica appended as leader and is still tracking. It tracks a put until the put is
+    /// applied or known to be overwritten.
     pub(in crate::kv) fn owed(&self) -> usize {
         self.taken.len()
     }
 }
 
-/// How long the leader waits for an unresponsive replica before it answers that replica's clients itself. This applies
-/// to puts of the current term. `None` while message loss may still explain the missing responses.
+/// How long a replica may be silent before the leader answers the current term's puts in its place. Returns `None` as
+/// long as the silence could just be message loss.
 fn patience(silence: Silence, timing: &Timing) -> Option<Duration> {
     let patience = match silence.may_have_heard {
         true => timing.answerer_doubt,

@@ -12,19 +12,19 @@ use crate::pinned;
 
 /// The unit of time in the model check: all clocks advance by whole ticks.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
-/// A duration that is rounded up to one tick.
+/// Just under one `TICK`, so a timer with this duration fires at the next tick.
 const ALMOST: Duration = Duration::from_micros(900);
-/// A duration so short that it is rounded up to one tick even if a random duration is added.
+/// Far less than one `TICK`, so a timer with this duration fires at the next tick even with random jitter.
 const MOMENT: Duration = Duration::from_nanos(1);
 
-/// Options with which every duration is one tick: random durations are all rounded up to the same tick.
+/// Options that make every timer fire at the next `TICK`, whatever its random jitter.
 pub(crate) fn coarse() -> Options {
     let mut options = pinned::replica();
     options.consensus.timing = Timing {
         lease: MOMENT,
         max_clock_drift_ppm: 0,
         heartbeat_interval: Duration::from_micros(250),
-        // The random election timeout is at most one and a half times this value, which is still less than a tick.
+        // With jitter, this is at most 900 µs, so the timer always fires at the next 1 ms tick.
         election_timeout: Duration::from_micros(600),
         first_election_timeout: ALMOST,
         leaderless_patience: Duration::from_micros(450),
@@ -41,7 +41,7 @@ pub(crate) fn coarse() -> Options {
         quorum_doubt: ALMOST,
     };
     options.routes = routes::Options {
-        // Always resend lost messages, instead of waiting in order to save traffic.
+        // Treat messages as free, so that the leader never delays a resend to save traffic.
         message_price: Duration::ZERO,
         burst_routes: 1,
         remembered_attempts: 0,
@@ -69,7 +69,7 @@ pub(crate) fn stable(mut options: Options) -> Options {
     options
 }
 
-/// Options with a lease that lasts longer than an election, which takes two ticks.
+/// Options in which a lease (three ticks) outlasts an election (two ticks).
 pub(crate) fn leased() -> Options {
     let mut options = coarse();
     options.consensus.timing.lease = TICK * 3 - MOMENT;
@@ -85,8 +85,8 @@ pub(crate) fn batched() -> Options {
     options
 }
 
-/// Options with a longer timeout for puts of earlier terms. For these, a leader waits one extra tick before it answers
-/// the client in place of an unreachable replica.
+/// Options in which a leader waits one tick longer to answer a put on behalf of an unreachable replica, if the put is
+/// from an earlier term.
 pub(crate) fn patient() -> Options {
     let mut options = batched();
     options.kv.timing.answerer_return = TICK + ALMOST;

@@ -1,22 +1,25 @@
-//! Schedules the disk writes that serve to detect outdated copies of data directories. A member stores its own
-//! directory's history, and the history position (*moment*) that each peer last reported.
+//! Decides when a member saves its own write progress and that of its peers.
+//!
+//! Members use this progress to notice that a data directory was replaced by an old copy. Each member saves its own
+//! *history* (its starts, each with a write counter), and each peer's last reported *moment* (a position in that peer's
+//! history).
 
 use std::time::Duration;
 
 use leasekv::consensus::Time;
 
-/// The minimum interval between increments of the write counter, which reveals outdated copies of the data directory.
-/// The counter cannot reveal a copy that was made after the last increment.
+/// The minimum interval between increments of the write counter. An old copy of a data directory is recognised by its
+/// lower counter, so this check misses a copy made since the last increment.
 const COUNTING_INTERVAL: Duration = Duration::from_millis(100);
-/// If storing the write counter takes time T, its increments are at least this many times T apart. This leaves a slow
-/// disk free for other writes most of the time.
+/// The factor that keeps the write counter from hogging a slow disk. For example, if saving the counter takes 50 ms,
+/// increments are at least 10 × 50 ms apart.
 const COUNTING_SHARE: u32 = 10;
 
-/// The values that have changed, and the times at which they must be stored.
+/// The schedule for saving this member's history and write counter, and its peers' write progress.
 #[derive(Debug)]
 pub(super) struct Storing {
-    /// Whether the directory's history record must be stored again. This is set at startup, and when the member first
-    /// learns that a peer has data.
+    /// Whether the data directory's history has unsaved changes. Set at startup, and when the member first learns that
+    /// a peer has data.
     pub(super) has_new_history: bool,
     /// Whether the member has written to its directory since the last increment of `count`.
     pub(super) has_written: bool,
@@ -78,7 +81,7 @@ impl Storing {
         is_any.then_some(due)
     }
 
-    /// Notes that the values last returned by `due` are durable. Returns the durable value of the write counter.
+    /// Records that the disk write requested by `due` has finished. Returns the write counter, which is now durable.
     pub(super) fn note_durable(&mut self, now: Time) -> u64 {
         if let Some(since) = self.under_way_since.take() {
             let pause = COUNTING_SHARE * now.since(since);
@@ -87,7 +90,7 @@ impl Storing {
         self.count
     }
 
-    /// The next time at which a value must be stored; `None` if there is none, or values are being stored.
+    /// The time at which the next disk write is due. `None` if nothing is scheduled, or while a write is in progress.
     pub(super) fn deadline(&self) -> Option<Time> {
         let count = Some(self.counts_at).filter(|_| self.has_written);
         let next = [self.moments_at, count].into_iter().flatten().min();

@@ -140,7 +140,7 @@ fn an_older_copy_is_refused_and_knows_why() {
     let refused = Problem::Refused(Id(1), Refusal::OldCopy);
     assert_eq!(refused_by(&old), Some(refused));
     assert!(!old.link(&mut one), "it is not forgotten");
-    // The up-to-date directory is accepted and its old copy is not, even by a peer that has restarted in the meantime.
+    // After a restart, member 1 must still refuse the old copy of member 2's directory, and accept the current one.
     one.keep(after(5));
     let mut one = Member::start(1, &one.kept, 4).with_log();
     let mut old = Member::start(2, &copy, 5).with_log();
@@ -150,8 +150,8 @@ fn an_older_copy_is_refused_and_knows_why() {
     assert_eq!(refused_by(&two), None);
 }
 
-/// Member 2 runs on an old copy of its directory, and later gets the up-to-date directory back. The copy predates
-/// member 2's last restart. Member 3 accepts the copy, because it has not heard from member 2 since that restart.
+/// Member 2's directory is copied, and member 2 restarts. Member 3 misses that restart, so it does not object when
+/// member 2 later runs on the old copy. When member 2 returns to its current directory, member 3 must accept that too.
 #[test]
 fn the_latest_directory_is_welcome_also_where_an_older_copy_was_accepted_before() {
     for is_refused_first in [false, true] {
@@ -188,8 +188,9 @@ fn a_member_takes_part_once_all_that_it_reaches_have_accepted_it() {
     assert!(one.peers.takes_part(NOW));
 }
 
-/// Two members have one connection in each direction, and one may open seconds after the other. Its handshake is then
-/// outdated on arrival, which must not be mistaken for a rollback of the sender's directory.
+/// Two members have one connection in each direction, and these may open seconds apart. The handshake on the slower
+/// connection then carries a stale write counter. The receiver must not conclude that the sender's data was rolled
+/// back.
 #[test]
 fn an_introduction_that_arrives_late_is_no_older_copy() {
     let mut one = Member::start(1, &Kept::new(), 1).with_log();
@@ -202,8 +203,8 @@ fn an_introduction_that_arrives_late_is_no_older_copy() {
     assert_eq!(answer.expect("it is new").refusal, None);
 }
 
-/// A copy of a data directory may be too recent for its write counter to reveal it as outdated. The leader can still
-/// notice that the log lacks an acknowledged entry.
+/// A member is restored from a very recent copy of its directory, so its write counter looks current. The leader must
+/// still refuse the member if an acknowledged entry is missing from the member's log.
 #[test]
 fn a_leader_refuses_a_member_that_lacks_what_it_has_acknowledged() {
     let mut leader = Member::start(1, &Kept::new(), 1).with_log();
@@ -215,7 +216,7 @@ fn a_leader_refuses_a_member_that_lacks_what_it_has_acknowledged() {
     assert!(!two.link(&mut leader));
     two.peers.set_log(LogEnd { term: 3, index: 9 });
     assert!(two.link(&mut leader));
-    // A leader of a later term has removed entries, and the leader of the earlier term has not noticed it yet.
+    // A shorter log is fine in a later term: a new leader has truncated it, unknown to this old leader.
     two.peers.set_log(LogEnd { term: 4, index: 8 });
     assert!(two.link(&mut leader));
 }
@@ -234,8 +235,8 @@ fn empty_members_do_not_found_a_cluster_beside_one_with_data() {
     let refused = Problem::Refused(Id(1), Refusal::Emptied);
     assert_eq!(refused_by(&two), Some(refused));
     assert!(!two.peers.may_found(after(10)));
-    // Even while the member with data is unreachable, member 2 must not bootstrap a new cluster, not even after a
-    // restart.
+    // Member 2 now knows that member 1 has data. So it must not bootstrap a new cluster when member 1 becomes
+    // unreachable, and it must remember this across a restart.
     two.peers.note_link(one.id, Link::Absent);
     assert!(!two.peers.may_found(after(10)));
     two.keep(after(10));
@@ -262,7 +263,7 @@ fn new_members_do_not_wait_for_one_that_is_absent() {
     // Member 3 can be reached, but has not answered yet.
     one.peers.note_link(Id(3), Link::Silent);
     assert!(!one.peers.may_found(after(10)));
-    // The connection to member 3 has not opened within the maximum waiting time.
+    // Member 1 is still trying to connect to member 3, but has waited long enough.
     one.peers.note_link(Id(3), Link::Sought);
     assert!(one.peers.may_found(after(10)));
 }
@@ -287,8 +288,8 @@ fn room_is_lacking_if_a_member_is_short_of_it_and_no_majority_has_some() {
         has_log: true,
         lacks_room,
     };
-    // Whether this member lacks disk space, whether each of the other two does (`None` if it cannot be reached), and
-    // the expected result.
+    // `own`: this member's disk is full. `others`: each peer's disk is full, or `None` for an unreachable peer.
+    // `is_lacking`: the expected result.
     for (own, others, is_lacking) in [
         (false, [None, None], false),
         (false, [Some(false), None], false),
@@ -313,8 +314,8 @@ fn room_is_lacking_if_a_member_is_short_of_it_and_no_majority_has_some() {
     }
 }
 
-/// On a disk with slow syncs, the counter in the directory's history must be stored less often. Otherwise the disk
-/// would do little else.
+/// A member regularly saves its write counter. If syncs are slow, it must do so less often, or the disk would do little
+/// else.
 #[test]
 fn the_counter_goes_up_while_the_member_writes_and_more_rarely_on_a_slow_disk() {
     let mut one = Member::start(1, &Kept::new(), 1);

@@ -12,7 +12,7 @@ pub const TYPES_VERSION: u32 = 3;
 /// The latest version of the log format.
 pub const LATEST_VERSION: u32 = 3;
 
-/// The state of the log's clock after an entry. Keys expire by this clock.
+/// The replicated clock that decides when keys expire. The timestamps of log entries advance it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clock {
     /// The clock's reading in milliseconds. It never decreases.

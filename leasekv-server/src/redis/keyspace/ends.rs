@@ -41,8 +41,8 @@ impl End<'_> {
         ms.ok_or_else(|| Error::invalid_expire_time(name))
     }
 
-    /// Converts the expiry time to milliseconds on `clock`. Returns an error if the number in the request is not
-    /// positive.
+    /// Converts the expiry time to a reading of `clock`, in milliseconds. Rejects a zero or negative argument, such as
+    /// `EX 0`.
     pub(super) fn in_future(self, clock: Clock, name: &str) -> Result<u64, Error> {
         let ms = self.ms(clock, name)?;
         match integer(self.number) {

@@ -45,7 +45,8 @@ impl Keyspace {
         let (database, args) = split(args);
         let items = self.databases.get(database);
         let (spec, args) = spec.inner(args);
-        // Estimates the total size of the keys' values. `elements` limits the elements counted per collection.
+        // Estimates the total size of the values at the request's keys. With `Some(n)`, at most `n` elements of each
+        // collection count.
         let values = |elements: Option<usize>| {
             let found = spec.keys(args).filter_map(|key| items.at(&items.kept(key)));
             let bytes = found.map(|item| match item.collection().map(Collection::rows) {
@@ -65,7 +66,7 @@ impl Keyspace {
                 values(Some(args.len()))
             }
             Command::Lrange => values(None),
-            // Commands that are marked as fast return about one element for each argument.
+            // A command in Redis's `@fast` category, such as HMGET, returns about one element per argument.
             _ if spec.is_typed() && spec.key_flags.contains("access") => {
                 values((spec.categories.contains("fast") || spec.may_block()).then_some(args.len()))
             }
@@ -74,8 +75,8 @@ impl Keyspace {
         }
     }
 
-    /// Estimates the length of the reply to a transaction. Its reads may return values that its earlier writes have
-    /// written.
+    /// Estimates the length of the reply to EXEC. A read may return a value written earlier in the transaction, so each
+    /// read counts as at least as long as the longest write before it.
     fn transaction_reply_bytes(&self, args: &[&[u8]]) -> usize {
         let (mut sum, mut longest_write) = (0_usize, 0);
         for (spec, args) in commands(args) {
@@ -93,8 +94,8 @@ impl Keyspace {
         sum.min(MAX_REPLY_BYTES)
     }
 
-    /// Estimates the length of the longest value that a write may store, in bytes. Ignores values in the request
-    /// itself, which are not longer than the request.
+    /// Estimates the longest value that a write may store, in bytes. Only counts data that is not in the request, such
+    /// as the value that RENAME moves or the padding that SETRANGE adds.
     pub fn value_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
         let (database, args) = split(args);
         match spec.inner(args) {

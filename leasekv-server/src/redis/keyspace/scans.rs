@@ -32,9 +32,8 @@ fn answer(keys: Vec<&[u8]>, reply: &mut Reply) -> Outcome {
     each(keys, reply, |key, reply| reply.bulk(key))
 }
 
-/// Runs SCAN. A cursor is the hash of the next key. A key's hash never changes and is the same on all members. So a
-/// scan returns each key that exists the whole time. Other keys may be added or removed in the meantime, and different
-/// members may answer its requests.
+/// Runs SCAN. The cursor is the hash of the next key, and hashes are stable and the same on all members. So a scan
+/// never misses a key that exists throughout, even if other keys come and go or the client switches to another member.
 pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let cursor = read_cursor(args[1])?;
     let scan = Scan::read(&args[2..], true)?;
@@ -97,8 +96,8 @@ impl<'a> Scan<'a> {
         self.pattern.is_none_or(|pattern| matches(pattern, name))
     }
 
-    /// Takes `count` values from the (cursor, value) pairs in `rest`, and returns them with the next cursor, or 0 at
-    /// the end. Values with equal cursors are never separated, so there may be more than `count`.
+    /// Returns one page of a scan and the cursor of the next page (0 after the last). `rest` yields the remaining
+    /// (cursor, value) pairs. Values that share a cursor stay on one page, so a page can exceed `count`.
     pub(super) fn step<T>(&self, rest: impl Iterator<Item = (u64, T)>) -> (Vec<T>, u64) {
         let (mut found, mut last) = (Vec::new(), None);
         for (cursor, value) in rest {

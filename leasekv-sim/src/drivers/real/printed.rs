@@ -51,8 +51,8 @@ struct SoFar {
 }
 
 impl Outputs {
-    /// Creates the destinations for these replicas. `lines` is the terminal, if the output is shown. `keep` tells
-    /// whether the output is kept for the trace.
+    /// Creates an output sink for each replica. Output is shown on the terminal if `lines` is given, and saved for the
+    /// trace if `keep` is set.
     pub(in crate::drivers) fn new(
         replicas: impl Iterator<Item = Id>,
         lines: Option<&Lines>,

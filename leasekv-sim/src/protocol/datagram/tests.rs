@@ -11,7 +11,8 @@ fn parse(text: &str) -> Result<Envelope<'_, &[u8]>, String> {
     })
 }
 
-/// Returns what is wrong with a message that has all required fields, but an unknown destination or an invalid answer.
+/// Parses a message and returns its error text. The message must be well-formed but invalid, for example because its
+/// destination is unknown.
 fn wrong(text: &str) -> String {
     match parse(text).unwrap().body {
         Body::Wrong(why) => why,
@@ -63,7 +64,7 @@ fn an_answer_has_a_kind_a_mid_and_perhaps_a_value() {
     assert!(wrong(&text("done", r#","MID":"m""#)).contains("unknown type"));
 }
 
-/// If a message has a valid header but an unknown destination, the simulator still accepts the leader that it names.
+/// The simulator must read a message's `leader` field even if the message's destination is unknown.
 #[test]
 fn what_is_wrong_only_where_it_goes_is_a_message_with_a_leader() {
     let text = r#"{"src":"0000","dst":"0009","leader":"0003","type":"x"}"#;

@@ -25,9 +25,8 @@ pub use cause::{Cause, Evidence, Seen};
 pub(super) use cause::{list, milliseconds, plural, seconds};
 pub(super) use traffic::by_count;
 
-/// Returns the causes of what is wrong with a run, the most basic one first, followed by hints, which are only likely
-/// causes. A failed run has at least one cause, and the first one explains the failure. A hint comes first only if no
-/// definite cause was found.
+/// Diagnoses a run. Returns the definite causes, root cause first, and then the hints, which are only likely causes.
+/// For a failed run the list is never empty, and its first item is the best explanation.
 pub fn causes(seen: &Seen<'_>) -> Vec<Cause> {
     type Rule = fn(&Seen<'_>) -> Option<Cause>;
     const RULES: [Rule; 22] = [

@@ -19,7 +19,7 @@ use crate::verdict::history_check::Linearizability;
 use crate::verdict::scoring::judge;
 use leasekv::id::Id;
 
-/// The parts of a flawless run's data that a test can change.
+/// The data of a made-up run. It starts out flawless, and each test adds a problem.
 struct Scene {
     counters: Counters,
     found: Evidence,
@@ -189,7 +189,7 @@ fn a_replica_that_does_not_come_back_is_named_if_it_had_the_time() {
     };
     assert_eq!(kinds(&silent(9)), ["no_second_hello?"]);
     assert!(silent(9)[0].text.contains("(the first at 9.000 s)"));
-    // The run ends before the replica has had enough time for its hello.
+    // The replica restarts 2 s before the run ends, so it is too early to report its hello as missing.
     assert_eq!(silent(28), []);
     let crashed = after(|scene| {
         let replica = &mut scene.observed.replicas[1];
