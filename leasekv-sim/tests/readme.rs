@@ -64,7 +64,7 @@ fn commands_in_the_pages_write_into_target_only() {
     for page in pages() {
         let mut text = read(&page);
         for sample in samples(&text) {
-            // Skip the output of samples, because commands that the program itself suggests may write elsewhere.
+            // Do not check the program's own output: the commands that it suggests may write outside `target/`.
             text = text.replace(&sample.output, "");
         }
         for line in text.lines().filter(|line| line.contains("./run ")) {
@@ -174,7 +174,8 @@ fn readme_is_short() {
     );
 }
 
-/// Runs the autograder of `docs/instructors.md`, with a single test and in another directory than `/autograder`.
+/// Runs the autograder script from `docs/instructors.md` on a single test. A temporary directory stands in for
+/// `/autograder`.
 #[test]
 fn the_autograder_grades_a_submission() {
     use std::os::unix::fs::symlink;
@@ -256,7 +257,7 @@ fn hold_against_the_program(wanted: impl Fn(&str) -> bool) {
 
 /// A fenced block with a command and its output.
 struct Sample {
-    /// The comment above the block that selects the lines that are shown, if there is one.
+    /// The selection of output lines, from a `<!-- shown: … -->` comment above the block.
     shown: Option<String>,
     /// The command, without the prompt. Several commands are separated by line breaks.
     command: String,
@@ -438,7 +439,7 @@ fn links(text: &str) -> impl Iterator<Item = &str> {
         .filter(|link| !link.starts_with("http"))
 }
 
-/// Returns the names that links use for the headings of a page.
+/// Returns the anchors of a page's headings: `## Over Time` gives `over-time`.
 fn anchors(text: &str) -> impl Iterator<Item = String> {
     let headings = text.lines().filter(|line| line.starts_with('#'));
     headings.map(|line| {

@@ -15,7 +15,7 @@ use super::hash::hash;
 /// The maximum number of keys in a chunk, and of chunks in a group. It is small enough for a chunk to be copied in
 /// some microseconds, and large enough for a million keys to need only a few hundred groups.
 const MOST: usize = 128;
-/// The length of a chunk or group after a split or after sorted insertion, which leaves room for more.
+/// Splitting and bulk loading leave chunks and groups half full, so that they have room to grow.
 const HALF: usize = MOST / 2;
 
 /// The number of chunks freed in one step, so that a step stays short.
@@ -24,7 +24,7 @@ const DISMANTLED_AT_ONCE: usize = 4;
 /// The approximate memory that a put takes besides its key and value, in bytes.
 const FRAME: usize = 160;
 
-/// A put with the hash of its key, or a chunk or group with the hash of its first key.
+/// A put, chunk or group, with the key hash by which it is sorted. Chunks and groups use the hash of their first key.
 #[derive(Clone, Debug)]
 struct Keyed<T> {
     hash: u64,
@@ -227,7 +227,7 @@ fn last_from<T>(all: &[Keyed<T>], hash: u64, key: &str, first: impl Fn(&T) -> &P
     all.partition_point(is_before).saturating_sub(1)
 }
 
-/// The position of a key in a chunk, or as an error the position at which to insert it.
+/// Searches a chunk for a key. Returns `Ok` with its position, or `Err` with the position at which to insert it.
 fn find(chunk: &Chunk, hash: u64, key: &str) -> Result<usize, usize> {
     chunk.binary_search_by(|put| put.hash.cmp(&hash).then_with(|| (*put.it.key).cmp(key)))
 }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::mistakes::Mistake;
 
-/// The constants for serving clients.
+/// The settings of the key-value service that runs on top of Raft.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Options {
-    /// Durations.
+    /// The timeouts for waiting requests and for unresponsive replicas.
     pub timing: Timing,
     /// Size limits.
     pub limits: Limits,
@@ -19,24 +19,25 @@ pub struct Options {
 /// Durations.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Timing {
-    /// The time that a request waits for a leader before its client is redirected to another replica. The wait is
-    /// longer if there has been no leader for some time.
+    /// The minimum time that a request waits for a leader before its client is redirected to another replica. The wait
+    /// grows the longer there is no leader, up to `client_hold_max`.
     pub client_hold: Duration,
-    /// The maximum time for which a request waits for a leader. A request always waits this long at a replica that
-    /// receives messages from a quorum, because that replica can expect a leader soon.
+    /// The maximum time that a request waits for a leader. A replica that hears from a quorum can expect a leader soon,
+    /// so it always allows the full time.
     pub client_hold_max: Duration,
-    /// The time window for detecting a failed leader: if a redirected client returns with the same request within this
-    /// time, the leader is suspected.
+    /// If a client was redirected to the leader and returns with the same request within this time, the replica
+    /// suspects that the leader has failed.
     pub suspicion_window: Duration,
-    /// Each put names the follower that answers its client. If that follower is silent for this long, the leader
-    /// answers instead. This value applies while few messages are lost, so that a duplicate answer is unlikely.
+    /// How long the leader waits for a silent follower when message loss is low. Each put is assigned to a follower,
+    /// which answers the client. After this time, the leader answers instead. With low loss, the follower has probably
+    /// failed, so a duplicate answer is unlikely.
     pub answerer_patience: Duration,
-    /// Like `answerer_patience`, but while many messages are lost. The follower may then have answered without the
-    /// leader learning of it. To avoid duplicate answers, this time outlasts many partitions. Meanwhile the affected
+    /// Replaces `answerer_patience` when message loss is high. A silent follower may then have answered its clients
+    /// already. To avoid duplicate answers, the leader waits longer than many partitions last. Meanwhile the follower's
     /// puts wait, and so do gets of their keys.
     pub answerer_doubt: Duration,
-    /// Like `answerer_patience`, but for puts from before the leader's term. It is long because such puts have probably
-    /// been answered.
+    /// Replaces `answerer_patience` for puts from earlier terms. The wait is long, because the silent follower has
+    /// probably answered these puts already.
     pub answerer_return: Duration,
 }
 
@@ -45,25 +46,25 @@ pub struct Timing {
 pub struct Limits {
     /// The maximum number of waiting requests in each queue. Further requests are answered with `fail`.
     pub max_held_requests: usize,
-    /// The maximum size of the strings of all requests in each queue, in bytes. Further requests are answered with
-    /// `fail`.
+    /// The maximum total size of the requests in each queue, in bytes. Only their strings count, such as keys and
+    /// values. Further requests are answered with `fail`.
     pub max_held_bytes: usize,
     /// The maximum number of clients whose last redirect is remembered. When it is reached, all of them are
     /// forgotten.
     pub max_remembered_clients: usize,
     /// The number of latest puts that are remembered, to detect puts that the network delivers twice.
     pub max_remembered_puts: usize,
-    /// The maximum number of puts in the log that may not have been answered yet. Further puts wait outside of the
-    /// log.
+    /// The maximum number of logged puts whose clients may still be waiting for an answer. Further puts are queued
+    /// instead of being appended.
     pub max_unsettled: usize,
-    /// The maximum size of a put, in bytes, measured by the upper bound of its encoded size. A larger put is answered
-    /// with `fail`, because no datagram could carry it to the followers.
+    /// The maximum encoded size of a put, in bytes; the size is estimated conservatively. A larger put is answered with
+    /// `fail`, because no datagram could carry it to the followers.
     pub max_put_bytes: usize,
-    /// The minimum log size at which a snapshot replaces older entries, in bytes. It is far more than a run of the
-    /// course's test suite needs, and still little memory.
+    /// The size in bytes below which the log is never compacted. Such a log takes little memory, yet the university
+    /// course's tests stay far below this size.
     pub log_floor: usize,
-    /// The log size at which a snapshot replaces older entries, in percent of the store's size, if that is more than
-    /// `log_floor`. It depends on the store because a snapshot of a larger store costs more.
+    /// The compaction threshold for the log, in percent of the store's size. `log_floor` applies instead if it is
+    /// higher. The threshold grows with the store because larger snapshots cost more.
     pub log_percent: u32,
 }
 

@@ -10,8 +10,8 @@ use crate::consensus::Time;
 use crate::consensus::fingerprint::Measure;
 use crate::id::Id;
 
-/// The last request of each client that was redirected to the current leader, with the time of the redirect. Only the
-/// request's hash is stored, because requests may be large.
+/// Each client's last redirect to the current leader: its time, and a hash of the request. The request itself may be
+/// large, so it is not stored.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Redirects(BTreeMap<Id, (Time, u64)>);
 
@@ -25,9 +25,9 @@ impl Redirects {
             .insert(request.client, (now, hash(&request.operation)));
     }
 
-    /// Whether the client repeats a request that was redirected to the current leader less than `window` ago. This
-    /// suggests that the leader is unreachable. A different request does not, because the client may have sent it
-    /// before the redirect arrived.
+    /// Whether this same request was redirected to the current leader less than `window` ago. If so, the client
+    /// probably could not reach the leader. A different request proves nothing: the client may have sent it before the
+    /// redirect arrived.
     pub(super) fn is_back(&self, now: Time, request: &Request, window: Duration) -> bool {
         self.0.get(&request.client).is_some_and(|(at, before)| {
             *before == hash(&request.operation) && now.since(*at) < window

@@ -43,12 +43,12 @@ impl Names {
         Names { names }
     }
 
-    /// The name of a value, in quotation marks.
+    /// The short label that stands for `value` in the drawing, with quotation marks.
     pub(super) fn text(&self, value: &str) -> &str {
         self.names.get(value).map_or("\"\"", String::as_str)
     }
 
-    /// The name of an operation's value.
+    /// The short label for the value that an operation wrote or read.
     pub(super) fn value(&self, operation: &Operation) -> &str {
         self.text(&operation.value)
     }
@@ -58,7 +58,7 @@ impl Names {
         format!("get by {} returned {}", get.client, self.value(get))
     }
 
-    /// An operation as a noun: `put "v" by 0017`.
+    /// Describes an operation for use inside a sentence: `put "v" by 0017`.
     pub(super) fn noun(&self, operation: &Operation) -> String {
         let value = self.value(operation);
         match operation.kind {
@@ -149,7 +149,7 @@ fn row(operation: &Operation, names: &Names) -> [String; 5] {
     ]
 }
 
-/// Maps times to columns. The distinct times are in order and equally spaced.
+/// The drawing's time axis. It is not to scale: consecutive timestamps are drawn equally far apart.
 struct Axis {
     instants: Vec<u64>,
     columns: usize,

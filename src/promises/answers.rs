@@ -1,5 +1,5 @@
-//! Checks the answers to clients. Each must be true, and no *attempt* (one transmission of a request) may be answered
-//! twice without a reason.
+//! Checks the answers to clients. Each answer must agree with the committed log. An *attempt* (one transmission of a
+//! request) may be answered twice only for a reason, for example because a replica has lost its state.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -22,7 +22,7 @@ struct Attempt {
     is_refused: bool,
 }
 
-/// All attempts of clients, with the facts about their answers.
+/// A record of how the clients' requests were answered. Each retry counts separately.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Answers {
     /// The attempts, by the ID that the client gave to each (`MID`).

@@ -8,10 +8,10 @@ use crate::consensus::{HardState, Write};
 use crate::disk::writer::Pieces;
 use crate::disk::{About, Batch, HardState as StoredState, Job};
 
-/// The key (see `Batch::keep`) for the extra hard state that detects replicas which have lost their data: the peers'
-/// incarnation numbers and the `is_newcomer` flag.
+/// The storage key (see `Batch::keep`) for the peers' incarnation numbers and the `is_newcomer` flag. They are used to
+/// detect replicas that have lost their data.
 pub(super) const OTHERS: u8 = 1;
-/// The key (see `Batch::keep`) for the data that the caller attaches to each write, such as the commit index.
+/// The storage key (see `Batch::keep`) for the caller's extra data in each write, such as the commit index.
 pub(super) const BESIDE: u8 = 2;
 /// The lowest numeric key that callers may pass to [`keep`]. Lower keys are reserved.
 pub const FIRST_KEPT: u8 = 3;
@@ -79,7 +79,7 @@ fn stored_state(state: &HardState) -> StoredState {
     }
 }
 
-/// The description of a snapshot for the disk.
+/// The metadata that is stored with a snapshot, such as its last index and term.
 pub fn about(snapshot: &Snapshot) -> About {
     let last = snapshot.last;
     About {

@@ -1,5 +1,5 @@
-//! Stable storage for a [`Replica`]: encodes its commands, and the index through which all
-//! puts are known to have been answered.
+//! Stable storage for a [`Replica`]. This module encodes the replica's commands and its *settled* index. All puts up to
+//! that index are known to have been answered.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -78,12 +78,14 @@ impl Recorded for Command {
 
 impl Rebuilt<Command> for Store {
     fn are_whole(_: &[u8]) -> bool {
-        // A put is smaller than 64 KiB, so no release has ever split one across two pieces of a snapshot.
+        // Old releases could cut a snapshot piece in the middle of a large item. Puts are under 64 KiB, so they were
+        // never cut.
         true
     }
 
     fn committed(_: &[u8]) -> Result<Option<Index>, String> {
-        // All entries must stay in the log: the replica may still have to answer clients for them.
+        // Report no commit index, so that recovery leaves all entries in the log. The replica may still have to answer
+        // their clients.
         Ok(None)
     }
 

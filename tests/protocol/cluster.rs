@@ -22,10 +22,12 @@ pub(crate) struct Node<M: Machine> {
     pub(crate) lives: u64,
 }
 
-/// A clock: its reading when the cluster's time is zero, and its drift in parts per million; positive if it is fast.
+/// A machine's clock, which may be offset from the cluster's time and may drift.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
+    /// The clock's reading when the cluster's time is zero.
     pub(crate) start: Duration,
+    /// The drift in parts per million; positive if the clock is fast.
     pub(crate) fast_ppm: i64,
 }
 
@@ -77,8 +79,8 @@ pub(crate) struct Step<M: Machine> {
 /// A time after the end of every test.
 const NEVER: Duration = Duration::from_secs(1_000_000_000);
 
-/// A function that decides what happens to a message from one machine to another. It returns the delay of each copy
-/// that arrives; without any, the message is lost.
+/// The network model, called with each message's sender and receiver. It returns one delay for each copy to deliver: an
+/// empty list drops the message, and two delays duplicate it.
 pub(crate) type Weather = Box<dyn FnMut(Id, Id) -> Vec<Duration>>;
 
 pub(crate) struct Cluster<M: Machine> {
@@ -90,7 +92,7 @@ pub(crate) struct Cluster<M: Machine> {
     sent: u64,
     weather: Weather,
     pub(crate) cut: BTreeSet<(Id, Id)>,
-    /// The machine that received the last input. It acts when it has received everything that arrives at the same time.
+    /// The machine that has received input but not acted on it yet. It first receives all other input due at that time.
     pending: Option<Id>,
     /// The writes that have become durable since the test last emptied this list: time, machine and number of each.
     pub(crate) synced: Vec<(Duration, Id, u64)>,
@@ -144,8 +146,8 @@ impl<M: Machine> Cluster<M> {
         node.lives = life;
     }
 
-    /// Kills a machine. Of its pending writes, only the first `parts` parts reach the disk. A part is a snapshot, a
-    /// truncation, one entry or the hard state.
+    /// Kills a machine in the middle of its pending writes. `parts` says how many items still reach the disk. Each
+    /// snapshot, truncation, log entry and hard state counts as one item.
     pub(crate) fn crash(&mut self, id: Id, parts: usize) {
         let node = self.node(id);
         node.alive = false;

@@ -1,4 +1,4 @@
-//! Tests of whole replicas: consensus, routes and the key-value store. They run scripts.
+//! Scripted tests of whole replicas: consensus, replication routes and the key-value store together.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -37,7 +37,8 @@ impl Subject for Replica {
         Letter { message, note }
     }
 
-    /// Creates a put called `name`, whose client is to be answered by replica `named`. Two names are special:
+    /// Creates the log command for a word in a script. Usually this is a put with the value `name`, and replica `named`
+    /// has to answer its client. Two words are special:
     /// - `stranger` assigns the answer to a replica outside the cluster.
     /// - `take_over:FROM:BY:AFTER` creates an entry that reassigns the puts after index AFTER from replica FROM to BY.
     fn command(name: &str, _: LogId, named: Id) -> kv::Command {

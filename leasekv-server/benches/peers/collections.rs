@@ -12,10 +12,11 @@ use crate::systems::{Kind, System};
 use crate::table::Table;
 use crate::{ROUNDS, figures};
 
-/// The number of distinct elements, which is the number of keys that [`crate::language::key`] can generate.
+/// The number of distinct elements. [`crate::language::key`] generates them, and cannot generate more.
 const ELEMENTS: u64 = 1_000_000_000_000;
 
-/// The type of collection to add to. Where the load generator would `SET` a key, it adds the key as an element instead.
+/// The type of collection that a measurement fills. Each `SET` of the load generator is replaced by a command that adds
+/// the generated key to such a collection.
 #[derive(Clone, Copy)]
 enum Add {
     Hash,

@@ -15,15 +15,15 @@ use crate::redis::{Args, Command, find_write, pack, transaction, unpack};
 use leasekv::consensus::{self, Index, Members, bytes};
 use leasekv::stored::codec::Recorded;
 
-/// An upper bound on the encoding overhead of a batch in a message, in bytes.
+/// The maximum number of bytes that a batch takes in a message besides its requests.
 const FRAME_BYTES: usize = 32;
 
-/// Write requests that share a log entry, and the entry's time.
+/// The content of one log entry: write requests and a timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Batch {
-    /// The entry's timestamp in milliseconds. It advances the replicated clock by which keys expire, so they expire at
-    /// the same entry on all members. A timestamp below that of an earlier entry leaves the clock unchanged. In version
-    /// 1 of the log format, it is the leader's Unix time.
+    /// The entry's timestamp in milliseconds. Applying the entry advances the expiry clock to this time, so keys expire
+    /// at the same entry on all members. The clock never goes back. In version 1 of the log format, the timestamp is
+    /// the leader's Unix time.
     pub at_ms: u64,
     /// The [packed](crate::redis::pack) write requests, preceded by any [`Record`]s. An empty batch only lets keys
     /// expire or renews the lease.
@@ -36,7 +36,7 @@ pub struct Batch {
 pub enum Record {
     /// The version of the log format from this batch on.
     Version(u32),
-    /// The leader's time of day at the time of the batch, in milliseconds since 1970.
+    /// The leader's Unix time when it created the batch, in milliseconds.
     Day(u64),
 }
 
@@ -223,8 +223,8 @@ mod tests {
 
     #[test]
     fn a_request_of_many_words_is_taken_for_no_record() {
-        // A request must not be mistaken for a metadata record, whose third byte is `#`. Here the word count (200)
-        // takes two bytes, so the third byte is the first word's length: 35, the ASCII code of `#`.
+        // Metadata records have `#` as their third byte. This request has it, too, but is not a record. Its word count
+        // (200) takes two bytes. The third byte is then the first word's length: 35, the ASCII code of `#`.
         let name = [b'x'; 35];
         let mut words = vec![&name[..]];
         words.resize(200, b"");

@@ -8,7 +8,7 @@ use leasekv::consensus::{self, Storage};
 /// The constants of a member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {
-    /// The constants of consensus.
+    /// Raft's settings, such as timeouts and size limits.
     pub consensus: consensus::Options,
     /// The shortest lease that a leader chooses; `consensus` sets the longest. It is about twice the duration of an
     /// election. Shorter leases cost more syncs: a leader with readers syncs twice per lease.
@@ -16,9 +16,9 @@ pub struct Options {
     /// The maximum time that a request waits for a leader. Most clients time out after 5 seconds; they should get an
     /// error before that.
     pub leader_patience: Duration,
-    /// The maximum time that a request in the log waits to be committed. It is longer than `leader_patience` for two
-    /// reasons. A slow disk may need several syncs. And if a write times out, its client cannot tell whether it took
-    /// effect.
+    /// The maximum time that a request in the log waits to be committed. It is longer than `leader_patience`, because a
+    /// commit may take several syncs on a slow disk. A timeout is also worse here: the client cannot tell whether its
+    /// write took effect.
     pub commit_patience: Duration,
     /// The maximum number of log entries that are proposed and not applied yet. Requests that arrive in the meantime
     /// share the next entry. With a higher limit, each entry and each sync would serve fewer requests.
@@ -52,25 +52,24 @@ impl Default for Options {
     }
 }
 
-/// Returns the constants of consensus for members that are connected by TCP. There the failure of a process is noticed
-/// immediately, messages are lost only when a connection breaks, and an additional message costs little.
+/// Returns Raft's settings, tuned for TCP. With TCP, a crashed process is noticed immediately, messages are lost only
+/// when a connection breaks, and extra messages are cheap.
 fn consensus_options() -> consensus::Options {
     consensus::Options {
         storage: Storage::Stable,
         members_change: true,
         timing: Timing {
             heartbeat_interval: Duration::from_millis(100),
-            // A frozen machine does not close its connections, so its failure is only noticed by missing heartbeats.
-            // With this timeout, the outage lasts less than a second, including the election. Members of the old
-            // release 3f83848 send a heartbeat every 200 ms, so the timeout is three of their intervals.
+            // A frozen leader keeps its connections open, so only this timeout detects it. The value keeps the outage
+            // below a second, including the election. It also spans three heartbeats of a leader that runs the old
+            // release 3f83848, which sends one every 200 ms.
             election_timeout: Duration::from_millis(600),
             first_election_timeout: Duration::from_millis(300),
             leaderless_patience: Duration::from_millis(100),
             leader_stickiness: Duration::from_millis(500),
             suspected_stickiness: Duration::from_millis(20),
             suspicion_patience: Duration::from_millis(20),
-            // A voter does not respond to other candidates while it stores its vote, so candidates soon repeat their
-            // requests.
+            // Retry vote requests soon: a voter ignores them while it syncs its vote for another candidate.
             campaign_retry_max: Duration::from_millis(250),
             // An append is resent if it gets no response within this time. Most disks sync faster than that.
             retry_min: Duration::from_millis(200),

@@ -34,10 +34,10 @@ pub struct Request {
     pub protocol: Protocol,
     /// Whether the client accepts slightly outdated keys from a follower: it has sent `READONLY`.
     pub is_readonly: bool,
-    /// The command, which reads or writes keys.
+    /// The command's entry in the command table. It is always a command that reads or writes keys.
     pub spec: &'static Spec,
-    /// The time at which the request arrived. The event loop must read the clock after the request has arrived, because
-    /// the lease is checked against this time.
+    /// The request's arrival time. The lease is checked against it, so it must not be too early: the event loop must
+    /// receive the request first, and then read the clock.
     pub arrived_at: Time,
 }
 
@@ -53,12 +53,12 @@ pub(super) struct Group {
     requests: Vec<Request>,
     /// The packed arguments of the writes. Empty once the log entry is created, because the entry has them.
     pub writes: Vec<u8>,
-    /// The packed arguments of the reads.
+    /// The arguments of all read requests, encoded one after the other.
     reads: Vec<u8>,
-    /// The bytes of zero padding that SETRANGE writes in this group may add: see [`gap_bytes`].
+    /// The extra memory that this group's writes may need because SETRANGE pads values with zeros: see [`gap_bytes`].
     gap_bytes: usize,
-    /// Whether a log entry is needed even without writes: to advance the replicated expiry clock for a read of a key
-    /// that has just expired, or to find out which followers respond.
+    /// Whether to propose a log entry even if there are no writes. A read of a key that has just expired needs an entry
+    /// to advance the expiry clock. A membership change needs one to find out which followers are alive.
     pub needs_entry: bool,
 }
 
@@ -124,7 +124,7 @@ pub(super) struct Requests {
     /// Entries that this member has proposed in its present term and not applied yet, with the requests that wait for
     /// them.
     proposed: VecDeque<(LogId, Group)>,
-    /// Requests that wait until it is known which member serves clients, the oldest first.
+    /// Requests that wait for a usable leader, the oldest first.
     held: VecDeque<Packed>,
     held_bytes: usize,
     /// The number of waiting requests of each connection. Connections without waiting requests have no entry.
@@ -158,7 +158,7 @@ impl Requests {
         proposed.sum::<usize>() + self.gathered.requests.len()
     }
 
-    /// The number of requests that wait until it is known which member serves clients.
+    /// The number of requests that wait for a usable leader.
     pub(super) fn held(&self) -> usize {
         self.held.len()
     }
@@ -175,15 +175,15 @@ impl Requests {
         self.gathered.add(request, args);
     }
 
-    /// Removes and returns the requests that wait for the next log entry, so that they can be served again.
+    /// Removes and returns the requests queued for the next log entry. The caller dispatches them again.
     pub(super) fn take_gathered(&mut self) -> Group {
         let group = take(&mut self.gathered);
         self.forget(&group.requests);
         group
     }
 
-    /// If a blocking request has found no data, removes its null reply, which begins at `start`, and blocks the
-    /// request.
+    /// Blocks a request such as `BLPOP` if it has run and found no data. Its null reply is then removed from the reply
+    /// buffer, where it begins at offset `start`.
     pub(super) fn block_if_empty(
         &mut self,
         request: &Request,
@@ -212,9 +212,11 @@ impl Requests {
             });
     }
 
-    /// Makes queued writes fail if they need a newer log format than `version`. Older releases reject log entries with
-    /// unknown commands, so each such write is wrapped in `ONCE`, the at-most-once command that all releases know.
-    /// Applying the wrapped write gives an error and changes nothing.
+    /// Makes queued writes fail if they need a newer log format than `version`.
+    ///
+    /// Such a write cannot be logged as it is, because older releases reject entries with unknown commands. So it is
+    /// wrapped in the command `ONCE`, which all releases know. Applying the wrapped write gives an error and changes
+    /// nothing.
     pub(super) fn refuse_later_writes(&mut self, version: u32) {
         let is_later = |request: &Request, args: &[&[u8]]| {
             request.writes() && request.spec.version_for(args) > version
@@ -248,7 +250,7 @@ impl Requests {
         }
     }
 
-    /// Notes that the gathered requests now wait for `entry`, which contains their writes.
+    /// Records that the queued writes were proposed as `entry`. All queued requests now wait for it to be applied.
     pub(super) fn note_proposed(&mut self, entry: LogId) {
         let mut group = take(&mut self.gathered);
         // The buffer is used again for the next requests.
@@ -257,7 +259,7 @@ impl Requests {
         self.proposed.push_back((entry, group));
     }
 
-    /// Removes and returns the requests that wait for an entry, so that they can be answered. `None` if there are none.
+    /// Removes and returns the requests that wait for `entry` to be applied; `None` if there are none.
     pub(super) fn take_proposed(&mut self, entry: LogId) -> Option<Group> {
         let (_, group) = self.proposed.pop_front_if(|(first, _)| *first == entry)?;
         self.forget(&group.requests);
@@ -278,11 +280,11 @@ impl Requests {
         }
     }
 
-    /// Takes out all requests that can be served again after a change of the leadership, in order.
+    /// After a leader change, removes and returns all requests that can safely be retried, in order.
     ///
-    /// `is_deposed` means that this member no longer leads in the term of the proposed entries. Then reads that wait
-    /// for these entries are taken out, too. Connections that wait for a write in these entries are closed, because it
-    /// is unknown whether the write will take effect.
+    /// `is_deposed` means that this member has lost the leadership since it proposed its pending entries. Reads that
+    /// wait for these entries are then returned, too. Writes in these entries may or may not take effect, so their
+    /// connections are closed.
     pub(super) fn take_all(&mut self, is_deposed: bool) -> Vec<Packed> {
         let mut all = Vec::new();
         if is_deposed {
@@ -310,8 +312,8 @@ impl Requests {
         self.waiting.remove(&connection);
     }
 
-    /// Times out requests that have waited too long. Requests in the log come first, because closing their connections
-    /// also drops held requests.
+    /// Times out requests that have waited too long. Those in the log are handled before those that wait for a leader:
+    /// a timeout in the log closes the connection, which drops its later requests anyway.
     pub(super) fn give_up(&mut self, now: Time, options: &Options) {
         while let Some(request) = self.blocked.take_late(now) {
             self.time_out(request);
@@ -349,8 +351,8 @@ impl Requests {
             .min()
     }
 
-    /// Refuses the request that has been held longest. Replies must keep the order of requests. So if an earlier
-    /// request of the same connection is still in the log, the connection is closed instead.
+    /// Answers `CLUSTERDOWN` to the request that has waited longest for a leader. If an earlier request of that
+    /// connection still waits in the log, the error would overtake its reply. The connection is then closed instead.
     fn refuse_oldest_held(&mut self) {
         let Some((request, args)) = self.held.pop_front() else {
             return;

@@ -84,7 +84,7 @@ impl Error {
         Error::wrong_arity(&String::from_utf8_lossy(args[0]).to_lowercase())
     }
 
-    /// Creates the error for wrong options of a subcommand.
+    /// Creates the error for a subcommand with invalid arguments. `args` is the whole request.
     pub fn wrong_subcommand(args: &[&[u8]]) -> Error {
         Error::quoting(
             "ERR unknown subcommand or wrong number of arguments for '%'. Try % HELP.",
@@ -133,8 +133,7 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Returns the part of `text` that an error message quotes: at most `max_bytes`, and like in Redis nothing after the
-/// first zero byte.
+/// Shortens `text` to at most `max_bytes`, for quoting in an error message. As in Redis, a zero byte ends the text.
 fn repeated(text: &[u8], max_bytes: usize) -> &[u8] {
     let end = text.iter().position(|&byte| byte == 0);
     &text[..end.unwrap_or(text.len()).min(max_bytes)]

@@ -15,7 +15,8 @@ use leasekv::stored::{codec, jobs, opening};
 /// A new snapshot is stored when the data on disk (snapshot and log) exceeds the size of the keyspace by at least this
 /// many bytes, and by at least 75%. A lower threshold means more snapshot writes; a higher one, slower starts.
 const MIN_EXCESS_BYTES: usize = 64 << 20;
-/// Replaces [`MIN_EXCESS_BYTES`] while the disk is short of space. The relative threshold is then 12.5%.
+/// Replaces [`MIN_EXCESS_BYTES`] while the disk is short of space. A snapshot is then stored when the data on disk
+/// exceeds the size of the keyspace by this many bytes, and by 12.5%.
 const SHORT_EXCESS_BYTES: usize = 4 << 20;
 
 /// Identifies one submission to the disk thread. Later submissions have higher tickets.
@@ -28,11 +29,11 @@ pub struct Directory {
     writer: Writer,
     /// The number under which the last jobs were submitted to the writer.
     submitted: Ticket,
-    /// The format version to which the directory was last raised.
+    /// The on-disk format version that the directory was last upgraded to.
     format: u32,
-    /// The auxiliary values found in the directory at startup, by their numbers.
+    /// The values stored alongside the Raft state, by storage key, as they were found at startup.
     pub kept: BTreeMap<u8, Vec<u8>>,
-    /// The writes of consensus that are not durable yet: for each, its ticket, its number and the time of submission.
+    /// Raft's writes that are not durable yet, as (disk thread's ticket, Raft's write number, submission time).
     under_way: VecDeque<(Ticket, u64, Time)>,
     /// The durations of the writes that have become durable. The event loop moves them to the metrics.
     pub synced: Vec<Duration>,

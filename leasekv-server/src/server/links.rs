@@ -49,7 +49,7 @@ const PATIENCE: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub struct Links {
     links: Vec<Link>,
-    /// The lowest token for the events of links.
+    /// The lowest mio token that a link may use.
     first_token: usize,
     /// The addresses in `--peers`.
     hints: BTreeMap<Id, String>,
@@ -76,7 +76,7 @@ struct Link {
     token: Token,
     state: State,
     output: Output,
-    /// Whether the other member understands notices.
+    /// Whether the peer's release understands status updates (`Notice`).
     takes_notices: bool,
     pause: Duration,
     /// The last logged reason why the link cannot be opened.
@@ -89,11 +89,10 @@ enum State {
     Broken(Time),
     /// The address of the other member is being looked up.
     Sought,
-    /// The link is being opened: the connection is not established yet, or the answer of the other member has not fully
-    /// arrived. Contains the received part of the answer, and the time at which the connection attempt began.
+    /// The link is connecting, or waiting for the peer's handshake response. Holds the response bytes received so far,
+    /// and the start time of the attempt.
     Opening(Stream, Vec<u8>, Time),
-    /// Messages can be sent. Contains the time since which the link has accepted none of the unsent bytes; `None` if
-    /// everything is sent.
+    /// Messages can be sent. Holds the time at which sending stalled; `None` if everything is sent.
     Open(Stream, Option<Time>),
 }
 
@@ -130,7 +129,7 @@ impl fmt::Display for Problem {
 }
 
 impl Links {
-    /// Creates an empty set of links. They will use the lowest free tokens from `first` on for their events.
+    /// Creates an empty set of links. Each new link will get the lowest free mio token, starting at `first`.
     pub fn new(
         settings: &Settings,
         identity: &Identity,
@@ -287,8 +286,8 @@ impl Links {
     fn seek(&mut self, index: usize, now: Time, peers: &mut Peers) {
         let (to, address) = (self.links[index].to, self.links[index].address.clone());
         if address == peers.own_address() {
-            // The link leads back to this member, which may have taken over a failed member's address. Report that
-            // member as unreachable.
+            // The peer's address is this member's own. This can happen when this member has replaced a failed one.
+            // Report the peer as unreachable.
             let problem = Problem::Absent("that is this member's own address".to_owned());
             return self.links[index].give_up(now, &problem, peers);
         }
@@ -324,8 +323,8 @@ impl Links {
     ) -> Result<(), Problem> {
         let link = &mut self.links[index];
         let socket = TcpStream::connect(address)?;
-        // The other member sends no data on a link. With Nagle's algorithm, a second message could therefore be delayed
-        // by 40 ms, until the first one is acknowledged.
+        // Disable Nagle's algorithm. The peer sends no data on a link, so its TCP ACKs are delayed. A message could
+        // wait 40 ms for the ACK of the previous one.
         let at_once = socket.set_nodelay(true);
         at_once?;
         let mut stream = match &self.tls {
@@ -376,7 +375,7 @@ impl Link {
     fn speak(&mut self, now: Time, peers: &mut Peers) -> Result<(), Problem> {
         let stuck_since = match &mut self.state {
             State::Opening(stream, _, since) => {
-                // `NotConnected` is no failure: the connection is still being established, and an event will follow.
+                // Ignore `NotConnected`: the socket is still connecting, and mio will report when it is ready.
                 match self.output.send(stream) {
                     Err(error) if error.kind() != ErrorKind::NotConnected => {
                         return Err(error.into());

@@ -108,8 +108,8 @@ impl Configs {
             });
         };
         let authorities = Arc::new(authorities(path)?);
-        // A certificate is optional here, because clients need none. `greeting` refuses other members that have not
-        // presented one.
+        // Redis clients need no certificate, so TLS accepts connections without one. Members do need one; `greeting`
+        // checks that later.
         let clients = WebPkiClientVerifier::builder_with_provider(
             Arc::clone(&authorities),
             Arc::clone(&provider),
@@ -127,8 +127,8 @@ impl Configs {
     }
 }
 
-/// Creates the client side of a TLS connection for `--dump`, `--join` or `member`. The other side is the server that
-/// uses `files`, or another member of its cluster. `address` has the form "host:port".
+/// Creates a TLS client connection for the command-line actions `--dump`, `--join` and `member`. `files` are a server's
+/// TLS files. `address` is the "host:port" of that server, or of another member of its cluster.
 ///
 /// # Errors
 ///
@@ -161,8 +161,10 @@ pub fn ask(
     Ok(StreamOwned::new(connection, socket))
 }
 
-/// Accepts two kinds of certificates. The certificate in the server's own file is accepted for any host name. A
-/// certificate that one of the members' authorities has signed must be valid for the right host name.
+/// A certificate verifier that accepts:
+///
+/// - the server's own certificate, for any host name;
+/// - a certificate signed by one of the cluster's CAs, if it matches the host name.
 #[derive(Debug)]
 struct Known {
     own: CertificateDer<'static>,
@@ -219,7 +221,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Returns the host of an address of the form "host:port", for which the certificate must be valid.
+/// Extracts the host from "host:port". The peer's certificate is checked against this name.
 fn server_name(address: &str) -> Result<ServerName<'static>, String> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');

@@ -28,7 +28,7 @@ impl Authority {
         }
     }
 
-    /// Writes the authority's certificate as `ca`, and a new certificate for a host with its key as `cert` and `key`.
+    /// Issues a certificate for `host`, and writes three files: `cert`, `key`, and `ca` (this authority's certificate).
     pub(crate) fn write(&self, directory: &Path, host: &str) {
         let key = KeyPair::generate().expect("a key");
         let params = CertificateParams::new(vec![host.to_owned()]).expect("a host");

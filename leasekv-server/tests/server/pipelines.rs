@@ -104,8 +104,8 @@ fn a_pipeline_to_a_follower_is_sent_to_the_leader() {
     assert_eq!(others.count(), 0);
 }
 
-/// Without a leader, a request waits for some seconds until it is refused. A long pipeline is read in many parts, and
-/// must not wait that long for each of them.
+/// Without a leader, a request is refused after a few seconds. The server reads a long pipeline in many parts, and this
+/// delay must not repeat for each part.
 #[test]
 fn without_a_leader_a_long_pipeline_is_refused() {
     const COUNT: usize = 100_000;

@@ -43,8 +43,8 @@ fn put(number: u64) -> Arc<Put> {
     })
 }
 
-/// Measures the start. For comparison, also measures reading the same number of bytes from a file and adding the same
-/// number of puts to a hash map.
+/// Measures a replica's startup time. The baseline is loading the same amount of data from a plain file into a hash
+/// map.
 pub(crate) fn start(place: &Path) {
     let path = place.join("replica");
     let entries = write(&path);

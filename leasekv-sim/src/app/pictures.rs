@@ -15,7 +15,7 @@ pub struct Pictures {
     pub trace: Option<Target>,
     /// The file for the HTML page.
     pub report: Option<Target>,
-    /// The key under which messages between replicas contain their term.
+    /// The name of the JSON field that holds the Raft term in the replicas' messages.
     pub term_key: String,
 }
 
@@ -40,8 +40,8 @@ fn write_page(target: Target, trace: &Trace, term_key: &str) -> Result<Option<Pa
     target.write(|to| to.write_all(page::of_run(trace, term_key).as_bytes()))
 }
 
-/// Creates the HTML page for a trace file. `term_key` is the key under which messages between replicas contain their
-/// term. Returns the page's path.
+/// Creates the HTML page for a trace file, and returns the page's path. `term_key` names the JSON field that holds the
+/// Raft term in the replicas' messages.
 ///
 /// # Errors
 ///

@@ -19,8 +19,8 @@ const MAX_CAUSES: usize = 4;
 /// The longest text that is shown, in characters.
 const MAX_CHARACTERS: usize = 600;
 
-/// Writes the causes of a failure, the most basic one first, each with some evidence. `quote` includes the last output
-/// of a dead replica. It is not needed if the replicas' output was already shown above.
+/// Writes the causes of a failure with their evidence, the root cause first. If `quote` is set, also writes a dead
+/// replica's last output. Pass `false` if the replicas' output was already shown.
 pub(super) fn write_causes(
     text: &mut String,
     report: &Report,
@@ -69,7 +69,7 @@ pub(super) fn write_hints(
     Ok(())
 }
 
-/// Whether the first explanation of a failure is only a hint.
+/// Whether the main cause given for the failure is a hint, which means likely but not certain.
 fn leads(report: &Report) -> bool {
     report.why().is_some_and(|cause| cause.hint)
 }

@@ -92,7 +92,7 @@ impl Played {
             self.take(line)
                 .map_err(|what| format!("line {number}: {what}"))?;
         }
-        // An empty file is an error, because a part of the runs may be missing.
+        // Reject an empty file: accepting it could hide that some runs are missing.
         match self.runs > runs_before {
             true => Ok(()),
             false => Err("no results are in it".to_owned()),
@@ -167,8 +167,8 @@ fn sample(line: Line) -> Result<Sample, String> {
     };
     let tiers = by_name.map(|metric| tier(line.tiers.get(metric.name())));
     let best = by_name.map(|metric| line.reachable.get(metric.name()));
-    // Correct the best achievable grade: it is at least the earned grade, which also serves as the default if the file
-    // has none.
+    // `reachable` is the best achievable tier. If the file's value is missing, or worse than the tier that the run has
+    // earned, use the earned tier.
     let reachable = std::array::from_fn(|place| tiers[place].min(tier(best[place])));
     let latency = &line.request_latency_ms;
     let latency = match (latency.p50, latency.p99, latency.max) {
@@ -226,8 +226,8 @@ mod tests {
         };
         let expected = Sample {
             violation: Some("it broke".to_owned()),
-            // The example report has earned a better grade than its best achievable one. Reading the line corrects
-            // that.
+            // The example report is inconsistent: its earned tier beats its best achievable tier (`reachable`). Parsing
+            // raises `reachable` to the earned tier.
             reachable: std::array::from_fn(|at| {
                 report.verdict.reachable[at].min(report.verdict.tiers[at])
             }),

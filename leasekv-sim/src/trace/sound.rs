@@ -53,7 +53,7 @@ impl Logs {
     }
 }
 
-/// Checks whether a message's times fit its fate.
+/// Checks that a delivered message has an arrival time, and that no message arrives before it was sent.
 ///
 /// # Errors
 ///
@@ -71,7 +71,7 @@ pub fn message(message: &Message) -> Result<(), String> {
     }
 }
 
-/// Checks whether a fault names only replicas and sides that exist.
+/// Checks that a fault names only replicas of this run. For a partition, `majority` must be a valid index into `sides`.
 ///
 /// # Errors
 ///

@@ -15,8 +15,8 @@ use crate::id::Id;
 use crate::kv::command::{Command, Put, TakeOver};
 use crate::kv::hash::{ByHash, hash};
 
-/// The replica that has to answer a put, and the index of the entry that assigned the put to it. That entry is the put
-/// itself or a [`TakeOver`]. Once the replica has applied the log through that index, it has answered.
+/// An assignment to answer a put's client. The log entry at index `since` gives this task to replica `whose`. That
+/// entry is the put itself or a [`TakeOver`]. Once the replica has applied the entry, it has answered the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Duty {
     pub whose: Id,
@@ -63,12 +63,12 @@ pub(super) struct Ledger {
     items: VecDeque<(Index, Item)>,
     /// The last index of the log that has been processed.
     seen: Index,
-    /// The hashes of the items' keys. They are in an array of their own, so that it can be searched quickly.
+    /// The key hash of each put in `items`, in the same order. A separate array is faster to search.
     keys: VecDeque<u64>,
-    /// The number of puts that each replica may still have to answer, according to the whole log.
+    /// For each replica, the number of puts that it may still have to answer. Uncommitted entries count, too.
     holders: Vec<(Id, usize)>,
-    /// The number of possibly unanswered puts, keyed by a hash of client and key. A get waits for its own client's puts
-    /// to its key. Many gets may be waiting, so this lookup must be fast.
+    /// The number of possibly unanswered puts for each (client, key) pair, by the pair's hash. A get must wait while
+    /// its client has such a put to the same key. Many gets may be waiting, so this lookup must be fast.
     own_open: ByHash<usize>,
 }
 
@@ -135,7 +135,7 @@ impl Ledger {
         self.own_open.contains_key(&own(client, hash(0, key)))
     }
 
-    /// Processes the changes of the log since the last call.
+    /// Brings the table up to date with the log: drops truncated entries, and adds new ones.
     pub(super) fn follow(&mut self, log: &Log<Command>, truncated_after: Option<Index>) {
         if let Some(kept) = truncated_after.filter(|kept| *kept < self.seen) {
             self.truncate_after(kept);
@@ -153,8 +153,8 @@ impl Ledger {
         }
     }
 
-    /// Marks a put as answered. It is removed only when all earlier puts have been answered, because the decision
-    /// whether to answer those may depend on it.
+    /// Marks a put as answered. The put stays in the table until all earlier puts are answered, too. It is needed to
+    /// detect that an earlier put to the same key is superseded. A superseded put gets no answer.
     pub(super) fn settle(&mut self, index: Index) {
         if let Some(place) = self.place(index)
             && let (_, item) = &mut self.items[place]
@@ -191,7 +191,7 @@ impl Ledger {
         self.items.push_back((index, item));
     }
 
-    /// Removes a put that has been answered, or is no longer in the log, from the counts of unanswered puts.
+    /// Decrements the counts of unanswered puts, after a put was answered or truncated from the log.
     fn close(&mut self, whose: Id, client: Id, key: u64) {
         take_one(&mut self.holders, whose);
         if let Entry::Occupied(mut open) = self.own_open.entry(own(client, key)) {
@@ -243,8 +243,8 @@ impl Ledger {
             seen,
             // Both `keys` and `own_open` follow from the items.
             keys: _,
-            // `holders` is hashed for its order, which does not follow from the items. If several replicas fail, this
-            // order decides whose clients the leader answers first.
+            // The counts in `holders` follow from the items, but their order does not, so it is hashed. If several
+            // replicas fail, the order decides whose clients the leader answers first.
             holders,
             own_open: _,
         } = self;

@@ -25,8 +25,7 @@ impl<C: Command> Raft<C> {
         self.disks.synced(id, write);
     }
 
-    /// Records that a snapshot which a replica made of its own log is durable, even if this has not been reported to
-    /// the replica yet.
+    /// Records that a replica's locally created snapshot is durable. The replica may not have been told yet.
     pub fn snapshot_synced(&mut self, id: Id, snapshot: &Snapshot) {
         self.disks.snapshot_synced(id, snapshot);
     }

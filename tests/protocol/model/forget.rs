@@ -1,10 +1,12 @@
-//! Three replicas, one of which restarts without its memory. These checks show that election safety, leader
-//! completeness and state machine safety still hold. They do not show that each put is answered only once.
+//! Model checks with three replicas, one of which is wiped: it restarts without any state. They show that election
+//! safety, leader completeness and state machine safety still hold. They do not show that each put is answered only
+//! once.
 //!
-//! There is already a leader, and all replicas have received messages from it. (In the very first election, when all
-//! logs are empty, a restarted replica may vote twice, because it cannot notice its restart.) There are two known cases
-//! in which a guarantee is violated, because no replica that could notice the restart has received a message from the
-//! first incarnation. Both are searched for here, so that these tests fail when a case has been repaired.
+//! At the start there is a leader, and all replicas have heard from it. (The very first election is excluded. All logs
+//! are empty then, so a wiped replica cannot notice its restart and may vote twice.)
+//!
+//! There are two known violations. In both, the wipe goes undetected, because the peers that could notice it never
+//! heard from the replica before. Two tests expect these violations, and will fail once they are fixed.
 
 use leasekv::id::Id;
 
@@ -25,8 +27,8 @@ fn forgotten() -> Bounded {
     }
 }
 
-/// All replicas have heard from each other, so they detect and ignore one that restarts without its memory. Any replica
-/// may time out, and any may lose its memory.
+/// A scenario in which any replica may time out or be wiped. All replicas have heard from each other before, so they
+/// detect a wiped replica and ignore it.
 fn introduced() -> Bounded {
     Bounded {
         scenes: vec![stored(&coarse(), true)],
@@ -37,9 +39,8 @@ fn introduced() -> Bounded {
     }
 }
 
-/// Replica 1 restarts without its memory, and replica 2 had received no message from it before. So replica 2 cannot
-/// notice the restart, and replica 1 itself must refuse its vote until it has all committed entries again. Replica 1
-/// does not campaign.
+/// A scenario in which replica 1 is wiped, and does not campaign. Replica 2 has never heard from it, and so cannot
+/// detect the wipe. Replica 1 itself must refuse to vote until it has all committed entries again.
 fn not_introduced() -> Bounded {
     Bounded {
         scenes: vec![stored(&coarse(), false)],
@@ -60,8 +61,8 @@ fn a_wiped_replica_refuses_its_vote() {
     check("forgotten, not introduced", not_introduced());
 }
 
-/// A known violation: a replica loses its log and then campaigns, which makes it assume that its log was always empty.
-/// It then votes for a candidate that lacks an entry which the replica had helped to commit.
+/// A known violation. A replica helps to commit an entry, and is then wiped. Once it campaigns, it assumes that its log
+/// was always empty. So it votes for a candidate that lacks the entry.
 #[test]
 fn a_wiped_replica_that_has_stood_for_election_votes() {
     let bounded = Bounded {
@@ -71,8 +72,8 @@ fn a_wiped_replica_that_has_stood_for_election_votes() {
     find("forgotten, stood", bounded, "leader completeness");
 }
 
-/// An old append from the leader arrives late, from a time when nothing was committed. The restarted replica concludes
-/// from it that it has all committed entries.
+/// A known violation. A wiped replica receives a delayed append that was sent before anything was committed. It wrongly
+/// concludes that it has caught up.
 #[test]
 fn a_wiped_replica_believes_an_old_letter() {
     let mut old = beginning(&coarse()).elect(0, &[1, 2]);

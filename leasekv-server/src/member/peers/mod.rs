@@ -1,12 +1,12 @@
-//! A member's information about the other members, in addition to that of consensus. Three decisions depend on it:
+//! What a member knows about its peers beyond Raft's own state. Three decisions depend on it:
 //!
 //! - **Versions.** The log may use the latest version that all members can read ([`Peers::version`]).
 //! - **Old copies.** A member that restarts with an older copy of its directory, or with an empty one, has lost votes
-//!   and log entries. So each directory has a [`history`], and each member stores the latest moment that it has
-//!   received from the history of every other member. A member whose history lacks that moment is refused. A leader
-//!   also refuses a member whose log lacks entries that this member has acknowledged. A member takes part in consensus
-//!   only while no other member refuses it. After its start, it first waits until all reachable members have accepted
-//!   it ([`Peers::takes_part`]).
+//!   and log entries. To detect this, each directory keeps a [`history`] of its starts and writes. A position in the
+//!   history is a *moment*. Each member stores the latest moment that each peer has reported, and refuses a peer whose
+//!   history lacks that moment. A leader also refuses a follower that has lost entries after acknowledging them. A
+//!   member takes part in consensus only while no peer refuses it. After its start, it first waits until all reachable
+//!   peers have accepted it ([`Peers::takes_part`]).
 //! - **Founding.** Members with empty logs may elect a leader only if no other member has data. Otherwise the logs may
 //!   be empty because their directories were lost ([`Peers::may_found`]).
 //!
@@ -48,18 +48,19 @@ use storing::Storing;
 /// How long a starting member waits for its peers to accept or reject its handshake. A closed port is noticed
 /// immediately, but a machine that is switched off never responds.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Peers report the write progress of their data directories as [`Moment`]s. A report is stored after this delay,
-/// except that the first one after a peer's restart is stored at once.
+/// How long this member waits before it stores the write progress ([`Moment`]) that a peer has reported. The first
+/// report after a peer's restart is stored at once.
 const STORING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A member's information about the other members.
+/// What this member knows about its peers, such as their addresses, versions and connection states.
 #[derive(Debug)]
 pub struct Peers {
-    /// The latest version of the log format that this member can read, or is allowed to use.
+    /// The latest log format version that this member offers to its peers. The settings may hold it below the latest
+    /// version that the program can read.
     version: u32,
     /// The durable record of process starts and write progress in this member's data directory.
     history: History,
-    /// This member's state.
+    /// The status that this member reports to its peers: whether it has a log, and whether its disk is nearly full.
     state: State,
     /// The end of this member's log.
     log: LogEnd,
@@ -71,13 +72,13 @@ pub struct Peers {
     address: String,
     /// Whether this member's log has a configuration.
     is_configured: bool,
-    /// Information about each other member, including those that have connected and are not in this member's log yet.
+    /// The other members, by ID. A new member may connect, and so appear here, before this member's log lists it.
     peers: BTreeMap<Id, Peer>,
     /// Whether any other member was ever known to have a non-empty log. The flag is persisted and never reset.
     is_founded: bool,
-    /// The time at which this process's start was durably recorded in `history`; `None` until then.
+    /// When the record of this process's start became durable in `history`; `None` until then.
     started_at: Option<Time>,
-    /// The schedule for storing this information in the member's directory.
+    /// The schedule for writing `history`, `is_founded` and the peers' write progress to disk.
     storing: Storing,
     /// The last status update that was sent to the other members; `None` if a connection has opened since then.
     told: Option<Notice>,
@@ -88,20 +89,20 @@ pub struct Peers {
 struct Peer {
     /// The state of the connection to the member.
     link: Link,
-    /// The address at which the connection to the member was last opened.
+    /// The address at which this member last reached the peer.
     linked_at: String,
     /// The address in the member's last handshake.
     address: Option<String>,
     /// The latest version of the log format that the member can read; `None` if it has not introduced itself. Members
     /// of the old release 3f83848 never introduce themselves.
     version: Option<u32>,
-    /// The last state that the member has reported. Members of the old release 3f83848 report none, so theirs is
-    /// derived from their consensus messages.
+    /// The peer's last reported status. The old release 3f83848 sends no reports, so for such a peer the status is
+    /// inferred from its Raft messages.
     state: Option<State>,
     /// The write progress of the peer's data directory, as last reported while the peer took part in consensus. Used to
     /// detect a rollback of the directory.
     moment: Option<Moment>,
-    /// The last log index that the peer acknowledged to this member as its leader, with this member's term at the time.
+    /// The peer's match index from when this member was last the leader, and the term of that leadership.
     acknowledged: LogEnd,
     /// Whether this member has rejected the peer's handshake.
     is_refused: bool,
@@ -135,15 +136,15 @@ pub type Kept = BTreeMap<u8, Vec<u8>>;
 
 /// The storage key for the fields `history` and `is_founded` of [`Peers`].
 const HISTORY: u8 = 3;
-/// The storage key for the write counter of the directory's history. It is stored separately because it changes more
-/// often.
+/// The storage key for the write counter in `history`. The counter has its own key because it changes more often than
+/// the rest of `history`.
 const COUNT: u8 = 4;
 /// The storage key for the write progress ([`Moment`]) that each peer last reported.
 const MOMENTS: u8 = 5;
 
 impl Peers {
-    /// Creates a member's information about the other members at its start. `kept` has the values that
-    /// [`to_keep`](Self::to_keep) returned before, as far as they were stored.
+    /// Restores the information about the peers at startup. `kept` holds the values from [`to_keep`](Self::to_keep)
+    /// that were found in the data directory.
     ///
     /// # Errors
     ///
@@ -235,15 +236,15 @@ impl Peers {
         self.peers.keys().copied()
     }
 
-    /// Whether `id` is among [`ids`](Self::ids). If not, the event loop must close all connections with that member,
-    /// and must not report their events.
+    /// Whether `id` is a known peer, one of [`ids`](Self::ids). The event loop must close all connections with an
+    /// unknown member, and must not report events of these connections.
     pub fn knows(&self, id: Id) -> bool {
         self.peers.contains_key(&id)
     }
 
-    /// Whether the sender of a handshake may be a current or former member, and so can be passed to
-    /// [`greet`](Self::greet). A limited number of unknown senders qualify if their logs have a configuration: this
-    /// member may not have received the entries that added them yet.
+    /// Whether a handshake may be passed to [`greet`](Self::greet). This is so for current and former members. An
+    /// unknown sender may be a new member that this member's log does not list yet. So a limited number of unknown
+    /// senders pass, too, if their own logs contain a cluster configuration.
     pub fn may_be_member(&self, from: Id, its: Option<&Introduction>) -> bool {
         let is_other = from != self.members.own() && !from.is_unknown();
         let has_room = self.peers.len() < 2 * MAX_MEMBERS;
@@ -290,8 +291,7 @@ impl Peers {
         self.log = log;
     }
 
-    /// Notes that the member `by` has acknowledged all entries up to the index in `log` while this member is the
-    /// leader.
+    /// Records the match index of the follower `by`. `log` holds that index and this leader's term.
     pub fn note_acknowledged(&mut self, by: Id, log: LogEnd) {
         self.peer(by).acknowledged = log;
     }
@@ -325,8 +325,8 @@ impl Peers {
             return None;
         }
         let lacks_moment = peer.moment.is_some_and(|it| !its.history.includes(&it));
-        // Only a leader of a later term can truncate acknowledged entries. So if they are missing and the peer has seen
-        // no later term, it has lost data.
+        // The peer has lost data if its log lacks entries that it has acknowledged. The exception is a peer that has
+        // seen a later term: a new leader may have truncated its log.
         let lacks_entries =
             its.log.term <= peer.acknowledged.term && its.log.index < peer.acknowledged.index;
         (lacks_moment || lacks_entries).then_some(match its.state.has_log {
@@ -367,8 +367,8 @@ impl Peers {
         }
     }
 
-    /// Notes whether the sender of a consensus message has a non-empty log. This only matters for old releases, which
-    /// send no handshake; other peers report it in their status updates.
+    /// Records whether a peer's log is non-empty, as inferred from a Raft message. This affects only peers of old
+    /// releases, which send no handshake. Newer peers report the fact in their status updates.
     pub fn note_message(&mut self, from: Id, has_log: bool) {
         let peer = self.peer(from);
         if peer.version.is_none() {
@@ -412,8 +412,8 @@ impl Peers {
             .is_quorum(|id| id == self.members.own() || self.is_reachable(id))
     }
 
-    /// If this member cannot reach a majority, returns a peer whose handshake it has rejected, if any. Otherwise
-    /// `None`.
+    /// Helps to explain a missing majority: returns a peer that this member has rejected. `None` if there is no such
+    /// peer, or if a majority is reachable.
     pub fn missed(&self) -> Option<Id> {
         let mut peers = self.peers.iter();
         let refused = peers.find(|(_, peer)| peer.is_refused);
@@ -450,13 +450,13 @@ impl Peers {
 
     /// Whether members with empty logs may elect a leader: see [`Consensus::allow_founding`].
     ///
-    /// All reachable members must have reported that they have no data. Unreachable members are ignored, unless
-    /// another member was ever known to have data: then all members must be reachable.
+    /// All reachable members must have reported that they have no data. If any peer is known to have had data in the
+    /// past, all members must also be reachable.
     pub fn may_found(&self, now: Time) -> bool {
         self.awaited(now).is_none()
     }
 
-    /// Returns a member that has data or may have some, and so prevents this one from bootstrapping a new cluster.
+    /// Returns a peer that may have data. While there is one, this member must not bootstrap a new cluster.
     fn awaited(&self, now: Time) -> Option<(Id, &Peer)> {
         let has_patience = self.has_patience(now);
         let peers = self.peers.iter().map(|(id, peer)| (*id, peer));
@@ -469,8 +469,8 @@ impl Peers {
         awaited.next()
     }
 
-    /// Whether writes must be refused for lack of disk space: at least one reachable member has too little, and the
-    /// reachable members with enough space are no majority.
+    /// Whether writes must be refused for lack of disk space. This is so if some reachable members are short of space,
+    /// and the other reachable members do not form a majority.
     pub fn lacks_room(&self) -> bool {
         let is_short = |id: Id| match self.peers.get(&id) {
             Some(peer) => peer
@@ -509,9 +509,10 @@ impl Peers {
         peers.find_map(|(id, peer)| Some(Problem::Refused(*id, peer.refusal?)))
     }
 
-    /// Whether this member may send and accept consensus messages. It must not while another member refuses it, because
-    /// its directory then lacks votes or entries that the others rely on. After a start, it first waits a limited time
-    /// for all reachable members to answer its handshake.
+    /// Whether this member may send and accept Raft messages. It may not in two cases:
+    ///
+    /// - A peer rejects it. Its directory then lacks votes or entries that the others rely on.
+    /// - It has just started, and a peer that may be reachable has not accepted it yet. This wait has a time limit.
     pub fn takes_part(&self, now: Time) -> bool {
         let is_awaited = |peer: &Peer| matches!(peer.link, Link::Sought | Link::Silent);
         let awaits_answer = self.has_patience(now) && self.peers.values().any(is_awaited);
@@ -528,8 +529,8 @@ impl Peers {
         self.storing.has_written |= !self.peers.is_empty();
     }
 
-    /// Returns the values that the event loop must store now. It returns none until the previous ones are
-    /// [durable](Self::note_durable).
+    /// Returns the values that the event loop must write to disk now. The result is empty while the previous values are
+    /// not [durable](Self::note_durable) yet.
     pub fn to_keep(&mut self, now: Time) -> Kept {
         let mut kept = Kept::new();
         let Some(due) = self.storing.due(now) else {
@@ -580,7 +581,7 @@ fn write(what: &impl Serialize) -> Vec<u8> {
     postcard::to_stdvec(what).expect("memory takes anything")
 }
 
-/// Decodes the value stored under a number. Returns the default if there is none.
+/// Decodes the value with the storage key `number`. Returns the default if the key is missing.
 fn read<T: DeserializeOwned + Default>(kept: &Kept, number: u8) -> Result<T, String> {
     let read = kept.get(&number).map(|bytes| postcard::from_bytes(bytes));
     let read = read.transpose();

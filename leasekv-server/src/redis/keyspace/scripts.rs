@@ -57,8 +57,8 @@ impl Keyspace {
         self.databases.get(database).visits.load(Ordering::Relaxed)
     }
 
-    /// Returns a command's extra charge against a script's execution budget, beyond the charge for its arguments and
-    /// reply. It applies to commands that visit all keys or copy a long value.
+    /// A script pays for each command's arguments and reply from a budget of steps. Returns the extra steps for an
+    /// expensive command: one that visits all keys or copies a long value.
     fn steps(&self, database: usize, spec: &Spec, args: &[&[u8]]) -> usize {
         let items = self.databases.get(database);
         match spec.command {
@@ -68,8 +68,7 @@ impl Keyspace {
                 let bytes: usize = values
                     .map(|item| match item.collection() {
                         None => item.bytes(),
-                        // With older log formats, a script is charged for a list in proportion to its size, as for a
-                        // string.
+                        // In older log formats, a longer list costs more steps, just like a longer string.
                         Some(all @ Collection::List(list))
                             if self.clock().version() < TYPES_VERSION =>
                         {

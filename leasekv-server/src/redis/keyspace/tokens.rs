@@ -35,7 +35,7 @@ impl Answered {
 pub(super) struct Tokens {
     /// The tokens and replies, the oldest first.
     all: VecDeque<Arc<Answered>>,
-    /// The number of each token. Tokens are numbered in the order in which they were added, including removed ones.
+    /// Each token's sequence number. Subtracting `first` gives the token's position in `all`.
     numbers: BTreeMap<Arc<[u8]>, u64>,
     /// The number of the first token in `all`.
     first: u64,

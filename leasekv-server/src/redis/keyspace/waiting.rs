@@ -30,7 +30,7 @@ pub struct Wait {
     pub request: Vec<u8>,
 }
 
-/// The keys from which a command for lists or sorted sets pops.
+/// The keys that a blocking command pops from. For `BLMOVE a b`, this is only `a`.
 fn sources<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
     let has_destination = spec.keys == (1, 2, 1);
     spec.keys(args)
@@ -38,7 +38,8 @@ fn sources<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u
 }
 
 impl Keyspace {
-    /// Returns the keys and the timeout of a blocking request that has run; `None` if the request does not block.
+    /// Returns what a request such as `BLPOP` would wait for, and for how long. Call this after running the request.
+    /// `None` if the request does not block.
     pub fn wait(&self, spec: &Spec, addressed: &[&[u8]]) -> Option<Wait> {
         let (database, args) = split(addressed);
         let items = self.databases.get(database);
@@ -78,7 +79,8 @@ impl Keyspace {
             .map(move |key| (database, self.databases.get(0).hash(key)))
     }
 
-    /// An upper bound for how many clients blocked on this same request could be served from the available data.
+    /// If many clients are blocked on this request, returns how many of them can be served now, at most. For
+    /// `BLPOP a b`, this is the total length of both lists.
     ///
     /// # Errors
     /// The error to reply with if a stream read cannot succeed, for example because its consumer group is gone.
@@ -96,7 +98,7 @@ impl Keyspace {
         })
     }
 
-    /// The keys of the collections changed by the latest log entry. `None` stands for all keys.
+    /// The keys whose collections the latest log entry has changed. A `None` item means that any key may have changed.
     pub fn changed(&self) -> impl Iterator<Item = Option<KeyMark>> {
         self.databases.all().flat_map(|(database, items)| {
             items

@@ -14,12 +14,11 @@ use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::transaction::watches;
 
-/// The maximum number of watched keys in a database. Beyond it, all of them are removed, as if they had changed. This
-/// also frees keys that nobody watches any more: if a leader fails, the log does not show that its clients are gone.
+/// The maximum number of watched keys in a database. Beyond it, all watches are dropped, and their transactions abort.
+/// This also cleans up after a failed leader, whose clients vanish without ending their watches.
 const MAX_WATCHED: usize = 65_536;
 
-/// The watched keys of a database that have not changed. Each has the hash of the key, and the ID of its `WATCH`
-/// request.
+/// A database's watches on keys that are still unchanged, as pairs of key hash and `WATCH` request ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Watched(BTreeSet<(u64, u64)>);
 
@@ -56,11 +55,11 @@ impl Watched {
     }
 }
 
-/// Runs `WATCH` in its logged form, `watch KEY … NUMBER`, where the number is a random ID for the request.
+/// Runs `WATCH`. In the log, the request has a random ID appended: `watch KEY … ID`.
 pub(super) fn watch(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (keys, number) = keys(args).ok_or(Error::SYNTAX)?;
     for key in keys {
-        // `place` removes the key if it has expired. A later removal would count as a change.
+        // If the key has already expired, `place` removes it now. Removing it later would abort the transaction.
         let hash = items.place(key).hash();
         items.watched.add(hash, number);
     }

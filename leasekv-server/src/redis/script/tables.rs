@@ -17,7 +17,7 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("remove", remove),
     ("setn", |args, _| Err(args.fail("'setn' is obsolete"))),
 ];
-/// The functions that the part of the library in Lua calls.
+/// Internal helper functions for `library.lua`.
 pub(super) const PARTS: &[(&str, Function)] = &[("sort", sort)];
 
 fn concat(args: &Arguments, host: &Host) -> Result<MultiValue> {
@@ -77,7 +77,7 @@ fn insert(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(MultiValue::new())
 }
 
-/// `table.insert` at a position outside the array. As in Lua, all elements from that position on are shifted.
+/// `table.insert` at a position outside `1..=len`. As in Lua, a position below 1 still shifts all later elements up.
 fn insert_outside(table: &Table, len: i64, place: i64, value: &Value) -> Result<()> {
     for place in (place..=len).rev() {
         let moved: Value = table.raw_get(place)?;
@@ -117,7 +117,8 @@ fn sort(args: &Arguments, host: &Host) -> Result<MultiValue> {
                 texts.push(text.to_vec());
             }
             Value::Integer(number) => numbers.push(number as f64),
-            // NaN has no order, and the order of 0 and -0 depends on the steps of the algorithm.
+            // Leave NaN and float zeros to the slow path. NaN is unordered. 0 and -0 compare equal, so another sorting
+            // algorithm could put them in another order.
             Value::Number(number) if number.abs() > 0.0 => numbers.push(number),
             _ => return false.into_lua_multi(args.lua),
         }

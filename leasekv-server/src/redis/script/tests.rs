@@ -81,7 +81,7 @@ fn strings_are_counted_before_they_are_made() {
     }
 }
 
-/// Few instructions do much work here.
+/// These scripts run few Lua instructions, but make expensive calls. The step budget must still stop them.
 #[test]
 fn work_inside_a_call_costs_steps() {
     for text in [
@@ -256,10 +256,10 @@ fn unpacking_has_limits() {
     }
 }
 
-/// Replaying old log entries must give their original results.
+/// A script in an old log entry must give its original result when the entry is replayed.
 #[test]
 fn earlier_versions_keep_their_library_and_costs() {
-    // Job queues remove a thousand IDs with one command, and then handle each of them.
+    // This imitates a job queue's script: it deletes a thousand IDs with one command, and then runs a long loop.
     let many_words = "local ids = {} for i = 1, 1000 do ids[i] = ('x'):rep(100) end \
         redis.call('del', unpack(ids)) for i = 1, 1e5 do end";
     let many_jobs = "for i = 1, 2000 do redis.call('del', i) for j = 1, 400 do end end";

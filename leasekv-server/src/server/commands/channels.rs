@@ -65,8 +65,8 @@ fn leave(subscribers: &mut Subscribers, name: &[u8], number: u64) {
     }
 }
 
-/// Returns the error for a command that a subscribed client cannot use. In RESP2, the client could not distinguish the
-/// reply from a message.
+/// Returns an error if the client may not run this command while it is subscribed. Only RESP2 clients are restricted,
+/// because they cannot tell replies from published messages.
 pub fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
     if client.subscriptions.count() == 0 || client.protocol == Protocol::Resp3 {
         return None;

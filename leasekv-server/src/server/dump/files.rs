@@ -15,9 +15,10 @@ use leasekv::stored::opening;
 /// The file on which a running server holds a lock.
 const LOCK: &str = "lock";
 
-/// Reads all keys from the directory in `settings`. Returns `None` if a server uses the directory. The result may
-/// contain writes from the end of the log that were never acknowledged: one member's directory does not show which of
-/// the last entries are committed.
+/// Reads all keys from the data directory. Returns `None` if a server is using the directory.
+///
+/// The result may include writes that were never acknowledged. A single member's directory does not show which of the
+/// last log entries are committed.
 ///
 /// # Errors
 ///
@@ -29,8 +30,8 @@ pub(super) fn open(settings: &Settings) -> Result<Option<Keyspace>, String> {
     if !identity::exists(settings) {
         return Err(problem(&"there is no store in this directory"));
     }
-    // The lock prevents a server from starting while the files are read. If there is no lock file, the directory is a
-    // copy, and nothing is locked.
+    // Take the lock, so that no server starts while the files are read. A copied directory may have no lock file; it is
+    // read without locking.
     let lock = File::open(path.join(LOCK)).ok();
     match lock.as_ref().map(File::try_lock_shared) {
         None | Some(Ok(())) => {}
@@ -56,8 +57,8 @@ pub(super) fn open(settings: &Settings) -> Result<Option<Keyspace>, String> {
     Ok(Some(keyspace))
 }
 
-/// The files of a directory, read-only. Opening a directory repairs it and removes old files. Here these changes are
-/// ignored.
+/// A view of a directory that ignores all writes. Recovery normally repairs files and removes old ones; with this view,
+/// it changes nothing.
 pub(crate) struct ReadOnly<'a>(pub &'a Path);
 
 impl Files for ReadOnly<'_> {

@@ -70,7 +70,7 @@ pub enum Place<'p> {
     Nowhere,
     /// Temporary directories, which are removed after the run.
     Temporary,
-    /// Directories in this place, which are kept after the run.
+    /// The directories are created under this path, and kept after the run.
     Kept(&'p Path),
 }
 

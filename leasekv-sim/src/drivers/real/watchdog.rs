@@ -6,8 +6,12 @@
 //! replicas' temporary directories.
 //!
 //! The process has a name of its own, so that a user who kills the simulator by name does not kill the watchdog as
-//! well. The death signal of [`crate::drivers::real::guard`] is not sufficient, because it does not reach processes
-//! that a wrapper script has started. The watchdog must never do anything else, and must never outlive its pipe.
+//! well.
+//!
+//! [`crate::drivers::real::guard`] also has the kernel signal each replica when the simulator dies. That is not enough,
+//! because the signal does not reach the children of a wrapper script.
+//!
+//! The watchdog must do nothing but this cleanup, and must never outlive its pipe.
 
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
@@ -27,11 +31,11 @@ use super::strays::{self, Mark};
 /// simulator's processes.
 pub const ARGUMENT: &str = "--watch-replica-groups";
 
-/// The name of the watchdog's process. The system may show only the first fifteen characters.
+/// The watchdog's process name. Tools such as `ps` may show only the first fifteen characters.
 const NAME: &std::ffi::CStr = c"replica-watchdog";
 
-/// The largest number of process groups on the list. Further ones are ignored. A run has at most 21 groups, and at most
-/// 32 runs are made at the same time.
+/// The maximum number of process groups that the watchdog tracks; it ignores further ones. This is enough for the
+/// largest case: 32 parallel runs with 21 groups each.
 const MAX_GROUPS: usize = 1_000;
 
 /// A message to the watchdog about a process group. It is sent as a record of five bytes.
@@ -91,7 +95,7 @@ impl Watchdog {
         Ok(watchdog)
     }
 
-    /// Returns the pipe with which the process of a new replica registers itself.
+    /// Returns the pipe to the watchdog. Each new replica process reports its process group through it.
     pub fn pipe(&self) -> Option<Arc<OwnedFd>> {
         self.pipe.clone()
     }
@@ -131,8 +135,8 @@ impl Drop for Watchdog {
 pub fn watch(mark: Option<&Mark>) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::set_name(NAME);
-    // A signal to the simulator's process group or session must not reach the watchdog. This call fails if the process
-    // already leads its group, as it does when a user starts it from a shell.
+    // Start a new session, so that signals to the simulator's process group or session miss the watchdog. Ignore an
+    // error: `setsid` fails for a group leader, such as a watchdog that was started from a shell.
     let _ = rustix::process::setsid();
     let mut stdout = io::stdout().lock();
     stdout.write_all(b"!")?;

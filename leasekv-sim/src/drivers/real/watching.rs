@@ -16,7 +16,7 @@ use leasekv::id::Id;
 
 /// The time between two checks for processes that wait for a processor.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The sockets are checked only on every Nth check of the processes. This is N.
+/// The sockets are checked once in this many `LOOK_EVERY` intervals.
 const SOCKETS_EVERY: u32 = 10;
 /// A process is reported if it has waited at least this long for a processor between two checks.
 const LONG_WAIT: Duration = Duration::from_millis(20);
@@ -53,7 +53,7 @@ impl Watch {
     /// Begins to observe the calling thread and these replicas, each with its process ID.
     pub(super) fn start(replicas: &[(Id, u32)]) -> Watch {
         let ports: Arc<[AtomicU16]> = replicas.iter().map(|_| AtomicU16::new(0)).collect();
-        // The link leads to the calling thread: `PROCESS/task/THREAD`.
+        // This symlink resolves to `PID/task/TID` of the calling thread.
         let own = fs::read_link("/proc/thread-self").unwrap_or_default();
         let own = format!("/proc/{}/schedstat", own.display());
         let processes: Arc<[AtomicU32]> = replicas.iter().map(|it| it.1.into()).collect();
@@ -99,7 +99,7 @@ impl Watch {
         let thread = thread::Builder::new().name("watch".to_owned()).spawn(work);
         Watch {
             stop: Some(stop),
-            // If the thread cannot be started, the run continues without the observation.
+            // If the monitoring thread cannot be started, the run continues without it.
             thread: thread.ok(),
             ports,
             processes,
@@ -116,8 +116,8 @@ impl Watch {
         self.ports[replica].store(port, Ordering::Relaxed);
     }
 
-    /// Ends the observation and adds its results to `lateness`. All sockets must still be open. `own` contains the
-    /// simulator's ports.
+    /// Stops monitoring, and stores the detected delays and datagram losses in `lateness`. `own` lists the simulator's
+    /// ports. Call this before any socket is closed.
     pub(super) fn end(&mut self, own: &[u16], lateness: &mut Lateness) {
         self.stop = None;
         let found = self.thread.take().and_then(|thread| thread.join().ok());

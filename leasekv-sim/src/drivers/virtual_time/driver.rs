@@ -1,9 +1,9 @@
-//! Drives a [`Simulation`] in virtual time, with cores (embedded replicas) instead of processes, and queues instead of
-//! sockets and clocks. The time that a datagram takes between a replica and the simulator is random and depends on the
-//! run's seed.
+//! Drives a [`Simulation`] in virtual time. The replicas run inside this process, and are called *cores*. Queues
+//! replace sockets and clocks. Each datagram between a replica and the simulator gets a random latency, determined by
+//! the run's seed.
 //!
-//! Computing takes no time, neither in replicas nor in the simulator. So a turn of the simulator's main loop begins
-//! when a datagram arrives or the longest wait ends, and it ends at the same moment.
+//! Computing takes no virtual time, in replicas or in the simulator. An iteration of the simulator's main loop begins
+//! when a datagram arrives or the loop's timeout expires, and finishes instantly.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -49,15 +49,13 @@ const MAX_WAITING: usize = 300;
 /// process.
 const MAX_RECEIVED_AT_ONCE: usize = 512;
 
-/// The largest number of steps of a run. Without this limit, a cluster that never becomes idle would delay a series of
-/// runs.
+/// The maximum number of steps in a run. It keeps a cluster that never becomes idle from holding up the other runs.
 const MAX_STEPS: u64 = 20_000_000;
 
 /// The time limit for the recovery after the final restart. It is long enough for several elections.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A message on its way to a replica: the replica's index, the message, and its number in the run's journal of
-/// messages.
+/// A message in flight to a replica: (receiver's index, message, message's number in the run's journal).
 struct Parcel(usize, CoreInput, Number);
 
 pub(super) struct Driver {
@@ -77,8 +75,7 @@ pub(super) struct Driver {
     hops: StreamRng,
     disks: StreamRng,
     hop: Uniform<Duration>,
-    /// The delays with which the simulator wakes up when no datagram arrives. `None` if the config requires requests
-    /// exactly at their times.
+    /// The model of how late the simulator wakes up after a timeout. `None` if the config sets `punctual`.
     waits: Option<Waits>,
     pub(super) now: Duration,
     pub(super) steps: u64,
@@ -178,8 +175,8 @@ impl Driver {
         }
     }
 
-    /// Executes a turn of the simulator's main loop. It processes one datagram from each replica that has sent any, and
-    /// then makes all requests and executes all events that are due.
+    /// Runs one iteration of the simulator's main loop. First it handles at most one datagram from each replica. Then
+    /// it fires the client requests and events that are due.
     fn take_turn(&mut self) {
         for replica in 0..self.roster.replicas() {
             if let Some(output) = self.inboxes.take(replica, self.now) {
@@ -189,7 +186,7 @@ impl Driver {
         self.fire();
     }
 
-    /// Returns the time at which the simulator continues if no datagram arrives.
+    /// Returns the time at which the simulator wakes up if no datagram arrives: its next deadline plus any latency.
     fn wait_ends_at(&self) -> Duration {
         let deadline = self.simulation.next_deadline();
         match &self.waits {
@@ -205,8 +202,7 @@ impl Driver {
         self.carry_out();
     }
 
-    /// Returns the time at which the next embedded replica must be called if no message arrives before, and the
-    /// replica's index.
+    /// Returns the earliest timer deadline among the running replicas, and that replica's index.
     fn next_core(&mut self) -> (Duration, usize) {
         *self.next_core.get_or_insert_with(|| {
             let acting = self.cores.iter().enumerate();
@@ -340,8 +336,8 @@ impl Driver {
         self.outputs = outputs;
     }
 
-    /// Sends a message to a replica. `after` is the delay that the simulated network adds. A message with such a delay
-    /// may overtake others or be overtaken.
+    /// Sends a message to a replica, with the extra network delay `after`. Messages without extra delay arrive in
+    /// order; the others may be reordered.
     fn post(&mut self, parcel: Parcel, after: Duration) {
         let hop = self.hop.sample(&mut self.hops);
         let link = &mut self.cores[parcel.0].last_in;
@@ -522,8 +518,8 @@ impl Driver {
         }
     }
 
-    // The final check of a run with disks: all replicas stop and are restarted from their disks, and must recover
-    // everything that was committed, without clients or other help.
+    // The next functions are the final check of a run with disks. All replicas restart from their disks. They must then
+    // recover all committed entries, without clients or other help.
 
     /// Restarts all replicas from their disks, in a network without faults. Does nothing if the run has no disks, or if
     /// the disks of half of the replicas or more were emptied.
@@ -548,8 +544,8 @@ impl Driver {
         self.recorder = recorder;
     }
 
-    /// Runs the replicas until all of them have all committed entries. After a disk was wiped, a majority is enough,
-    /// because some replicas ignore the wiped one even if it becomes the leader.
+    /// Runs the cluster until every replica has all committed entries. If a replica's disk was wiped, a majority is
+    /// enough. That replica may become the leader, and peers that ignore it then never catch up.
     fn come_to_rest(&mut self) {
         let (through, end) = (self.checks.committed(), self.now + PATIENCE);
         while !self.checks.have_failed() && !self.enough_hold(through) {

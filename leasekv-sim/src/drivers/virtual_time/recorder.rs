@@ -14,7 +14,7 @@ use leasekv::replica::View;
 /// The largest number of changes of state that are kept.
 const MAX_STATES: usize = 2_000_000;
 
-/// The recorded data that the simulation's journal does not contain.
+/// Collects what a trace needs beyond the simulation's message journal: send times and the replicas' state changes.
 #[derive(Debug)]
 pub(super) struct Recorder {
     roster: Roster,
@@ -42,8 +42,8 @@ impl Recorder {
         }
     }
 
-    /// Handles the restart of a killed replica, whose new state is `view`. Messages from and to the replica that have
-    /// not arrived are lost.
+    /// Records that a killed replica has restarted in the state `view`. Its in-flight messages are lost, in both
+    /// directions.
     pub(super) fn starts_again(
         &mut self,
         (replica, now): (usize, Duration),
@@ -55,7 +55,8 @@ impl Recorder {
         self.stepped((replica, now), view, 0, passed_until);
     }
 
-    /// Notes the fate of a message that reaches its replica. The message is still under way if the replica is paused.
+    /// Records whether an arriving message is delivered or dropped. If the replica is paused, the message is queued and
+    /// still counts as in flight.
     pub(super) fn arrives<P>(
         &mut self,
         message: Number,
@@ -89,8 +90,8 @@ impl Recorder {
         }
     }
 
-    /// Records a replica's step, which produced `outputs` messages. `passed_until` converts a time of the replica's
-    /// clock to the run's time.
+    /// Records a replica's step. `outputs` is the number of messages that it sent. `passed_until` converts a reading of
+    /// the replica's clock to the time since the run began.
     pub(super) fn stepped(
         &mut self,
         (replica, now): (usize, Duration),

@@ -20,7 +20,7 @@ pub fn speaker() -> Option<(Duration, Id)> {
     SPEAKER.get()
 }
 
-/// Sets the embedded replica that is running now, if any.
+/// Sets the virtual time and the replica ID that log messages show. `None` means that no replica is running.
 pub(super) fn set(who: Option<(Duration, Id)>) {
     SPEAKER.set(who);
 }

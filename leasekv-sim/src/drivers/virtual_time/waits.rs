@@ -1,6 +1,6 @@
-//! Models the simulator's wake-up latency: a real process always resumes slightly after its timeout. Without this
-//! delay, two requests that are 0.1 s apart would never fall into the same round of the main loop, as they sometimes do
-//! in real time.
+//! Models the simulator's wake-up latency: a real process always resumes slightly after its timeout. In real time, this
+//! sometimes puts two requests that are 0.1 s apart into one iteration of the main loop. The model lets that happen in
+//! virtual time, too.
 
 use std::time::Duration;
 
@@ -8,21 +8,22 @@ use rand::RngExt;
 
 use crate::world::random::{Stream, StreamRng, exponential};
 
-/// Wake-up latencies, measured with Python's `select` and a timeout of 0.1 s. This is the minimum; the following values
-/// are the mean extra delay on an idle and on a busy machine.
+/// The minimum wake-up latency. All values here were measured with Python's `select` and a timeout of 0.1 s.
 const LEAST: Duration = Duration::from_micros(100);
+/// The mean wake-up latency on an idle machine, on top of `LEAST`.
 const MEAN_AT_REST: Duration = Duration::from_micros(100);
+/// The mean wake-up latency on a busy machine, on top of `LEAST`.
 const MEAN_WHEN_BUSY: Duration = Duration::from_millis(1);
 /// The longest simulated delay. No longer delay was measured.
 const MOST: Duration = Duration::from_millis(20);
 
-/// The delays with which the simulator wakes up during one run. Whether the machine is busy is drawn at random once for
-/// each run.
+/// A source of random wake-up latencies for the simulator. Each run models either an idle or a busy machine, chosen at
+/// random.
 #[derive(Debug)]
 pub(in crate::drivers) struct Waits {
     mean: Duration,
     rng: StreamRng,
-    /// The delay with which the present wait will end.
+    /// How late the simulator will wake up from its current wait.
     late: Duration,
 }
 
@@ -44,7 +45,7 @@ impl Waits {
         due.saturating_add(self.late)
     }
 
-    /// Draws the delay of the next wait.
+    /// Picks a random latency for the next wake-up.
     pub(in crate::drivers) fn draw(&mut self) {
         self.late = (LEAST + exponential(self.mean, &mut self.rng)).min(MOST);
     }

@@ -58,7 +58,7 @@ impl Bench {
             .hear(&answer, leader, self.now, alive, &mut self.counters)
     }
 
-    /// Completes puts until every client has a key.
+    /// Makes and acknowledges puts until every client has written a key that it can read back.
     fn give_keys(&mut self) {
         while self
             .clients
@@ -136,7 +136,8 @@ fn the_mix_is_kept() {
 fn gets_are_counted_as_drawn_whatever_becomes_of_them() {
     let gets = Bench::new(0.8).clients.gets_drawn(1000);
     assert!((750..850).contains(&gets), "{gets}");
-    // Without answers, no client has a key. So all gets become puts.
+    // A client reads only keys that it has written successfully. No put is answered here, so each planned get is
+    // replaced by a put.
     let mut bench = Bench::new(0.8);
     for _ in 0..1000 {
         assert_eq!(bench.make().request.op, Op::Put);

@@ -118,7 +118,7 @@ struct Claim<'a> {
     now_ms: u64,
     /// The time that is recorded for the delivery.
     delivered_ms: u64,
-    /// The delivery count to record; `None` to derive it from the present count.
+    /// The delivery count given with RETRYCOUNT. If `None`, each entry's count goes up by one, except with JUSTID.
     deliveries: Option<i64>,
     /// Whether entries are claimed even if they are not pending.
     is_forced: bool,

@@ -57,7 +57,7 @@ fn a_put_is_acknowledged_early_if_less_than_a_quorum_can_have_confirmed_it() {
             stage.send(to, Id(1), Body::Unicast(follower, 7));
             stage.send(follower, Id(1), Body::Unicast(to, 7));
         }
-        // The receiver of this message gets the put, but does not confirm it.
+        // One more follower receives the put, but does not acknowledge it.
         stage.send(to, Id(1), Body::Unicast((to + 4) % 5, 7));
         stage.answer(to, &put, AnswerKind::Ok);
         let seen = stage.report().observed.early;
@@ -85,7 +85,7 @@ fn messages_are_counted_in_the_phase_in_which_they_are_sent() {
     assert_eq!(seen.types.len(), 1);
     let phases: Vec<_> = Phase::ALL.iter().map(|it| it.name()).collect();
     assert_eq!(phases, ["idle", "steady", "elections", "partitions"]);
-    // The message that announced the leader counts for the phase `elections`, because no leader was known before.
+    // The one message under `elections` is the leader's announcement: no leader was known when it was sent.
     assert_eq!(seen.types[0].phases, [5, 1, 1, 4]);
     assert_eq!(seen.types[0].senders, [10, 1, 0, 0, 0]);
 }
@@ -102,8 +102,8 @@ fn a_leader_is_followed_without_a_fault_or_with_one() {
     speak(&mut quiet, 1, 4.5);
     speak(&mut quiet, 0, 4.6);
     let seen = quiet.report().observed;
-    // Replica 1 replaces replica 0, and then replica 0 replaces replica 1. Their claims are too far apart to count as
-    // two leaders.
+    // The leadership moves from replica 0 to replica 1 and back. Replica 0 was silent for long in between, so this
+    // counts as two leader changes, not as two leaders at once.
     assert_eq!(seen.deposed.count, 2);
     assert_eq!(seen.deposed.first[1].silence, Duration::from_millis(100));
     let deposed = &seen.deposed.first[0];
@@ -116,7 +116,7 @@ fn a_leader_is_followed_without_a_fault_or_with_one() {
     }
     let seen = both.report().observed;
     assert_eq!(seen.two_leaders.count, 2);
-    // A paused leader must be replaced, so that is not reported.
+    // Replacing a paused leader is expected, so it does not count in `deposed`.
     let pause = json!({"events": [{"type": "pause", "time": 1, "replica": "leader"}]});
     let mut paused = stage(pause).ready();
     speak(&mut paused, 0, 1.9);
