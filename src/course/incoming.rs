@@ -18,9 +18,9 @@ pub enum Incoming {
     Letter {
         /// The sender.
         from: Id,
-        /// The receiver; [`Id::BROADCAST`] for all replicas.
+        /// The receiver, or [`Id::BROADCAST`] if the message is addressed to all replicas.
         to: Id,
-        /// The message, with the sender's report on answered puts.
+        /// The Raft message, plus a note on which puts have already been acknowledged to their clients.
         letter: Letter,
     },
 }

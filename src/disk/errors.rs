@@ -28,9 +28,9 @@ impl fmt::Display for Damage {
 /// The end of a log that a crash has left unfinished. It was never durable, and is cut off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
-    /// The place of the unfinished end, and what was found there.
+    /// The file and offset where the torn write begins, and what was found there.
     pub at: Damage,
-    /// The number of bytes that are cut off, without the zeros after them.
+    /// The number of bytes that are cut off, not counting trailing zeros.
     pub bytes: u64,
 }
 

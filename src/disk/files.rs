@@ -5,16 +5,18 @@
 
 use std::io;
 
-/// A directory with files in it.
+/// The file operations on one directory.
 ///
 /// Written data is durable only after [`Files::sync`]. Creating, renaming or removing a file is durable only after
-/// [`Files::sync_directory`]. This module never repeats a call that has failed: after a failed sync the state of the
-/// disk is unknown, and a second sync may succeed without having written anything.
+/// [`Files::sync_directory`].
+///
+/// The disk module never retries a failed call. After a failed sync the state of the disk is unknown, and a second sync
+/// may succeed without having written anything.
 pub trait Files {
     /// An open file that can be written to.
     type File;
 
-    /// The full path of a file, for messages.
+    /// The full path of a file, to show in error messages.
     fn place(&self, name: &str) -> String;
 
     /// Lists the names of all files, in any order.
@@ -61,7 +63,7 @@ pub trait Files {
     /// If not all bytes could be written. Some of them may have been.
     fn write(&mut self, file: &mut Self::File, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Sets a file's length in bytes. A longer file is extended with zeros.
+    /// Truncates or extends a file to `length` bytes. Any added bytes are zeros.
     ///
     /// # Errors
     ///

@@ -10,17 +10,16 @@ pub const MAX_EXTRA_BYTES: usize = 1 << 16;
 /// An item that was read from the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found<'a> {
-    /// The beginning of the newest snapshot. Log entries that the snapshot covers are not passed to the caller.
+    /// The header of the newest snapshot; its data follows as `Piece`s. Log entries that it covers are skipped.
     Snapshot(&'a About),
-    /// The next piece of the snapshot, as it was written. Older programs have cut pieces that were longer than
-    /// [`CUT_PIECE_BYTES`] into several.
+    /// The next chunk of snapshot data, with the same boundaries as when it was written. Exception: in files from
+    /// earlier releases, chunks longer than [`CUT_PIECE_BYTES`] are split.
     Piece(&'a [u8]),
-    /// The next entry of the log. Its index is one more than that of the last valid entry.
+    /// The next log entry. Indices are consecutive; after `TruncateAfter(n)`, they continue at `n + 1`.
     Entry(Entry<'a>),
-    /// An instruction to discard all earlier entries after this index.
+    /// A truncation of the log. The caller must discard the entries above this index that it has received so far.
     TruncateAfter(u64),
-    /// A value that was stored under this number with [`Batch::keep`](super::Batch::keep). It replaces the previous
-    /// value.
+    /// A key and a value stored with [`Batch::keep`](super::Batch::keep). The value replaces the key's previous one.
     Kept(u8, &'a [u8]),
 }
 

@@ -7,8 +7,7 @@ use crate::id::Id;
 pub struct Request {
     /// The client that sent the request.
     pub client: Id,
-    /// The message ID that the client chose. If the client repeats the request, it chooses a new one. The answer
-    /// contains the same ID.
+    /// The message ID, chosen by the client and echoed in the answer. Each retry has a new ID.
     pub mid: String,
     /// The requested operation.
     pub operation: Operation,

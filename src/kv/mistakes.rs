@@ -11,11 +11,11 @@ pub enum Mistake {
     RedirectInLimbo,
     /// Answering gets as a follower.
     FollowerAnswersGets,
-    /// Taking a snapshot that covers puts which may not have been answered.
+    /// Compacting puts into a snapshot while their clients may still be waiting for an answer.
     SnapshotOfUnsettled,
-    /// Serving a get from the leader's store although a follower may already have confirmed a newer put of that key to
-    /// a client.
+    /// Serving a stale get: the leader reads a key from its store, although a follower may already have told a client
+    /// that a newer put of that key succeeded.
     GetOverlooksLimbo,
-    /// Answering puts from the log again after a restart.
+    /// Answering puts a second time when the log is replayed after a restart.
     AnswerAgain,
 }

@@ -14,7 +14,7 @@ impl Promises {
     /// Checks a replica that has installed a snapshot.
     pub(super) fn check_installed(&mut self, view: &View<'_>) -> Checked {
         let (id, base) = (view.id(), view.log().base());
-        // Entries applied later in the same step are in the store as well.
+        // Replay up to the applied index: the replica may already have applied entries on top of the snapshot.
         let through = view.service().applied();
         let mut expected = Store::new(view.service().options().limits.max_remembered_puts);
         for index in (1..=through.0).map(Index) {
@@ -31,8 +31,8 @@ impl Promises {
         self.check_unanswered(view)
     }
 
-    /// Checks that an installed snapshot covers no put whose client this replica still has to answer. The replica would
-    /// skip the put and never answer, while the others would assume that it has.
+    /// Each put is assigned to one replica, which answers the client. Checks that installing a snapshot did not make
+    /// this replica skip one of its puts. The client would get no answer, yet the other replicas would assume it had.
     fn check_unanswered(&self, view: &View<'_>) -> Checked {
         let (id, base) = (view.id(), view.log().base().index);
         let answered = self.answered[usize::from(id.0)];

@@ -21,8 +21,8 @@ use crate::disk::{
 };
 use crate::id::Id;
 
-/// At startup, up to this many bytes of the latest committed entries stay in the log. So after all members restart, one
-/// that lags slightly can catch up from another's log, without a snapshot.
+/// Recovery leaves up to this many bytes of the newest committed entries in the log. Then, after the whole cluster
+/// restarts, a member that is slightly behind can catch up without a snapshot.
 pub const LOG_BYTES: usize = 16 << 20;
 
 /// The recovered contents of a directory.
@@ -30,7 +30,7 @@ pub const LOG_BYTES: usize = 16 << 20;
 pub struct Contents<C, S> {
     /// The replica's state; `None` if no state of consensus was stored yet.
     pub memory: Option<Memory<C, S>>,
-    /// The latest value that [`keep`](super::jobs::keep) stored under each numeric key.
+    /// The key-value pairs stored with [`keep`](super::jobs::keep). Each key has its latest value.
     pub kept: BTreeMap<u8, Vec<u8>>,
     /// The unfinished end of the log that was cut off after a crash.
     pub torn: Option<TornTail>,
@@ -38,27 +38,27 @@ pub struct Contents<C, S> {
     pub bytes: usize,
 }
 
-/// The recovered state of consensus, of its store, and the caller's data that was stored with them.
+/// A replica's recovered state: its Raft state, its store, and the caller's own metadata.
 #[derive(Debug)]
 pub struct Memory<C, S> {
     /// The state of consensus.
     pub consensus: Restored<C>,
-    /// The store, with the contents of the snapshot in `consensus`. Without a snapshot, it is the empty store that the
-    /// caller has passed.
+    /// The store, restored from the snapshot in `consensus`; empty if there is no snapshot.
     pub store: S,
-    /// The caller's data that was last stored with the state of consensus.
+    /// The caller's own metadata, as last written alongside the Raft state.
     pub beside: Vec<u8>,
 }
 
-/// A store that can be rebuilt from a directory.
+/// A state machine that recovery can rebuild from the snapshot and the log on disk.
 pub trait Rebuilt<C>: Restorable {
     /// Whether this piece of a snapshot ends on an item boundary. Earlier releases cut pieces at [`CUT_PIECE_BYTES`],
     /// even within an item, so this is called only for pieces at least that long.
     fn are_whole(items: &[u8]) -> bool;
 
-    /// Decodes the commit index from `beside`, the caller's data that is stored with each write. Recovery may apply
-    /// entries up to this index directly to the store. `None` if it must leave all entries in the log, because applying
-    /// them has effects outside the store.
+    /// Decodes the commit index from `beside`, the metadata that the caller stores with each write. Recovery may apply
+    /// entries up to this index directly to the store.
+    ///
+    /// Return `None` if applying entries has side effects outside the store. Recovery then leaves them all in the log.
     ///
     /// # Errors
     ///
@@ -72,7 +72,7 @@ pub trait Rebuilt<C>: Restorable {
 /// The parameters for opening a replica's directory.
 #[derive(Debug)]
 pub struct Starting<S> {
-    /// The owner of the directory.
+    /// The replica and the cluster that the directory must belong to.
     pub whose: DirectoryOwner,
     /// The initial members, which apply until the log contains a configuration.
     pub members: Members,
@@ -132,7 +132,8 @@ pub fn read<F: Files, C: Recorded, S: Rebuilt<C>>(
     Ok((directory, contents))
 }
 
-/// Derives a directory's owner from a list of members: the cluster's ID is a hash of their IDs.
+/// Returns the identity that marks a directory as belonging to replica `id`. The cluster ID in it is a hash of all
+/// member IDs.
 pub fn whose(id: Id, peers: &[Id]) -> DirectoryOwner {
     const START: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
@@ -153,7 +154,8 @@ pub fn whose(id: Id, peers: &[Id]) -> DirectoryOwner {
 /// The state of an unfinished recovery.
 struct Reading<C, S> {
     starting: Starting<S>,
-    /// The start of a snapshot item that continues in the next piece. Only earlier releases split items in this way.
+    /// Snapshot bytes that end in the middle of an item, buffered until the rest is read. Only snapshots from earlier
+    /// releases need this.
     begun: Vec<u8>,
     /// The last entry that was applied to the store.
     applied: LogId,
@@ -165,9 +167,9 @@ struct Reading<C, S> {
     commit: Option<Index>,
     /// The entries after the applied ones, each with its length in bytes.
     entries: VecDeque<(Entry<C>, usize)>,
-    /// The total length of the entries after the applied ones, in bytes.
+    /// The total size of `entries`, in bytes.
     held_bytes: usize,
-    /// The total length of all pieces and entries that were found, in bytes.
+    /// The number of bytes of snapshot data and log entries read so far.
     bytes: usize,
 }
 
@@ -202,8 +204,8 @@ impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
                 let gone = self.entries.drain(self.entries.len().min(kept as usize)..);
                 self.held_bytes -= gone.map(|(_, bytes)| bytes).sum::<usize>();
             }
-            // Earlier releases stored no commit index here. In a cluster with a single member, everything that is
-            // stored is committed.
+            // This record normally holds the commit index, but earlier releases left it empty. The only voter of a
+            // cluster does not need the index: everything that it has stored is committed.
             Found::Kept(BESIDE, []) if self.starting.members.votes_alone() => {
                 self.commit = Some(Index(u64::MAX));
             }

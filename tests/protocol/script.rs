@@ -69,23 +69,24 @@ use crate::story::{HOP, Story};
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// A machine that scripts can use.
+/// The system that a script tests: either a whole replica or consensus alone.
 pub(crate) trait Subject: Machine {
     /// The fixed test options from `pinned.rs`, overridden by the comma-separated settings in `changes`.
     fn options(changes: &str) -> Result<Self::Options>;
 
-    /// Wraps a Raft message in this machine's message type. `note` is the sender's applied index, followed by the index
-    /// up to which all puts are known to have been answered.
+    /// Wraps a Raft message in this machine's message type. `note` is `(applied, settled)`: the sender has applied its
+    /// log up to `applied`, and knows that all puts up to `settled` were answered.
     fn letter(message: Message<Self::Command>, note: Option<(Index, Index)>) -> Self::Letter;
 
-    /// Creates a command for a forged log entry. If it is a put, replica `named` has to answer it.
+    /// Creates the payload for a log entry that a script makes up. For a put, `named` is the replica that must answer
+    /// the client.
     fn command(name: &str, at: LogId, named: Id) -> Self::Command;
 
     /// Details for the command `status`.
     fn state(&self) -> String;
 }
 
-/// The cluster of a script, and the commands that all kinds of scripts have in common.
+/// Holds a script's cluster, and runs the commands that every kind of script supports.
 pub(crate) struct Stage<M: Subject> {
     pub(crate) story: Option<Story<M>>,
 }

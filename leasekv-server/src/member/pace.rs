@@ -1,8 +1,8 @@
 //! Measures the commit latency, and chooses a lease duration to match.
 //!
-//! After the failure of a leader, nothing is committed until its lease has ended. So a short lease makes outages
-//! short. But a lease begins when an entry is created, and can only be used once the entry is committed. If commits
-//! take too long for the lease, reads have to wait for the log.
+//! The duration is a trade-off. When a leader fails, nothing can be committed until its lease expires, so a short lease
+//! keeps outages short. But a lease starts running when an entry is created, and becomes usable only when that entry
+//! commits. If commits are slow, a short lease has already expired by then, and reads must wait for the log.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ impl Pace {
             return;
         }
         if let Some((_, since)) = self.timed.take_if(|(index, _)| *index <= log.commit()) {
-            // A single stall must not determine the average for long.
+            // Cap the sample, so that a single stall does not inflate the average for long.
             let time = now.since(since).min(LONGEST_STALL + 4 * self.commit_time);
             self.commit_time = (self.commit_time * (SMOOTHING - 1) + time) / SMOOTHING;
         }
@@ -44,8 +44,8 @@ impl Pace {
         }
     }
 
-    /// The lease duration that should replace `present`. To avoid oscillation, the lease is only shortened if the new
-    /// duration would suffice for twice the commit latency.
+    /// Chooses the next lease duration; `present` is the current one. To avoid oscillation, a shorter lease is chosen
+    /// only if it would still be long enough with commits twice as slow.
     pub(super) fn lease(
         &self,
         present: Duration,

@@ -20,7 +20,8 @@ pub enum Answer<'a> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replies {
     bytes: Vec<u8>,
-    /// For each outcome, its connection and the end of its reply in `bytes`; `None` closes the connection.
+    /// One pair per request: the connection, and the offset in `bytes` where the reply ends. An offset of `None` means
+    /// "close the connection instead of replying".
     ends: Vec<(Connection, Option<usize>)>,
 }
 
@@ -57,7 +58,7 @@ impl Replies {
         self.ends.push((connection, None));
     }
 
-    /// Passes all outcomes to `give`, in order, and removes them.
+    /// Drains the buffer: calls `give` for each reply and each instruction to close a connection, oldest first.
     pub(super) fn take(&mut self, mut give: impl FnMut(Connection, Answer<'_>)) {
         /// The maximum capacity that the buffer keeps, so that one large reply does not occupy memory for ever.
         const KEPT_BYTES: usize = 1 << 20;

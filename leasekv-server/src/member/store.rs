@@ -1,7 +1,7 @@
-//! The keyspace with all applied entries, and its snapshots, which replace the first entries of the log.
+//! The member's state machine: applies log entries to the keyspace, and takes snapshots to compact the log.
 //!
-//! Taking a snapshot costs little, because it shares the keys with the keyspace. So snapshots are taken often, to
-//! keep the log in memory short. The driver decides when one is written to the disk.
+//! A snapshot is cheap, because it shares memory with the keyspace. So snapshots are taken often, which keeps the
+//! in-memory log short. The caller decides when to write a snapshot to disk.
 
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ use leasekv::consensus::{Compactor, Consensus, Index};
 use leasekv::stored::codec;
 use leasekv::stored::opening::Rebuilt;
 
-/// The in-memory log may grow to 1/16 of the keyspace's size before a snapshot is taken, if that exceeds the configured
-/// limit. Larger keyspaces need rarer snapshots, because after each one the first write to each part of the keyspace
-/// has to copy that part.
+/// A snapshot is taken when the in-memory log outgrows both the configured limit and 1/16 of the keyspace's size. This
+/// makes snapshots rarer for large keyspaces, where they cost more: the keyspace is copy-on-write, so after a snapshot,
+/// writes have to copy each part that they touch.
 const SHARE_OF_KEYS: usize = 16;
-/// Deleted collections are freed gradually. Each call of `compact` frees this many branches of their trees.
+/// A deleted collection is a tree, which is freed gradually: this many branches per call of `compact`.
 const FREED_AT_ONCE: usize = 16;
 /// The number of requests whose keys are prefetched together.
 const FETCHED_AT_ONCE: usize = 16;
@@ -45,9 +45,9 @@ impl Store {
         }
     }
 
-    /// Applies a batch to the keyspace. `group` contains the clients' requests that wait for this batch: its writes and
-    /// the reads between them. They are run in order, and their replies are added to `all`. Reads calculate TTLs
-    /// relative to `now_ms`.
+    /// Applies a batch for which clients are waiting. `group` holds their requests: the batch's writes, interleaved
+    /// with reads. Runs these requests in order, and adds the replies to `all`. Reads calculate TTLs relative to
+    /// `now_ms`.
     pub(super) fn run(&mut self, batch: &Batch, group: &Group, now_ms: u64, all: &mut Requests) {
         set_clock(&mut self.keyspace, batch);
         let requests = group.each(batch.writes());
@@ -108,7 +108,7 @@ pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
     });
 }
 
-/// Sets the keyspace's clock to the state after a batch.
+/// Updates the keyspace's clock from a batch's timestamp and metadata records.
 fn set_clock(keyspace: &mut Keyspace, batch: &Batch) {
     let mut clock = keyspace.clock();
     batch.set(&mut clock);

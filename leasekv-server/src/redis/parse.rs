@@ -12,9 +12,9 @@ use super::packed::Args;
 
 /// The maximum length of a line, in bytes. A line is a count, a length or an inline request.
 const MAX_LINE_BYTES: usize = 64 * 1024;
-/// The limits before the client has sent the password: the number of arguments, and the length of each in bytes.
+/// The limits for an unauthenticated client: (arguments per request, bytes per argument).
 const MAX_UNKNOWN: (usize, usize) = (10, 16 * 1024);
-/// The maximum number of arguments for which the parser keeps memory between requests.
+/// After each request, the parser's list of arguments is shrunk to this capacity.
 const MAX_KEPT: usize = 256;
 
 /// The limits for requests. If a request exceeds one, the parser returns an error, and the connection must be closed.
@@ -24,8 +24,8 @@ pub struct Limits {
     pub request_bytes: usize,
     /// The maximum number of arguments, including the command's name.
     pub args: usize,
-    /// Whether the client has sent the password, or needs none. Before that, Redis accepts only 10 arguments of 16
-    /// KiB.
+    /// Whether the client has sent the password, or needs none. If `false`, a request is limited to 10 arguments of 16
+    /// KiB each, as in Redis.
     pub is_authenticated: bool,
 }
 
@@ -42,8 +42,8 @@ impl Default for Limits {
 /// Parses the requests on one connection.
 #[derive(Debug, Default)]
 pub struct Parser {
-    /// The positions of the arguments found so far: relative to the beginning of the request, or in `inline` for an
-    /// inline request.
+    /// The byte ranges of the arguments parsed so far, relative to the start of the request. For an inline request, the
+    /// ranges refer to the `inline` buffer instead.
     found: Vec<Range<usize>>,
     /// The number of arguments that were not found yet.
     missing: usize,
@@ -51,7 +51,7 @@ pub struct Parser {
     position: usize,
     /// The length of the next argument, if it is already known.
     bulk: Option<usize>,
-    /// The length of input, from the beginning of the request, that is needed to find the next argument.
+    /// The number of bytes of this request that must have arrived before parsing can continue.
     needed: usize,
     /// The arguments of an inline request, without their quotes.
     inline: Vec<u8>,
@@ -73,11 +73,10 @@ impl Parser {
         Parser::default()
     }
 
-    /// Returns the next request in `input`, which begins at `at`, and moves `at` to its end. The request has at least
-    /// one argument.
+    /// Parses the next request from `input[*at..]`, and advances `at` past it. Empty requests are skipped.
     ///
-    /// Returns `None` if the request is incomplete. The next call must pass the same bytes from `at` on, followed by
-    /// more.
+    /// Returns `None` if the request is incomplete. In that case, keep the bytes from `at` on, append new input, and
+    /// call again.
     ///
     /// # Errors
     /// If the client has violated the protocol. The connection should be closed, because the beginning of the next
@@ -195,7 +194,7 @@ fn wrong(what: &str) -> Error {
     Error::new(format!("ERR Protocol error: {what}"))
 }
 
-/// The position of the first byte `wanted`. Like Redis, it stops searching at a zero byte.
+/// Finds the first occurrence of `wanted`. As in Redis, the search gives up at a NUL byte.
 fn find(bytes: &[u8], wanted: u8) -> Option<usize> {
     let found = bytes.iter().position(|&byte| byte == wanted || byte == 0)?;
     (bytes[found] == wanted).then_some(found)

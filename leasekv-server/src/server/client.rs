@@ -32,7 +32,7 @@ pub struct Client {
     pub redirected_since: Option<Time>,
     /// The commands since `MULTI`; `None` outside a transaction.
     pub transaction: Option<Box<Transaction>>,
-    /// The `WATCH` requests since the last transaction, as a [transaction](crate::redis::transaction) contains them.
+    /// The `WATCH` requests for the next [transaction](crate::redis::transaction), already encoded in its format.
     pub watches: Vec<u8>,
     /// The number of the selected database.
     pub database: usize,
@@ -44,21 +44,21 @@ pub struct Client {
     pub library: (String, String),
     /// The name and the time of the last command.
     pub last: (&'static str, Time),
-    /// An export of all keys that the client has requested. It is sent after all earlier replies.
+    /// A pending export of the whole keyspace to this client. It is sent after all earlier replies.
     pub export: Option<Export>,
-    /// The unanswered requests, oldest first. Each has the number of bytes in `later` that must be sent right after its
-    /// reply.
+    /// The unanswered requests, oldest first, as `(request, n)`. Once a request is answered, the next `n` bytes of
+    /// `later` can be sent.
     asked: VecDeque<(Asked, usize)>,
     /// The sum of the `reply_bytes` of all requests in `asked`.
     expected_bytes: usize,
-    /// An upper bound for the size of the largest unanswered write. A later read may return that value, so this is used
-    /// to estimate the size of replies.
+    /// An upper bound on the size of any unanswered write. It helps to estimate the size of replies, because a
+    /// pipelined read may return the data just written.
     longest_write: Longest,
     /// Replies that are ready, but must be sent after the reply to a request in `asked`.
     later: Vec<u8>,
     /// The number of bytes at the beginning of `later` that were already moved to the output.
     taken: usize,
-    /// The number of refused requests without a reply. All of them arrived after the requests in `asked`.
+    /// The number of refused requests still waiting for their error reply. They are newer than everything in `asked`.
     refused: usize,
 }
 
@@ -75,11 +75,12 @@ pub struct Asked {
     pub reply_bytes: usize,
 }
 
-/// Tracks an upper bound for the maximum of a FIFO queue of lengths, in constant time. It stores only the maximum of an
-/// older and of a newer part of the queue.
+/// An upper bound on the lengths in a FIFO queue, updated in constant time. The queue is treated as two generations,
+/// older and newer, and only each generation's maximum is stored. When the older generation has left the queue, the
+/// newer one takes its place.
 #[derive(Clone, Copy, Debug, Default)]
 struct Longest {
-    /// The number of lengths in the older part of the queue.
+    /// The number of queue elements left in the older generation.
     older: usize,
     of_older: usize,
     of_newer: usize,
@@ -94,7 +95,7 @@ impl Longest {
         self.of_newer = self.of_newer.max(length);
     }
 
-    /// Notes that the first length was removed from the queue, and that `left` lengths remain.
+    /// Updates the bound after the queue's oldest element was popped. `left` is the queue's new size.
     fn remove_first(&mut self, left: usize) {
         self.older = self.older.saturating_sub(1);
         if self.older == 0 {
@@ -145,7 +146,7 @@ impl Client {
         self.expected_bytes
     }
 
-    /// An upper bound for the length of the longest write without a reply; 0 if there is none.
+    /// An upper bound on the size of any unanswered write, in bytes. It may still reflect an answered write.
     pub fn longest_write(&self) -> usize {
         self.longest_write.bound()
     }
@@ -155,8 +156,8 @@ impl Client {
         self.asked.is_empty() && self.refused == 0
     }
 
-    /// The memory for requests without a reply and for replies, in bytes. It includes the estimated length of the
-    /// replies that the member still has to give.
+    /// The memory held for this client, in bytes: the queue of unanswered requests, the estimated size of their
+    /// replies, and the finished replies that wait behind them.
     pub fn held_bytes(&self) -> usize {
         let queue = self.asked.len() * size_of::<(Asked, usize)>();
         queue + self.expected_bytes + self.later.len() - self.taken
@@ -171,7 +172,7 @@ impl Client {
             + self.transaction.as_ref().map_or(0, |it| it.bytes())
     }
 
-    /// Notes a request that was passed to the member, and its length.
+    /// Records that a request of `request_bytes` bytes was passed to the member and now awaits its reply.
     pub fn ask(&mut self, asked: Asked, request_bytes: usize) {
         self.longest_write
             .add(if asked.is_write { request_bytes } else { 0 });
@@ -179,8 +180,8 @@ impl Client {
         self.asked.push_back((asked, 0));
     }
 
-    /// Writes a reply that must follow the replies to all earlier requests. The reply goes to the output if there is no
-    /// earlier request without a reply, and otherwise to `later`.
+    /// Writes a reply, keeping replies in request order. If an earlier request is still unanswered, the reply waits in
+    /// `later`. Otherwise it goes straight to the output.
     pub fn reply(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
         let Some((_, following)) = self.asked.back_mut() else {
             return write(&mut Reply::new(self.protocol, output.end()));
@@ -190,8 +191,8 @@ impl Client {
         *following += self.later.len() - before;
     }
 
-    /// Writes a Pub/Sub message. It goes straight to the output, unless finished replies are queued in `later`; then it
-    /// is queued behind them.
+    /// Writes a Pub/Sub message. The message may overtake unanswered requests, but not finished replies: if any wait in
+    /// `later`, it queues behind them.
     pub fn message(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
         match self.later.len() == self.taken {
             true => write(&mut Reply::new(self.protocol, output.end())),
@@ -199,8 +200,8 @@ impl Client {
         }
     }
 
-    /// Writes the member's reply to the oldest request to the output, followed by the replies that had to wait for it.
-    /// Returns the request, or `None` if no request is without a reply.
+    /// Answers the oldest unanswered request: writes `reply` to the output, then the replies that were queued behind
+    /// it. Returns that request, or `None` if there is none.
     pub fn answer(&mut self, reply: &[u8], output: &mut Output) -> Option<Asked> {
         let (asked, following) = self.asked.pop_front()?;
         self.expected_bytes -= asked.reply_bytes;
@@ -209,8 +210,8 @@ impl Client {
         let end = self.taken + following;
         output.end().extend_from_slice(&self.later[self.taken..end]);
         self.taken = end;
-        // The first `taken` bytes are removed only when they are more than half of `later`. So each byte is moved at
-        // most once on average.
+        // Draining shifts the rest of the buffer, so wait until more than half of it is consumed. Then each byte is
+        // moved at most once on average.
         if self.taken > self.later.len() / 2 {
             self.later.drain(..self.taken);
             self.later.shrink_to(2 * self.later.len());
@@ -229,8 +230,8 @@ impl Client {
         self.refused > 0
     }
 
-    /// Writes the replies to refused requests, once all other replies are sent. Until then refused requests are only
-    /// counted, so a client that never reads its replies uses no more memory.
+    /// Writes the error replies for refused requests, but only after all other replies are sent. Until then a refusal
+    /// only increments a counter, so it takes no memory even if the client never reads.
     pub fn write_refusals(&mut self, output: &mut Output) {
         if self.asked.is_empty() && output.is_empty() {
             let count = self.refused.min(REFUSED_AT_ONCE);

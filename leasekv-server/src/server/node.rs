@@ -23,14 +23,14 @@ use leasekv::stored::jobs;
 
 /// The time without a leader after which new requests are refused immediately.
 const HELD_FOR: Duration = Duration::from_secs(5);
-/// The time without a leader after which `CLUSTER INFO` reports the cluster as failed. Most elections take less time,
-/// and some clients do not connect to a failed cluster.
+/// `CLUSTER INFO` reports the cluster as failed only after this long without a leader. The delay hides most elections,
+/// which matters because some clients refuse to connect to a failed cluster.
 const UNNOTICED_FOR: Duration = Duration::from_secs(1);
 
 /// A member with its data directory and clocks.
 #[derive(Debug)]
 pub struct Node {
-    /// The member: a keyspace that is replicated by consensus.
+    /// This server's Raft state and its copy of the keyspace.
     pub member: Member,
     /// Information about the other members that consensus does not have: their versions, and whether their directories
     /// are up to date.
@@ -44,10 +44,10 @@ pub struct Node {
     /// The last known leader; at first this member. It is reported to clients as the master, even while there is no
     /// leader.
     last_leader: Id,
-    /// Whether clients may still take this member for the leader. It is set if the member has led, or may have led
-    /// before a restart, and cleared once another leader is known.
+    /// Whether clients may still believe that this member is the leader. Becomes `true` when the member leads, and at a
+    /// restart if it may have led before. Becomes `false` once another leader is known.
     has_led: bool,
-    /// The last time at which this member knew a leader with a working majority.
+    /// The last time that the cluster had a leader in contact with a majority, as far as this member knows.
     led_at: Option<Time>,
     /// The last logged reason why this member cannot serve up-to-date keys. `None` if it can.
     problem: Option<Problem>,
@@ -58,9 +58,9 @@ pub struct Node {
 }
 
 impl Node {
-    /// Opens the data directory, and starts the member with its recovered state. Blocks until this start is durably
-    /// recorded, which must precede any contact with peers. The disk thread calls `wake` when data has become durable
-    /// or the disk has failed.
+    /// Opens the data directory, and starts the member from the recovered state. Each start must be recorded on disk
+    /// before any peer is contacted, so this blocks until the record is durable. The disk thread calls `wake` when data
+    /// has become durable or the disk has failed.
     ///
     /// # Errors
     ///
@@ -71,7 +71,7 @@ impl Node {
         let (id, path) = (identity.id, &settings.data);
         let (woken, wakes) = sync_channel(1);
         let (mut directory, memory) = Directory::open(path, &identity, move || {
-            // This channel has a receiver only until `start` returns. Later errors are ignored.
+            // Only `start` listens on this channel. After it has returned, sending fails, which is harmless.
             let _ = woken.try_send(());
             wake();
         })?;
@@ -220,11 +220,11 @@ impl Node {
         }
     }
 
-    /// Sends messages and notices to the other members. Must be called after each [`step`](Self::step).
+    /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
     pub fn speak(&mut self, links: &mut Links) {
         let now = self.now();
-        // Send the status update first, so that peers learn of this restart before any later vote. Otherwise they could
-        // not detect a rollback to an older copy of the directory, which lacks that vote.
+        // Send the status update first: peers must learn of this member's restart before they get a vote from it.
+        // Otherwise the directory could be rolled back to a copy from before the vote, and no peer would notice.
         if let Some(notice) = self.peers.notice(now) {
             links.tell(&notice);
         }
@@ -241,8 +241,8 @@ impl Node {
         self.member.consensus().members().own() == member || self.peers.is_reachable(member)
     }
 
-    /// The longest time by which the keys of this member may be older than the leader's. `None` if there was no contact
-    /// with a leader yet.
+    /// An upper bound on how stale this member's data is, compared with the leader's. `None` until the first contact
+    /// with a leader.
     pub fn age(&self) -> Option<Duration> {
         self.member.age(self.now())
     }
@@ -270,8 +270,9 @@ impl Node {
         matches!(self.problem, None | Some(Problem::Behind))
     }
 
-    /// Whether requests are refused immediately: there has been no leader for too long, or a peer refuses this member.
-    /// A refused member may have lost its directory, and must not act as an empty single server.
+    /// Whether client requests fail immediately instead of waiting for a leader. They do if there has been no leader
+    /// for too long. They also do if there is no leader and a peer rejects this member: it may have lost its directory,
+    /// and must not act as an empty standalone server.
     pub fn is_down(&self, now: Time) -> bool {
         !self.is_led()
             && (now.since(self.led_at.unwrap_or(Time::ZERO)) >= HELD_FOR
@@ -306,8 +307,8 @@ impl Node {
         if !consensus.leads() {
             return (!self.member.is_fresh(now)).then_some(Problem::Behind);
         }
-        // `doubts_quorum` is briefly `false` during each retry. Keep reporting a lost majority until a majority has
-        // actually answered.
+        // A leader that is cut off keeps retrying, and each retry briefly makes `doubts_quorum` return `false`. So keep
+        // reporting the problem until a majority has actually answered.
         let was_cut_off = matches!(self.problem, Some(Problem::NoMajority(_)));
         let is_cut_off = consensus.doubts_quorum()
             || !self.peers.reaches_majority()
@@ -315,7 +316,7 @@ impl Node {
         is_cut_off.then(|| Problem::NoMajority(self.peers.missed()))
     }
 
-    /// Logs each change of whether this member is ready to serve clients, with the reason.
+    /// Logs when this member becomes ready to serve clients, or why it is not ready. Only changes are logged.
     fn note_problem(&mut self) {
         let problem = self.present_problem();
         if problem == self.problem {

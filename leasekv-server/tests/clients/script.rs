@@ -1,5 +1,5 @@
-//! Runs clients in other languages. A script gets the kind of its client and the servers' ports as arguments, prints
-//! its requests and replies to stdout, and stops after its stdin has ended.
+//! Runs test scripts that use Redis clients in other languages. A script's arguments are the client mode (`cluster` or
+//! `sentinel`) and the servers' ports. It prints its requests and replies to stdout, and stops when stdin is closed.
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;

@@ -3,8 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// Returns free addresses. Their ports are below the range from which the system chooses ports for outgoing
-/// connections.
+/// Returns free local addresses. The ports are below the ephemeral range, so no outgoing connection can take them.
 pub(crate) fn free_addresses(count: usize) -> Vec<SocketAddr> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let start = (std::process::id() % 1_000) as u16 * 20;

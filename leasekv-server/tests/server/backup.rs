@@ -63,7 +63,7 @@ fn restore(client: Client, requests: &[u8]) {
     });
 }
 
-/// The requests that restore a key, and its expiry time in seconds since 1970.
+/// One key in a dump: (the requests that recreate the key, its expiry time in Unix seconds).
 type Restored = (Vec<Vec<Vec<u8>>>, Option<u64>);
 
 /// Groups the requests of a dump by key.
@@ -210,7 +210,7 @@ fn the_files_of_a_server_that_has_ended_are_read_and_not_changed() {
     let running = printed(dump(&cluster, 0, 1, &[]));
     cluster.kill(0);
     let before = files(&cluster.data(0));
-    // A system service may have no password file after it has stopped. The files can be read without it.
+    // Dumping a stopped server must not need the password file, which may vanish when a system service stops.
     let words = ["--password-file", "/none/such"];
     assert!(by_key(&printed(dump(&cluster, 0, 1, &words))) == by_key(&running));
     assert!(files(&cluster.data(0)) == before, "something was changed");

@@ -19,7 +19,7 @@ use crate::client::{Client, Value};
 /// The timeout of [`wait_until`]. It is long enough for any machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The servers of a test, which form one cluster. A single server has no peers.
+/// The server processes of one test: either a cluster or a single standalone server.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     directory: TempDir,

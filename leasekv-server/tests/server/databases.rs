@@ -27,8 +27,8 @@ fn restore(client: &mut Client, requests: &[u8]) -> usize {
     replies.filter(|it| matches!(it, Value::Error(_))).count()
 }
 
-/// Sets the key `own` to the database's number in three databases. The last one also gets a list, a key that expires,
-/// and a counter.
+/// Fills databases 0, 1 and 15. Each gets a key `own`, whose value is the database's number. Database 15 also gets a
+/// list, a key that expires, and a counter.
 fn fill(client: &mut Client) {
     for database in [0, 1, 15] {
         select(client, database);
@@ -59,8 +59,7 @@ fn databases_survive_a_crash_a_snapshot_and_a_dump() {
     let mut cluster = Cluster::start(1, &[]);
     fill(&mut cluster.client(0));
     cluster.kill(0);
-    // The test does not wait for a leader, because a client must be able to select its database immediately after
-    // connecting.
+    // Do not wait for a leader here: `SELECT` must work as soon as a client can connect.
     cluster.restart(0);
     check(&mut cluster.client(0));
 
@@ -138,7 +137,8 @@ fn there_is_one_database_where_others_could_not_be_read() {
     assert_eq!(client.ask(&["SELECT", "1"]), refused);
     assert_eq!(client.ask(&["SET", "a", "0"]), Value::ok());
     assert_eq!(databases(&mut client), "1");
-    // Once the log has requests for databases other than 0, `--hold-version` has no effect any more.
+    // First restart without `--hold-version` and write to database 1. After that, restarting with the option must no
+    // longer disable the other databases.
     for words in [&[][..], &["--hold-version"]] {
         single.set_words(words);
         assert!(single.terminate(0).success());

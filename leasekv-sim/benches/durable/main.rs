@@ -22,7 +22,7 @@ use leasekv_sim::config::Config;
 use leasekv_sim::drivers::virtual_time::order::Order;
 use leasekv_sim::drivers::virtual_time::run::run;
 
-/// A measurement that uses an empty directory.
+/// A benchmark function. Its argument is an empty scratch directory.
 type Measure = fn(&Path);
 
 /// The name and the function of each measurement.
@@ -108,7 +108,8 @@ fn syncs(place: &Path) {
     println!("puts a sync with 64 clients: {each:.1}, {rate:.0} puts a second; wanted: 20");
 }
 
-/// Starts a thread that, for each request, appends a put to its own file, syncs the file, and answers.
+/// Starts a writer thread with its own file. On each request, the thread appends one put's worth of bytes, syncs the
+/// file, and signals that it is done.
 fn writer(place: &Path, number: usize) -> Sender<Sender<()>> {
     let mut file = File::create(place.join(format!("bare-{number}"))).expect("a file");
     let (asks, asked) = mpsc::channel::<Sender<()>>();
@@ -241,7 +242,7 @@ fn virtual_time(_: &Path) {
     }
 }
 
-/// Returns the value that the given share of the times does not exceed.
+/// Returns a quantile of `times`. For example, a `share` of 0.5 gives the median.
 fn quantile(mut times: Vec<Duration>, share: f64) -> Duration {
     times.sort_unstable();
     times[((times.len() - 1) as f64 * share) as usize]

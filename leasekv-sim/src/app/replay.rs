@@ -5,7 +5,7 @@ use std::path::Path;
 
 use leasekv::course::arguments::OPTIONS_VARIABLE;
 
-/// The environment variable with the command that has started the simulator, if that was a script.
+/// The environment variable in which a wrapper script, such as `./run`, passes its own name to the simulator.
 pub const VARIABLE: &str = "LEASEKV_COMMAND";
 
 /// Returns the command with which the user started the simulator, for use in suggested commands.
@@ -15,9 +15,9 @@ pub fn program() -> String {
     called.map_or_else(|| "leasekv-sim".to_owned(), |called| quoted(&called))
 }
 
-/// Returns the command that repeats a run, without its seed. `called` is the config's name or path. `replica` is the
-/// program of a third-party replica, if any. `options` are those of this project's replica. `is_virtual` selects
-/// virtual time.
+/// Builds the shell command that repeats a run; the caller adds the seed. `called` is the config's name or path.
+/// `replica` is a third-party replica program, if one is used. `options` configures this project's own replica.
+/// `is_virtual` selects virtual time.
 pub fn command(called: &str, replica: Option<&str>, options: &str, is_virtual: bool) -> String {
     command_of(&program(), called, replica, options, is_virtual)
 }

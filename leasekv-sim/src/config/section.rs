@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-/// The longest quotation of a wrong value, in characters.
+/// An error message shows at most this many characters of an invalid value.
 const QUOTED_CHARACTERS: usize = 60;
 /// The longest `lifetime`, `start_wait` and `end_wait`, in seconds.
 pub(super) const MAX_SECONDS: f64 = 86_400.0;
@@ -25,7 +25,7 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// An object of a config file, with the information for error messages.
+/// A JSON object in a config file. The file name and the key path are kept for error messages.
 pub(super) struct Section<'a> {
     pub(super) file: &'a str,
     /// The prefix of this object's keys in error messages, such as `tests.`.

@@ -13,8 +13,8 @@
 //! | [`terminal`] | writes lines to stdout and a progress bar to stderr, on its own thread |
 //! | [`progress`] | the progress bars |
 //!
-//! This module must never decide whether a run is good, nor depend on what played a run. Only `terminal` and `progress`
-//! write anything. The other files only create texts.
+//! This module must never decide whether a run passes, nor depend on the driver that executed the run. Only `terminal`
+//! and `progress` print anything. The other files just build strings.
 
 pub mod changes;
 pub mod kinds;
@@ -27,6 +27,6 @@ pub mod summary;
 pub mod table;
 pub mod terminal;
 
-/// A report in which all numbers are different, for the tests of all modules that show reports.
+/// A sample report for the tests of all output formats. No two of its numbers are equal, so mix-ups show.
 #[cfg(test)]
 pub(crate) mod golden;

@@ -21,7 +21,7 @@ pub struct Sample {
     /// The best tiers (bonus, full or partial credit) that any replica could have reached in this run, in the order of
     /// [`Metric::ALL`].
     pub reachable: [Tier; 4],
-    /// Whether the run passed by the university course's rules.
+    /// Whether the run counts as a pass under the university course's rules.
     pub passed: bool,
     /// The first cause of a failure, or a hint. Empty if no cause is known.
     pub why: String,
@@ -44,7 +44,7 @@ pub struct Sample {
 pub struct Way {
     /// Whether the runs were made in virtual time.
     pub is_virtual: bool,
-    /// The number of runs at the same time. If it is more than one, all latencies were measured on a shared machine.
+    /// The number of runs executed in parallel. Parallel runs compete for the machine, which can affect latencies.
     pub at_a_time: usize,
 }
 
@@ -148,8 +148,8 @@ impl Sweep {
         counts
     }
 
-    /// The average number of tiers (bonus, full, partial and no credit) that the runs lost in a metric, compared with
-    /// the best possible tier.
+    /// The average number of grading tiers that a run lost in this metric. The tiers are bonus, full, partial and no
+    /// credit. For example, a run loses 2 if it earns partial credit where the bonus was reachable.
     pub fn lost_tiers(&self, metric: usize) -> f64 {
         let lost = |sample: &Sample| lost_tiers(sample.tiers[metric], sample.reachable[metric]);
         let sum: u64 = self

@@ -1,7 +1,8 @@
-//! Tracks what each replica can know about where a put is stored, judging only by the flow of messages.
+//! Detects puts that are acknowledged before a quorum could have confirmed them.
 //!
-//! This reveals puts that are acknowledged before a quorum could have confirmed them. The tracking is generous: it
-//! assumes that every message arrives at once and carries all that its sender knows.
+//! A replica can learn that others hold a put only through messages, so this module tracks who sent a message to whom.
+//! It gives replicas the benefit of the doubt: it assumes that every message arrives at once and carries everything
+//! that its sender knows.
 
 use std::collections::VecDeque;
 
@@ -20,8 +21,8 @@ pub struct Puts {
 #[derive(Debug)]
 struct Put {
     request: u32,
-    /// For each replica, the replicas that it may know to hold the put. The set is empty if the put cannot have reached
-    /// it.
+    /// One set per replica: `known[a]` contains `b` if replica `a` could have learned that `b` holds the put.
+    /// `known[a]` is empty if the put cannot have reached `a`.
     known: Vec<Replicas>,
 }
 
@@ -40,7 +41,7 @@ impl Puts {
         self.open[place].known[to] |= 1 << to;
     }
 
-    /// Notes that a replica receives a message from another one, and with it possibly all puts that the sender has.
+    /// Records a message between two replicas. The receiver is assumed to get every put that the sender holds.
     pub fn pass_on(&mut self, from: usize, to: usize) {
         for put in &mut self.open {
             let known = put.known[from];

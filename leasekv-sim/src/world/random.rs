@@ -23,9 +23,9 @@ pub enum Stream {
     Targets,
     /// For the choice of the messages that the network loses.
     Drops,
-    /// For the choice of the replicas that the event with this number affects.
+    /// For choosing which replicas a fault hits. Each event in the config has its own stream, selected by its index.
     Fault(usize),
-    /// For the clocks and seeds of embedded replicas.
+    /// For the initial clocks and the seeds of embedded replicas, and for the execution times of Python replicas.
     Clocks,
     /// For the time that each datagram takes between a replica and the simulator in virtual time.
     Hops,
@@ -39,7 +39,7 @@ pub enum Stream {
     ClientDrops,
     /// For the clock rates of embedded replicas.
     ClockRates,
-    /// For the delay, in virtual time, with which the waiting simulator wakes up.
+    /// For the simulator's own wake-up latency, as modelled in virtual time.
     Waits,
     /// For the duration of each sync of an embedded replica's disk, and for the choice of the data that survives a
     /// crash.
@@ -79,7 +79,7 @@ fn scramble(number: u64) -> u64 {
 
 /// Returns a random duration with this mean, from the exponential distribution.
 pub fn exponential(mean: Duration, rng: &mut StreamRng) -> Duration {
-    // The share is greater than 0, so that its logarithm is finite.
+    // Subtract from 1 to exclude 0, whose logarithm is infinite.
     let share = 1.0 - rng.random::<f64>();
     mean.mul_f64(-share.ln())
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::traces::Played;
 use crate::webdriver::Browser;
 
-/// However long the causes are, they can be read without scrolling inside the page.
+/// The page shows the causes of a failure in full. Even a long text gets no scrollbar of its own.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn the_causes_of_a_failure_stand_in_whole() {
@@ -42,7 +42,7 @@ fn a_passed_run_has_no_cross() {
     assert!(browser.text("#story").starts_with("! message storm"));
 }
 
-/// The button *Follow* of a request that was never answered shows the part of the timeline after the request.
+/// Clicking *Follow* on an unanswered request makes the timeline show what happened after the request was sent.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn the_silence_after_an_open_request_is_shown() {

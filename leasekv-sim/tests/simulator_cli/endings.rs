@@ -16,8 +16,8 @@ use crate::bench::{
 const WRAPPER: &str = r#""$ECHO" "$@" "$0"
 exit"#;
 
-/// Creates a config for a long run with an event that restarts a replica. Only in such runs do the replicas have
-/// directories.
+/// Sets up a long run in which the replicas have data directories. The simulator creates those only if the config
+/// restarts a replica, hence the crash event.
 fn bench_with_directories() -> Bench {
     let crash = json!([{"type": "crash", "time": 1, "replica": "0001", "down": 1}]);
     let bench = Bench::new(json!({"start_wait": 60, "events": crash}));
@@ -30,7 +30,7 @@ fn temporary(bench: &Bench) -> usize {
     fs::read_dir(bench.path("temporary")).unwrap().count()
 }
 
-/// Starts a run whose replicas are started by `WRAPPER`, in a process group of its own. Waits until all processes are
+/// Starts the simulator in its own process group, with `WRAPPER` as the replica program. Waits until all processes are
 /// running.
 fn start_wrapped(bench: &Bench) -> std::process::Child {
     let wrapper = bench.script("wrapper", WRAPPER);
@@ -70,8 +70,8 @@ fn killing_the_simulator_or_its_whole_group_leaves_no_replica() {
 fn an_interrupted_run_shows_its_statistics_and_leaves_no_replica() {
     let signals = [("-INT", 2, 130), ("-TERM", 15, 143), ("-HUP", 1, 129)];
     for (signal, number, status) in signals {
-        // A signal that this test ignores is also ignored by the simulator. For example, a shell starts background
-        // programs with SIGINT ignored.
+        // Skip a signal that this process ignores, because the simulator would inherit that. For example, a shell
+        // starts background programs with SIGINT ignored.
         if ignores(std::process::id(), number) {
             continue;
         }
@@ -145,8 +145,7 @@ fn a_hangup_that_is_ignored_stays_ignored() {
 #[test]
 fn a_second_request_to_stop_is_obeyed_at_once_even_if_nobody_reads() {
     let bench = Bench::new(json!({"start_wait": 60}));
-    // The replicas print so much that the pipe from the simulator to this test is full, and also the simulator's own
-    // buffers.
+    // The replicas print enough to fill both the simulator's stdout pipe and its internal buffers.
     let loud = bench.script("loud", r#"yes "$0" & exec "$ECHO" "$@" "$0""#);
     let name = loud.display().to_string();
     let mut child = bench.command(&loud).stdout(Stdio::piped()).spawn().unwrap();
@@ -202,8 +201,8 @@ fn a_reader_that_goes_away_ends_the_run_without_a_panic() {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let first = lines.next().unwrap().unwrap();
     assert!(first.starts_with("# Running short.json with "), "{first}");
-    // After the first `chat` line, the replicas send no messages. The simulator must still notice that its output is
-    // closed, when its main loop times out.
+    // Wait for the first `chat` line: by then the replicas have stopped sending messages. Only a timeout can now wake
+    // the simulator's main loop, which must still notice that stdout was closed.
     lines.find(|line| line.as_ref().unwrap().ends_with("chat"));
     drop(lines);
     let begin = Instant::now();

@@ -100,8 +100,7 @@ fn runs_at_the_same_time_are_told_in_their_order_and_their_times_are_marked() {
     let mut all = Command::new(simulator());
     all.current_dir(bench.directory.path()).arg("all");
     all.arg("-c").arg(configs).arg("-r");
-    // The replicas exit after different times, so runs that are made at the same time do not end in the order of their
-    // seeds.
+    // The replicas exit after varying delays, so that parallel runs finish out of order.
     all.arg(bench.script("exits", "sleep 0.$(($1 % 3)); exit 1"));
     all.args(["--jobs", "8", "--seed", "1", "--json", "out.jsonl"]);
     let output = all.output().unwrap();
@@ -184,10 +183,10 @@ exit"#;
         command.args(["--runs", "5", "--jobs", "3", "--report", "report.html"]);
         let child = command.stdout(Stdio::piped()).spawn().unwrap();
         let name = replica.display().to_string();
-        // There are three runs with five replicas each, and the simulator. If the replica is a script, each one
-        // consists of two processes.
+        // Expect the simulator plus 3 runs of 5 replicas. A replica that is started by a script takes two processes.
         let expected = if own { 16 } else { 31 };
-        // For a moment, a new process still has the simulator's command line, which contains no port.
+        // Wait for the ports too: between fork and exec, a replica still shows the simulator's command line, which has
+        // no port.
         wait_until("all run", || {
             processes_with(&name).len() == expected && ports_of(&name).len() == 15
         });
@@ -230,8 +229,7 @@ fn a_run_that_cannot_be_made_ends_the_others_and_is_told_once() {
 fn a_baseline_tells_what_is_worse_and_what_is_the_same() {
     let bench = Bench::new(json!({}));
     sweep(&bench, "", &["--seeds", "30", "--json", "old.jsonl"]);
-    // `--baseline`, the file with earlier results for a comparison, may be the same file to which the new results are
-    // written.
+    // `--baseline` may read the old results from the very file that `--json` overwrites with the new ones.
     let same = [
         "--seeds",
         "30",
@@ -244,7 +242,7 @@ fn a_baseline_tells_what_is_worse_and_what_is_the_same() {
     assert_eq!(output.status.code(), Some(0), "{}", stdout(&output));
     let said = "Against old.jsonl: 0 worse, 0 better, ";
     assert!(stdout(&output).contains(said), "{}", stdout(&output));
-    // Runs with other seeds must not count as a change if nothing else is different.
+    // Changing only the seeds must not be reported as a regression.
     let others = ["--seeds", "100..130", "--baseline", "old.jsonl"];
     let output = sweep(&bench, "", &others);
     assert_eq!(output.status.code(), Some(0), "{}", stdout(&output));
@@ -295,7 +293,7 @@ fn merged_parts_are_the_whole() {
         let text = stdout(output);
         let (tables, last) = text.split_once("\n10 runs in ").expect("ten runs");
         assert!(last.contains(" failed, 0 with a violation.\n"), "{last}");
-        // Skip the first line, which names the replica: the output for merged results has none.
+        // Skip the first line. It names the replica, and merged results have no such line.
         tables[tables.find("\ntotal_msgs").expect("a table")..].to_owned()
     };
     let merged = merge(&["b.jsonl", "a.jsonl", "--report", "merged.html"]);

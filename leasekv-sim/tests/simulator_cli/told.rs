@@ -1,5 +1,5 @@
-//! Tests of output besides a run's verdict: the written files, the existing configs, wrong options, and the replicas'
-//! log messages.
+//! Tests of what the simulator tells the user apart from the verdict: which files it wrote, which configs exist, which
+//! options are invalid, and what the replicas logged.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -88,8 +88,7 @@ fn a_name_that_no_config_has_is_told_with_all_that_there_are() {
         far.starts_with("error: something-else: there is no such config\n"),
         "{far}"
     );
-    // The error message must also suggest a config if the user wrote a path, the beginning of a name, or capital
-    // letters.
+    // The "did you mean" hint must also work for a path, a prefix, and a name in upper case.
     for (given, meant) in [
         ("configs/advanced-9.json", "advanced-1"),
         ("adv", "advanced-1"),
@@ -116,8 +115,7 @@ fn bad_options_of_our_replica_are_told_once_before_any_run() {
     let said = stderr(&output);
     assert_eq!(said.matches("LEASEKV_OPTIONS").count(), 1, "{said}");
     assert!(said.starts_with("error: LEASEKV_OPTIONS: "), "{said}");
-    // Only this project's own replica uses these options. So if another program is the replica, a mistake in them does
-    // not matter.
+    // With a third-party replica, an invalid `LEASEKV_OPTIONS` is no error: only this project's replica reads it.
     let echo = echo();
     let output = run(&["short.json", "-s", "-r", echo.to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(1), "{}", stderr(&output));
@@ -223,7 +221,7 @@ fn the_configs_to_begin_with_each_teach_one_thing_and_are_passed() {
         let output = run.wait_with_output().unwrap();
         assert_eq!(output.status.code(), Some(0), "{}", stdout(&output));
     }
-    // A replica that elects no leader must fail even the first config.
+    // Even the first of these configs, `election`, must fail if the replicas never elect a leader.
     let bench = Bench::new(json!({}));
     let election = configs().join("start/election.json");
     fs::copy(election, bench.path("short.json")).unwrap();

@@ -175,7 +175,7 @@ fn a_full_disk_is_a_failure() {
         }
     };
     assert_eq!(failure.kind, std::io::ErrorKind::StorageFull);
-    // Extending the file takes no space, so the disk is full only when data is written.
+    // The operation that fails must be a write: merely extending the file takes no disk space.
     assert_eq!(failure.doing, "write to it");
     let durable = writer.close().durable;
     disk.lose_power();
@@ -224,8 +224,8 @@ fn a_number_is_durable_only_after_the_last_of_its_batches() {
 
 #[test]
 fn a_full_queue_blocks_until_the_disk_continues_or_fails() {
-    // The queue holds 16 large batches. In the first case, the disk makes room. In the second, the queue stays full,
-    // and the disk's failure must unblock the caller.
+    // 16 large batches fill the queue, so the next `submit` blocks. With 16, it must return once the disk has made
+    // room. With 17, the queue stays full, and `submit` must return because the disk fails.
     for (count, fail_at) in [(16, None), (17, Some(1))] {
         let disk = SimulatedDisk::new(0);
         let (writer, wakes, go) = start_stepwise(&disk);

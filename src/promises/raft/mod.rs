@@ -52,7 +52,7 @@ struct Known {
     base: Index,
     commit: Index,
     applied: Index,
-    /// The term that the replica led, and the last index of its log; `None` if it did not lead.
+    /// The replica's term and last log index if it was the leader; otherwise `None`.
     leading: Option<(Term, Index)>,
     /// The end of the replica's lease on the common clock.
     lease_end: Option<Duration>,
@@ -68,14 +68,14 @@ pub struct Raft<C> {
     replicas: Vec<Known>,
     leaders: BTreeMap<Term, Id>,
     entries: Entries<C>,
-    /// The committed entries by index, as in the log of the replica that committed them first.
+    /// The cluster's committed log. Each entry is recorded from the first replica that commits it.
     committed: Vec<(Term, Chain)>,
     /// The indices of the committed configurations.
     configured: Vec<Index>,
     /// The highest term whose leader has committed anything.
     committing_term: Term,
     disks: Disks<C>,
-    /// The number of times that a replica has removed log entries which a snapshot covers.
+    /// The number of log compactions, summed over all replicas.
     compactions: u64,
     installs: u64,
     /// A function that returns the name of a command for reports, if the command has one.
@@ -127,14 +127,13 @@ impl<C: Command> Raft<C> {
         self.committing_term
     }
 
-    /// The term that a replica led after its last step, if it did lead, and its commit index.
+    /// Returns a replica's term and commit index as of its last step. The term is `None` unless it was the leader.
     pub(super) fn last_seen(&self, id: Id) -> (Option<Term>, Index) {
         let known = &self.replicas[usize::from(id.0)];
         (known.leading.map(|(term, _)| term), known.commit)
     }
 
-    /// The number of times that a replica has removed log entries which a snapshot covers, and the number of snapshots
-    /// that were installed.
+    /// Returns (log compactions, installed snapshots), each summed over all replicas.
     pub fn snapshots(&self) -> (u64, u64) {
         (self.compactions, self.installs)
     }
@@ -155,7 +154,7 @@ impl<C: Command> Raft<C> {
         self.follow_log(replica)?;
         self.check_leader(replica)?;
         self.check_commit(replica, step.applied)?;
-        // Only a new lease or a commit in a later term can violate the guarantee about leases.
+        // Leases need checking only if this replica holds one, or if this step made the first commit of a newer term.
         if replica.lease_left().is_some() || self.committing_term > committing {
             self.check_leases(step.time)?;
         }
@@ -279,10 +278,11 @@ impl<C: Command> Raft<C> {
         Ok(())
     }
 
-    /// Checks the leader's record of how far each follower's log matches its own. The record must be correct for every
-    /// follower in the leader's term, even if another follower forwarded the acknowledgement. It may be wrong in two
-    /// cases: a follower in a later term may have changed its log after it sent the acknowledgement, and a follower may
-    /// have lost its stored state.
+    /// Checks the leader's `matchIndex` for each follower: the two logs must really match up to that index. This holds
+    /// even if another follower relayed the acknowledgement.
+    ///
+    /// A follower is exempt if it has lost its stored state. It is also exempt if it has moved to a later term, because
+    /// it may have changed its log since the acknowledgement.
     fn check_receipts(&self, leader: &Consensus<C>) -> Checked {
         let own = &self.replicas[usize::from(leader.members().own().0)].mirror;
         for (peer, matched) in leader.matched() {
@@ -327,7 +327,7 @@ impl<C: Command> Raft<C> {
             .at(commit)
             .expect("what is committed is in the log");
         let through = Index(self.committed.len() as u64);
-        // Compare at the lower of the two commit indices: this replica's and the highest one so far.
+        // Compare this replica's log with the cluster's committed log, at the last index that is committed in both.
         let both = commit.min(through);
         let expected = match both {
             Index::ZERO => None,
@@ -365,9 +365,9 @@ impl<C: Command> Raft<C> {
         self.check_configurations(replica, through)
     }
 
-    /// Checks that no leader of a later term commits anything while a replica has a lease according to its own clock.
-    /// This must hold even if no client sends a get, and even if the holder of the lease is paused or has failed,
-    /// because other replicas cannot know that.
+    /// Checks lease safety: while a replica's own clock says that its lease is valid, no leader of a later term may
+    /// commit. This applies even if the lease holder is paused, has failed or receives no gets, because the other
+    /// replicas cannot tell.
     fn check_leases(&self, time: Duration) -> Checked {
         for (number, known) in self.replicas.iter().enumerate() {
             if let (Some((led, _)), Some(end)) = (known.leading, known.lease_end)
@@ -404,17 +404,17 @@ impl<C: Command> Raft<C> {
         }
     }
 
-    /// Hashes the history for the model checker: everything that can still lead to a violation and does not follow
-    /// from the replicas' state.
+    /// Hashes the recorded history, so that the model checker can tell states apart. A field is skipped if it cannot
+    /// lead to a violation, or if it follows from the replicas' state.
     ///
-    /// Entries that no log contains any more can be left out. Only the leader of their term could create such an entry
-    /// again. Either that leader still has the entry, or another check fails first.
+    /// It is safe to skip an entry that has vanished from all logs. Only the leader of its term could create a
+    /// conflicting entry. That leader would have to drop the entry from its own log first, which fails another check.
     pub fn fingerprint(&self, hasher: &mut impl Hasher) {
         let Raft {
-            // `replicas` is a copy of the replicas' own state, which the model checker hashes as well.
+            // Skipped: this only mirrors the replicas' state, which the model checker already hashes.
             replicas: _,
             leaders,
-            // Skipped: the IDs that `entries` assigns to log prefixes only reflect the order of their discovery.
+            // Skipped: this only numbers the log prefixes in the order they were first seen, which is irrelevant.
             entries: _,
             committed,
             // Follows from `committed`.
@@ -435,8 +435,8 @@ impl<C: Command> Raft<C> {
     }
 }
 
-/// Checks that a replica grants no pre-vote while it receives messages from a leader, because pre-votes must not depose
-/// a working leader. `before` is the time of the sender's previous step.
+/// Checks leader stickiness: a replica that has recently heard from a leader must not grant a pre-vote. Otherwise a
+/// working leader could be deposed. `before` is the time of `sender`'s previous step.
 fn check_loyalty<C: Command>(
     sender: &Consensus<C>,
     before: Time,
@@ -445,8 +445,8 @@ fn check_loyalty<C: Command>(
 ) -> Checked {
     let heard_ago = sender.leader_heard_ago();
     let limit = sender.options().timing.suspected_stickiness;
-    // Ignore a message from the leader that arrived in this same step, because it may have come after the pre-vote
-    // request.
+    // Count the leader's message only if it arrived in an earlier step. Within this step, the pre-vote request may have
+    // come first.
     let was_heard_before = |ago: Duration| !ago.is_zero() && sender.now() <= before + ago;
     let is_loyal = heard_ago.is_some_and(|ago| ago < limit && was_heard_before(ago));
     match &message.body {

@@ -47,7 +47,7 @@ pub(crate) enum Action {
     Forget(Id),
     /// All pending writes of a replica become durable, and the replica is informed.
     Sync(Id),
-    /// A replica crashes and restarts. The number tells how many parts of its pending writes have reached the disk.
+    /// `Crash(id, n)`: a replica crashes and restarts. Only the first `n` parts of its unsynced writes survive.
     Crash(Id, usize),
 }
 

@@ -1,5 +1,6 @@
-//! Events that must occur in a search, so that a search without violations proves something. They are recorded at each
-//! step instead of being derived from the states, so that they do not increase the number of states.
+//! Coverage events for the model checker. A search that finds no violation proves something only if it has reached the
+//! interesting situations, so tests require these events to occur. Events are recorded at each step and are not part of
+//! a state's identity, so they do not enlarge the state space.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,26 +23,26 @@ pub(crate) enum Event {
     CommittedOnRoute,
     /// A client is told that its put took effect.
     Stored,
-    /// A follower answers a put's client without waiting for the leader's commit index. The forwarded append showed it
-    /// that a quorum holds the put.
+    /// A follower learns from a relayed append that a quorum holds a put. It answers the client without waiting for the
+    /// leader's commit index.
     StoredOnRoute,
     /// A put's client is answered by a replica other than the one originally assigned to do so.
     StoredByAnother,
     /// A put is answered a second time.
     StoredTwice,
-    /// A put is committed in a later term than its own.
+    /// A put is appended in one term, but committed only in a later term.
     CommittedInherited,
-    /// A follower that was assigned to answer clients is unreachable, so the leader logs that it will answer them.
+    /// The leader appends a take-over entry, which says: "I will answer the clients of this unreachable follower."
     TookOver,
-    /// A replica applies a take-over: an entry that makes another replica answer earlier puts.
+    /// A replica applies a take-over entry, which changes who must answer the clients of earlier puts.
     AppliedTakeOver,
-    /// A take-over entry is truncated from a log. Such an entry makes another replica answer the clients of earlier
+    /// A log truncation removes a take-over entry, which would have changed who must answer the clients of earlier
     /// puts.
     LostTakeOver,
-    /// The replica that has to answer a committed put waits, because its log contains an uncommitted entry that may
-    /// assign the answer to another replica.
+    /// A replica delays its answer to a committed put. An uncommitted entry in its log may yet hand the job of
+    /// answering to another replica.
     Waits,
-    /// A replica applies a put but does not answer the client, although the put's entry assigns that job to it.
+    /// A replica is assigned to answer a put, but applies the put without answering.
     KeptQuiet,
     /// A put is overwritten in the log of the leader that added it, and its client is redirected.
     Overwritten,

@@ -71,15 +71,15 @@ impl Frozen {
         }
     }
 
-    /// The end position of the snapshot: all of its items have lower numbers.
+    /// The exclusive upper bound of the snapshot's item numbers. The numbers may have gaps, so this is not a count.
     pub fn items(&self) -> u64 {
         let keys = self.databases.iter().map(|(_, keys)| keys.len());
         ((1 + self.tokens.len() + keys.sum::<usize>() + self.watched.len()) as u64)
             << self.row_bits()
     }
 
-    /// A large collection spans several snapshot items. This many low bits of an item's number hold its offset in the
-    /// collection.
+    /// The width of the offset field in an item number. A large collection is split into several snapshot items, so the
+    /// high bits of the number select the key, and the low bits hold an offset into its collection.
     fn row_bits(&self) -> u32 {
         if self.clock.version() < TYPES_VERSION {
             0
@@ -88,14 +88,14 @@ impl Frozen {
         }
     }
 
-    /// Returns the encoded items from number `start` on that fit into `max_bytes`, and the number of the next item.
-    /// There is at least one item, so a part with a single large item may be longer.
+    /// Encodes as many items as fit into `max_bytes`, starting at item number `start`. Returns the bytes, and the
+    /// `start` for the next call. The first item is always included, even if it exceeds `max_bytes`.
     pub fn part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {
         let mut part = Vec::new();
         let (mut next, bits) = (start, self.row_bits());
         let (start, mut row) = (start >> bits, (start % (1 << bits)) as usize);
-        // Appends an item if it fits. If the key's collection continues in another item, `rest` is the offset at which
-        // it does.
+        // Appends an item if it fits. `rest` is the offset at which the next item resumes this key's collection, or
+        // `None` if the key is finished.
         let mut add = |args: &[&[u8]], rest: Option<usize>| {
             let bytes: usize = args.iter().map(|arg| arg.len() + 5).sum();
             let has_room = part.is_empty() || part.len() + bytes <= max_bytes;
@@ -150,8 +150,8 @@ impl Frozen {
         self.clock.since_1970(end_ms)
     }
 
-    /// Frees a part of the copy, because freeing a million keys at once takes long. Returns whether anything is left.
-    /// Afterwards the copy can only be dismantled further.
+    /// Frees some of this snapshot's keys, and returns whether any are left. Freeing a million keys at once would take
+    /// too long. After the first call the snapshot is incomplete, so no other method may be called.
     pub fn dismantle(&mut self) -> bool {
         let Some((_, keys)) = self.databases.last_mut() else {
             return false;
@@ -163,8 +163,8 @@ impl Frozen {
     }
 }
 
-/// Passes a key's snapshot items to `add`, starting at offset `row` in its collection, until `add` returns `false`.
-/// Returns whether all items were added.
+/// Encodes one key as snapshot items, and calls `add` for each. If the key holds a collection, encoding starts at
+/// offset `row`. Stops and returns `false` as soon as `add` returns `false`.
 fn packed(
     item: &Item,
     mut row: usize,
@@ -262,7 +262,8 @@ pub(super) fn take_in(
     Ok(())
 }
 
-/// Sets the version of the log format and the time of day, which only snapshots of version 2 and later have.
+/// Reads the log format's version and the time of day from a snapshot into `clock`. Snapshots have these two fields
+/// from version 2 on.
 fn set_version(clock: &mut Clock, words: &[&[u8]]) -> Result<(), String> {
     let version = number(words[0]).ok_or("a version without eight bytes")?;
     let known = u32::try_from(version).ok();

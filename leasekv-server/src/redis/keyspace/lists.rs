@@ -1,4 +1,5 @@
-//! The commands for lists. Without an element, blocking commands reply with null here; `waiting.rs` explains blocking.
+//! The commands for lists. Nothing in this file blocks: a command such as BLPOP just replies with null if it finds no
+//! element. `waiting.rs` explains how the client is then made to wait.
 
 use super::arguments::{
     Pops, at_least, count, integer, is, is_second, or_all, outermost, positions, require, timeout,
@@ -143,7 +144,8 @@ pub(crate) fn lmove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
         reply.null();
         return Ok(());
     };
-    // The element is added first, so that a list which is rotated never becomes empty and keeps its expiry time.
+    // Push before popping, because source and destination may be the same list. Popping its only element first would
+    // delete the key and lose its expiry time.
     items.edit(args[2], |list: &mut List| {
         add(list, to_right, element);
         Ok(1)
@@ -204,7 +206,8 @@ pub(crate) fn ltrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     Ok(())
 }
 
-/// The positions of the elements that equal `wanted`, among the first or last `most` elements.
+/// Returns the indices of the elements equal to `wanted`. Scans at most `most` elements, starting at the tail if
+/// `from_right` is set.
 fn matches(
     items: &Items,
     list: &List,
@@ -212,8 +215,8 @@ fn matches(
     from_right: bool,
     most: usize,
 ) -> impl Iterator<Item = usize> {
-    /// A script's execution budget is charged once per this many comparisons. Together they take about as long as one
-    /// set lookup.
+    /// This many comparisons take about as long as one set lookup, so a script's execution budget is charged only once
+    /// for them.
     const PER_VISIT: usize = 16;
     let seen = list.iter().directed(from_right).take(most).enumerate();
     let found = seen.filter(move |(at, it)| {

@@ -120,8 +120,8 @@ pub(crate) fn zrank(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome
     Ok(())
 }
 
-/// Removes the lowest or highest members, and replies with them. `begin` writes the start of the reply, given the
-/// number of members. `before` is called before each member is written.
+/// Pops the lowest or highest members, and replies with them. Two callbacks shape the reply: `begin` gets the number of
+/// members and writes the reply's header, and `before` writes each member's header.
 fn take(
     items: &mut Items,
     key: &[u8],

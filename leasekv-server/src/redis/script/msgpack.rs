@@ -13,7 +13,7 @@ use super::thrown::Thrown;
 const MAX_PACKED_DEPTH: usize = 16;
 /// The maximum depth of unpacked tables.
 const MAX_UNPACKED_DEPTH: usize = 1000;
-/// The steps that each value costs a script.
+/// The cost of packing or unpacking one value, in steps of the script's execution budget.
 const VALUE_STEPS: usize = 10;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
@@ -104,8 +104,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes a number in the shortest encoding that fits. `marker` and `width` (in bytes) describe the first
-    /// candidate.
+    /// Writes an integer in the shortest encoding that fits. First tries `width` bytes with the type marker `marker`,
+    /// then twice the width with the next marker, and so on.
     fn narrowest(&mut self, mut marker: u8, mut width: usize, number: i64) {
         let bits = match number < 0 {
             true => 65 - number.leading_ones(),
@@ -123,7 +123,7 @@ impl Writer<'_> {
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         let (mut count, mut highest) = (0, 0);
         let (mut has_only_indexes, mut has_order) = (true, true);
-        // The loop visits all keys, so that its cost does not depend on their order.
+        // Do not leave this loop early: the budget spent must not depend on the order of the keys.
         for pair in table.pairs::<Value, Value>() {
             self.budget.spend(VALUE_STEPS)?;
             count += 1;
@@ -158,13 +158,13 @@ impl Writer<'_> {
     }
 }
 
-/// Returns the next offset, or -1 at the end, and up to `limit` values. If both `limit` and `offset` are 0, it returns
-/// all values and no offset.
+/// Decodes up to `limit` values, starting at byte `offset`. The script first gets the offset of the remaining input (-1
+/// if none remains), then the values. If `limit` and `offset` are both 0, it gets all values and no offset.
 fn unpack(args: &Arguments, host: &Host, limit: i64, offset: i64) -> Result<MultiValue> {
     let text = args.text(1)?;
     let (len, shown) = (text.len(), offset as i32);
     let (Ok(limit), Ok(offset)) = (usize::try_from(limit), usize::try_from(offset)) else {
-        // The message reports the length in place of the limit, as in Redis.
+        // The message says "limit" but prints the input's length, because Redis does so too.
         let text = format!("Invalid request to unpack with offset of {shown} and limit of {len}.");
         return Err(args.fail(&text));
     };
@@ -241,7 +241,7 @@ impl<'a> Reader<'a> {
             ..FIX_MAP | FIX_NEGATIVE.. => marker.cast_signed().into(),
             FLOAT_32 => f32::from_bits(self.unsigned(4)? as u32).into(),
             FLOAT_64 => f64::from_bits(self.unsigned(8)?),
-            // As in Redis, numbers from 2^63 become negative.
+            // As in Redis, unsigned values of 2^63 and above wrap around to negative numbers.
             UINT_8..INT_8 => self.unsigned(1 << (marker - UINT_8))?.cast_signed() as f64,
             INT_8..=INT_64 => {
                 let width = 1 << (marker - INT_8);

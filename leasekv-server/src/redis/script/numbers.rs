@@ -1,4 +1,4 @@
-//! The functions of `math` whose results depend on chance or on the C library, and the functions of `bit`.
+//! Lua's `bit` library, and deterministic replacements for the `math` functions that use randomness or the C library.
 
 use std::cell::Cell;
 
@@ -31,7 +31,7 @@ impl Random {
         self.0.set(u64::from(seed) << 16 | 0x330E);
     }
 
-    /// A number from 0 to 1, without 1.
+    /// Returns a random number in `[0, 1)`.
     fn next(&self) -> f64 {
         let next = self
             .0
@@ -58,8 +58,7 @@ macro_rules! of_one {
     };
 }
 
-/// The functions of `math`. They do not use the C library, whose results have different last digits on different
-/// processors.
+/// Replacements for Lua's `math` functions. They avoid the C library, because its last digits vary between processors.
 pub(super) const MATH: &[(&str, Function)] = &[
     ("acos", of_one!(libm::acos)),
     ("asin", of_one!(libm::asin)),
@@ -121,7 +120,7 @@ pub(super) const BIT: &[(&str, Function)] = &[
     ("tohex", tohex),
 ];
 
-/// The lowest 32 bits of a number, which is rounded to an integer.
+/// Rounds the argument at position `number` to an integer, and returns the low 32 bits.
 fn word(args: &Arguments, number: usize) -> Result<u32> {
     /// 2^52 + 2^51. Adding it to a float leaves the rounded integer in the lowest bits of the mantissa.
     const SHIFTING: f64 = 6_755_399_441_055_744.0;

@@ -4,7 +4,8 @@ use super::databases;
 use crate::redis::{self, Error, Reply};
 use crate::server::Shared;
 
-/// Redis' settings for the encoding of collections, with their defaults. Each type has only one encoding here.
+/// Redis' settings for the encoding of collections, with their defaults. They have no effect in this server, which has
+/// only one encoding per type.
 const ENCODINGS: [(&str, &str); 14] = [
     ("hash-max-listpack-entries", "512"),
     ("hash-max-ziplist-entries", "512"),
@@ -22,8 +23,8 @@ const ENCODINGS: [(&str, &str); 14] = [
     ("stream-node-max-entries", "100"),
 ];
 
-/// Checks the arguments of `CONFIG SET`, which changes nothing. It accepts the present value of a setting, and any
-/// value for the [`ENCODINGS`].
+/// Checks the arguments of `CONFIG SET`. This server cannot change settings that way, so only no-ops are accepted:
+/// giving a setting its current value, or giving one of the [`ENCODINGS`] any value.
 pub(super) fn check_set(words: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     let (pairs, []) = words.as_chunks() else {
         return Err(Error::SYNTAX);

@@ -49,7 +49,7 @@ impl Pace {
         self.draw(span(25_000, 60_000), span(150_000, 1_500_000))
     }
 
-    /// The time that a replica needs for a received datagram.
+    /// The time that a replica takes to process one datagram.
     pub(super) fn datagram(&mut self) -> Duration {
         self.draw(span(40, 160), span(200, 4_000))
     }

@@ -21,8 +21,8 @@ pub struct Directories {
 }
 
 impl Directories {
-    /// Creates the parent of one run's temporary directories, inside the simulator's own temporary directory
-    /// ([`all_of`]).
+    /// Creates a run's temporary directory, which will hold one subdirectory per replica. It is placed under the
+    /// simulator's temporary root (see [`all_of`]).
     ///
     /// # Errors
     ///
@@ -30,18 +30,19 @@ impl Directories {
     pub fn temporary(simulator: &Mark, run: &Mark) -> io::Result<Directories> {
         let outer = all_of(simulator);
         match make(&outer) {
-            // Another run of this simulator has already created the directory.
+            // `AlreadyExists` is fine: all runs of this simulator share the directory.
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
         Directories::new(outer.join(run.to_string()), false)
     }
 
-    /// Creates a new directory `parent` for directories that are kept after the run.
+    /// Creates `parent`, which will hold the replicas' directories and is kept after the run.
     ///
     /// # Errors
     ///
-    /// If `parent` already exists, because replicas would use old data in it as their own, or if it cannot be created.
+    /// If `parent` cannot be created or already exists. An existing directory may hold old data, which the replicas
+    /// would mistake for their own.
     pub fn kept(parent: &Path) -> io::Result<Directories> {
         if let Some(outer) = parent.parent() {
             fs::create_dir_all(outer).map_err(|error| named(outer, &error))?;
@@ -71,7 +72,7 @@ impl Directories {
         self.parent.join(replica.to_string())
     }
 
-    /// Creates an empty directory for a replica, and removes an existing one.
+    /// Gives a replica an empty directory. Its old directory, if any, is deleted first.
     ///
     /// # Errors
     ///
@@ -96,7 +97,8 @@ impl Drop for Directories {
     }
 }
 
-/// Returns the root of a simulator's temporary directories. Its name contains the simulator's unique tag.
+/// Returns the directory under which one simulator process keeps all its temporary directories. `simulator` is the
+/// unique tag of that process.
 pub fn all_of(simulator: &Mark) -> PathBuf {
     std::env::temp_dir().join(format!("leasekv-{simulator}"))
 }

@@ -13,7 +13,7 @@ use leasekv::id::Id;
 
 /// The longest line that is shown, in bytes. The rest of a longer line is dropped.
 const MAX_LINE_BYTES: u64 = 4096;
-/// The number of lines of stderr that are kept for the report of a death. They should contain a whole traceback.
+/// The number of stderr lines kept to show why a replica died. It should be enough for a whole traceback.
 const TAIL_LINES: usize = 60;
 
 /// The output of a replica's process while it is being read.
@@ -47,7 +47,7 @@ pub struct Reader {
     pub began: Instant,
     /// The destination of ordinary output.
     pub output: OutputOf,
-    /// The destination of reports about the replica's state, if they are requested.
+    /// The channel for the state reports that the replica prints; `None` if they are not collected.
     pub states: Option<StateSender>,
 }
 

@@ -4,16 +4,16 @@ use super::cause::{Cause, Evidence, Seen, list, milliseconds, plural, seconds};
 use crate::record::observed::SeenType;
 use leasekv::text::printable;
 
-/// The shortest time without messages from a leader that counts as a silence, in milliseconds.
+/// A leader counts as silent once it has sent nothing for this many milliseconds.
 const SILENT_MS: u128 = 50;
 /// How often a problem with leaders must occur before it is reported. This applies to two simultaneous leaders and, in
 /// lossy networks, to silent leaders.
 const OFTEN: usize = 3;
-/// The smallest amount of a replica's output that is reported, in bytes.
+/// A replica that prints at least this many bytes is reported for excessive output.
 const MUCH_PRINTED_BYTES: u64 = 5_000_000;
-/// The thresholds for a message storm. The messages in one second must exceed both an absolute number and a multiple of
-/// the average number of requests per second.
+/// The minimum number of messages in one second for a message storm.
 const STORM_MESSAGES: u64 = 2_000;
+/// The minimum ratio for a message storm: messages in the busiest second to requests in an average second.
 const STORM_MESSAGES_PER_REQUEST: f64 = 20.0;
 /// The largest number of message types that the description of a storm names.
 const SHOWN_TYPES: usize = 3;
@@ -36,8 +36,8 @@ pub(super) fn storm(seen: &Seen<'_>) -> Option<Cause> {
     })
 }
 
-/// Reports a spike: a second with more messages than the requests explain. Runs that ended at the message limit are
-/// reported by `storm` instead.
+/// Reports a traffic spike: one second with far more messages than the client load justifies. If the run hit the
+/// message limit, `storm` reports it instead.
 pub(super) fn many_messages(seen: &Seen<'_>) -> Option<Cause> {
     if storm(seen).is_some() {
         return None;
@@ -75,7 +75,7 @@ fn made_of(seen: &Seen<'_>) -> String {
     list(&types.collect::<Vec<_>>())
 }
 
-/// Adds evidence to a storm: the number of messages of each type, and the busiest second.
+/// Adds evidence to the report of a message storm: the busiest second, and the message count per type.
 fn shown(cause: Cause, seen: &Seen<'_>) -> Cause {
     let types = by_count(&seen.observed.types);
     let types = types
@@ -107,7 +107,7 @@ pub(crate) fn by_count(types: &[SeenType]) -> Vec<&SeenType> {
     types
 }
 
-/// Finds two replicas that claim the leadership alternately, although there is no partition.
+/// Detects two replicas that take turns claiming to be the leader while the network is not partitioned.
 pub(super) fn two_leaders(seen: &Seen<'_>) -> Option<Cause> {
     let two = &seen.observed.two_leaders;
     let first = two.first.first()?;
@@ -160,8 +160,8 @@ pub(super) fn silent_leader(seen: &Seen<'_>) -> Option<Cause> {
     Some(Cause::hint("silent_leader", text).shown_by(evidence, silent.len() as u64))
 }
 
-/// Finds replicas that print so much that it may slow them down. This is a hint, unless such a replica left requests
-/// unanswered in a failed run.
+/// Finds replicas that print so much that it may slow them down. If the run failed and such a replica left requests
+/// unanswered, the printing is reported as a cause of the failure. Otherwise it is only a hint.
 pub(super) fn prints_without_end(seen: &Seen<'_>) -> Option<Cause> {
     let loud = seen.observed.replicas.iter();
     let loud = loud.filter(|it| it.printed.bytes >= MUCH_PRINTED_BYTES);

@@ -25,8 +25,8 @@ impl State {
         own.role() == RoleName::Follower && voters.iter().all(|&voter| may_vote(voter))
     }
 
-    /// Runs a follower's election timeout and its exchange with these voters. Afterwards the first appends of the new
-    /// leader are on their way. `None` if the follower is not elected, or if a voter does not respond.
+    /// Runs a whole election: follower `id` times out and collects the votes of `voters`. The new leader's first
+    /// appends are left in flight. Returns `None` if `id` is not elected, or if a voter does not respond.
     pub(super) fn run_election(&mut self, id: Id, voters: &[Id]) -> Option<()> {
         if self.view(id).role() != RoleName::Follower {
             return None;
@@ -38,8 +38,8 @@ impl State {
             let is_among = |envelope: &&Arc<Envelope>| {
                 voters.contains(&envelope.from) || voters.contains(&envelope.to)
             };
-            // All pre-votes and their responses arrive before the first vote, so that the new leader regards no voter
-            // as unreachable.
+            // Finish the pre-vote round before delivering any vote request. Otherwise the new leader could regard a
+            // voter as unreachable.
             let order = |envelope: &&Arc<Envelope>| {
                 let stage = match envelope.letter.message.body {
                     Body::PreVote(_) => 0,

@@ -53,8 +53,8 @@ struct Search {
     options: &'static str,
 }
 
-/// The largest number of seeds that are tried. Most mistakes are found in the first few runs. Each mistake is found in
-/// at least a fifth of all runs, so a search practically never fails by chance.
+/// The number of seeds to try before giving up on finding an injected bug. Each bug shows in at least a fifth of all
+/// runs, so a few seeds usually suffice, and a search practically never fails by chance.
 const MOST_SEEDS: u64 = 100;
 
 /// The options that all searches have in common. They are fixed, so that a change of the default values cannot hide a
@@ -94,8 +94,7 @@ macro_rules! search {
 /// Options with which a snapshot replaces log entries as soon as possible.
 const SNAPSHOTS: &str = "log_floor=0,log_percent=0";
 
-/// Returns settings for the replicas' directories: short segments of the log, and a deliberate mistake in the code for
-/// the directories.
+/// Returns storage settings that inject the bug `mistake` and make log segments short.
 fn directories(mistake: DiskMistake) -> Settings {
     // `DamageTakenForEnd` needs damage in the middle of a segment. The other mistakes need many segments.
     let segment_bytes = match mistake {
