@@ -15,14 +15,13 @@ use crate::replica::View;
 /// The environment variable that makes a replica report its state on stderr. Each change is a line that consists of
 /// [`LINE_START`] and JSON.
 pub const VARIABLE: &str = "LEASEKV_STATE";
-/// The beginning of each line that reports a change.
+/// The prefix that marks a line on stderr as a state report.
 pub const LINE_START: &str = "@leasekv-state ";
 
-/// The maximum number of log entries in a change; the rest follows in the next one. So a line stays below 4 KiB, the
-/// maximum that the simulator reads.
+/// The maximum number of log entries in one state report; the rest go into later reports. This keeps a report below the
+/// simulator's line limit of 4 KiB.
 const MAX_ENTRIES: usize = 25;
-/// The maximum number of characters reported of a `MID`, the ID that a client gives to a request. The course's clients
-/// use 16.
+/// The length at which reports truncate a client's message ID (`MID`). The course's clients use 16 characters.
 const MAX_MID_CHARACTERS: usize = 32;
 
 /// The changes since the last report. A field is `None` if it has not changed. The first report of a replica contains
@@ -65,23 +64,24 @@ pub struct StateChange {
 pub struct LogChange {
     /// The index of the first entry in `entries`.
     pub from: u64,
-    /// The entries. Empty if entries were only removed.
+    /// The log's new entries, from index `from` on. Empty if entries were only removed.
     pub entries: Vec<EntryNote>,
-    /// The term of the last entry that a snapshot covers, if a snapshot has replaced the log before `from`.
+    /// The term of entry `from - 1`. Set only if a snapshot has replaced the log up to that entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub covered: Option<u64>,
 }
 
-/// A summary of a log entry: `[term, kind, ID, MID]`. For the kind `put`, ID and MID identify the client and its
-/// request. For `take_over`, the ID is the replica that answers clients in place of a failed one. Unused fields, as for
-/// `noop`, are [`Id::UNKNOWN`] and `""`.
+/// A summary of a log entry, in one of these forms:
+/// - `[term, "put", client, message ID]`
+/// - `[term, "take_over", replica, ""]`: this replica now answers clients in place of a failed one
+/// - `[term, "noop", ID, ""]`, where the ID is [`Id::UNKNOWN`]
 pub type EntryNote = (u64, String, Id, String);
 
 /// Finds the changes of a replica's state since the last report.
 #[derive(Clone, Debug, Default)]
 pub struct StateWatch {
     told: Option<Told>,
-    /// The last entry that was removed from the log.
+    /// The last entry that compaction has removed from the replica's log.
     base: LogId,
     /// The entries after `base`, as last reported.
     log: VecDeque<Entry<Command>>,
@@ -141,7 +141,7 @@ impl StateWatch {
         Some(change)
     }
 
-    /// The number of log entries that are remembered for the next comparison.
+    /// The number of entries in this watcher's copy of the log, which it keeps to detect changes.
     pub fn remembered(&self) -> usize {
         self.log.len()
     }
@@ -153,7 +153,8 @@ impl StateWatch {
         let before = self.log.len();
         let at = |place: usize| view.entry(Index(first + place as u64));
         self.log.truncate(length);
-        // If the last entry is the same, all entries before it are the same, too (log matching).
+        // Drop entries from the end of our copy until it agrees with the replica's log. By Raft's Log Matching
+        // property, comparing the last entry is enough.
         while let Some(last) = self.log.back()
             && at(self.log.len() - 1) != Some(last)
         {
@@ -172,8 +173,8 @@ impl StateWatch {
         })
     }
 
-    /// Drops the remembered entries that the replica has compacted. If the last compacted entry was never reported,
-    /// returns its term.
+    /// Trims our copy of the log after the replica has compacted its log through `base`. If our copy did not contain
+    /// the entry `base`, returns that entry's term so that it can be reported.
     fn follow_base(&mut self, base: LogId) -> Option<u64> {
         let mut last = self.base;
         while last.index < base.index

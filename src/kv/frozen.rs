@@ -1,9 +1,11 @@
 //! An immutable copy of the store, and its text format in snapshots.
 //!
-//! The text first lists the hashes of recently applied requests, oldest first, each as `a` and 16 hexadecimal digits.
-//! Then it lists each key with its value, in the order of the keys' hashes: `p`, the length of the key and the length
-//! of the value in bytes, each followed by a colon, then the key and the value. Replicas in the same state produce the
-//! same text.
+//! The text has two sections:
+//! - The hashes of recently applied requests, oldest first. Each is written as `a` and 16 hexadecimal digits.
+//! - The key-value pairs, sorted by the key's hash. `foo` = `hello` is written as `p3:5:foohello`, where 3 and 5 are
+//!   lengths in bytes.
+//!
+//! Replicas in the same state produce the same text.
 
 use std::fmt::Write;
 
@@ -85,7 +87,7 @@ struct Part {
 }
 
 impl Part {
-    /// Adds an item if there is room for it. The first item is always added.
+    /// Appends `item`, or returns `false` if that would exceed `max_bytes`. An empty part accepts an item of any size.
     fn add(&mut self, item: &str) -> bool {
         let bytes = escaped_size_bound(item);
         let has_room = self.text.is_empty() || self.bytes + bytes <= self.max_bytes;

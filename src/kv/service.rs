@@ -23,9 +23,8 @@ use crate::consensus::{Compactor, Consensus, Index, Term, Time};
 use crate::id::Id;
 use crate::routes::Routes;
 
-/// The maximum number of entries applied in one step, which takes one or two milliseconds. An append has no more
-/// entries than this. So the limit matters only to a replica for which many entries become committed together, for
-/// example after a restart.
+/// The maximum number of entries to apply in one step. Applying this many takes 1 to 2 ms. One append message never
+/// carries more, so the limit only matters when a replica has a backlog, for example after a restart.
 const MOST_AT_ONCE: u64 = 512;
 
 /// One replica's store, and its state for serving clients.
@@ -38,10 +37,10 @@ pub struct Service {
     next_snapshot: Option<(Index, Arc<dyn State>)>,
     /// The last index that has been applied to the store.
     applied: Index,
-    /// Whether committed entries remain unapplied because the last step reached `MOST_AT_ONCE`. The next step is then
-    /// due immediately.
+    /// Whether the last step hit the limit `MOST_AT_ONCE` and left committed entries unapplied. If so, the next step
+    /// must run immediately.
     is_behind: bool,
-    /// The commit index at the last search for puts that were overwritten in the log.
+    /// The commit index when `redirect_overwritten` last ran. That check is skipped until the commit index changes.
     decided: Index,
     replies: Replies,
     /// Requests that have arrived since the last step.
@@ -52,7 +51,7 @@ pub struct Service {
     answers: Vec<Answer>,
 }
 
-/// The leader as of the last step, from this replica's point of view.
+/// Whether this replica was leading, following or without a leader in its last step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Stance {
     Leading(Term),
@@ -87,8 +86,8 @@ impl Service {
         }
     }
 
-    /// The service of a replica that restarts from stable storage. `store` is the content of its snapshot, and `log`
-    /// contains the entries after it. All puts through `settled` are known to have been answered.
+    /// Creates the service after a restart from disk. `store` comes from the snapshot, and `log` holds the entries
+    /// after the snapshot. `settled` is the log index through which all puts are known to have been answered.
     ///
     /// # Panics
     ///
@@ -121,7 +120,8 @@ impl Service {
         self.replies.hear(from, note);
     }
 
-    /// This replica's report on answered puts, to attach to every message to another replica.
+    /// Returns how far this replica has got with applying and answering puts. Piggyback this on every message to a
+    /// peer.
     pub fn note(&self) -> Note {
         self.replies.note()
     }
@@ -131,9 +131,10 @@ impl Service {
         self.answers.drain(..)
     }
 
-    /// Adds a client's request. It is only served by the next [`advance`](Self::advance), after all other inputs have
-    /// been received. So after a pause of the process, messages that arrived during the pause take effect before the
-    /// request is served.
+    /// Queues a client's request for the next [`advance`](Self::advance).
+    ///
+    /// Deferring the request matters when the process resumes after a pause: the replica first handles the messages
+    /// that arrived meanwhile, and only then serves the request.
     pub fn ask(&mut self, request: Request) {
         if self.asked.len() < self.options.limits.max_held_requests {
             return self.asked.push(request);
@@ -143,8 +144,8 @@ impl Service {
 
     /// Does everything that is due: applies committed entries, serves waiting requests, and proposes puts.
     pub fn advance(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes) {
-        // Compact the log before entries are applied, so that an entry is removed only in a later step than the one
-        // that applied it. So checks that run after each step can see every applied entry.
+        // Compact first, apply afterwards. A newly applied entry then stays in the log until at least the next step, so
+        // the invariant checks that run between steps can see it.
         self.compact(consensus);
         if self.compactor.install(consensus, &mut self.store).is_some() {
             self.next_snapshot = None;
@@ -170,10 +171,10 @@ impl Service {
         self.assert_invariants(consensus);
     }
 
-    /// Takes a snapshot if the log has grown too long, and removes entries that the last one covers.
+    /// Takes a snapshot if the log has grown too long, and removes the entries that the latest snapshot covers.
     ///
-    /// A snapshot is used only once all puts that it covers are known to be answered. A replica that installs it skips
-    /// these puts, and so would never answer them.
+    /// A new snapshot is held back until all its puts are known to have been answered. A replica that installs a
+    /// snapshot does not apply those puts one by one, so it would never answer their clients.
     fn compact(&mut self, consensus: &mut Consensus<Command>) {
         let limits = &self.options.limits;
         let share = u64::from(limits.log_percent) * self.store.bytes() as u64 / 100;
@@ -234,7 +235,7 @@ impl Service {
         if matches!(before, Stance::Leading(_)) && self.options.makes(Mistake::RedirectInLimbo) {
             self.redirect_taken(consensus);
         }
-        // None of these requests is in the log, so they are treated like new ones.
+        // Handle the waiting requests again as if they had just arrived. That is safe because none is in the log yet.
         for request in self.waiting.take_all() {
             self.request(consensus, routes, request);
         }
@@ -249,11 +250,12 @@ impl Service {
         }
     }
 
-    /// Applies committed entries in order. Stops at a put if it is still undecided which replica answers its client.
-    /// Also stops after `MOST_AT_ONCE` entries; the next step is then due immediately, and gets wait for it.
+    /// Applies committed entries in order. Stops early in two cases:
+    /// - The next entry is a put, and it is not yet decided which replica will answer the client.
+    /// - `MOST_AT_ONCE` entries have been applied. The next step then runs immediately, and gets are held until then.
     fn apply(&mut self, consensus: &Consensus<Command>) {
-        // Apply nothing until the commit index has caught up with the leader's last known one. Applying a put may
-        // answer its client, but a later entry may have reassigned that job to another replica.
+        // Apply nothing while our commit index is known to lag behind the leader's. Applying a put may answer its
+        // client, but an entry that we have yet to commit may have given that job to another replica.
         if !consensus.is_current() {
             self.is_behind = false;
             return;
@@ -558,8 +560,8 @@ impl Service {
         self.applied
     }
 
-    /// The number of puts that this replica has added to the log as the leader, and that it has neither applied nor
-    /// found overwritten yet.
+    /// The number of puts that this replica proposed as leader and that are still pending. A put is pending until the
+    /// replica applies it or finds it overwritten.
     pub fn owed(&self) -> usize {
         self.replies.owed()
     }
@@ -574,8 +576,8 @@ impl Service {
         &self.options
     }
 
-    /// Hashes everything that determines the service's future behaviour, except for the choice of the replica to which
-    /// clients are redirected while there is no leader.
+    /// Hashes all state that affects the service's future behaviour. One thing is left out: where clients are
+    /// redirected while there is no leader.
     pub fn fingerprint(&self, measure: Measure, hasher: &mut impl Hasher) {
         let Service {
             options,

@@ -107,8 +107,8 @@ impl Restorable for Store {
     }
 }
 
-/// The hashes of the client requests that led to the latest applied puts, so that duplicates can be detected. All
-/// replicas remember the same ones.
+/// The duplicate filter: a hash of the client and message ID for each recently applied put. Its contents are the same
+/// on all replicas.
 #[derive(Clone, Debug)]
 struct Recent {
     limit: usize,
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(copy.len(), 1_000);
         assert!(all.iter().all(|key| copy.get(key) == Some("\"one\"")));
         assert!(all.iter().all(|key| store.get(key) == Some("two")));
-        // The copy also remembers the latest puts.
+        // The duplicate filter was copied too: put 999 is rejected as a repeat, while 996 is too old to be remembered.
         assert!(!copy.apply(&put("999", "three")) && copy.apply(&put("996", "three")));
     }
 

@@ -51,8 +51,7 @@ const MAX_COMPARED: usize = 256;
 pub(super) struct RegisterOperation {
     /// Whether the operation is a put. Otherwise it is a get, which must have returned.
     pub(super) is_put: bool,
-    /// The number that stands for the value. Numbers should be small, because memory is allocated for all numbers up
-    /// to the largest.
+    /// The ID of the value that was written or read. IDs index an array, so keep them small.
     pub(super) value: u32,
     /// The time of the invocation.
     pub(super) invoked_ns: u64,
@@ -71,23 +70,24 @@ pub(super) enum Decision {
     GaveUp { states: u64 },
 }
 
-/// The type of an event. Events at the same time are processed in this order, so that operations which touch in time
-/// count as concurrent.
+/// The type of an event. Simultaneous events are processed in the order of these variants. So if one operation starts
+/// exactly when another returns, the two count as concurrent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum EventKind {
     Invoke,
     Return,
-    /// A put that never returned can be ignored from now on, because the last get that could have read it has returned.
+    /// The artificial end of a put that never returned. It comes when the last get of the put's value has returned,
+    /// because after that the put no longer matters.
     Forget,
 }
 
-/// Information about a value that is the same in all states.
+/// Bookkeeping for one register value: the puts that write it and the gets that read it. All search states share it.
 #[derive(Default)]
 struct Value {
-    /// The running puts of this value as `(index of the put's last event, slot)`, ordered by their end. A slot is an
-    /// operation's bit position in a search state.
+    /// The running puts of this value, earliest end first. Each is
+    /// `(index of its end event, its bit position in a search state)`.
     puts: Vec<(usize, usize)>,
-    /// The running gets that return this value, each given by its bit position in a search state.
+    /// The running gets that read this value. Each element is a get's bit position in a search state.
     gets: Vec<usize>,
     puts_to_come: usize,
     gets_to_come: usize,
@@ -95,23 +95,25 @@ struct Value {
     last_get_ns: Option<u64>,
 }
 
-/// The search. It reuses its memory for the next key.
+/// The linearizability search for one key. Its buffers are reused for the next key.
 ///
-/// Each running operation has a *slot*. A state is an array of words: the current value and two bits for each slot.
-/// The first bit is set if the slot's put is open or its get has been placed. The second bit is set if the slot's put
-/// is settled or not open. The module's documentation explains *open*, *placed* and *settled*. If two states have the
-/// same value and one has all the bits of the other, it is at least as good, and the other one is redundant.
+/// A search state is an array of `u64`: the register's value, then two bitsets. Each running operation owns one
+/// position in the bitsets, called its *slot*.
+/// - For a get, the first bit means that the get has been linearized.
+/// - For a put, the first bit means that it can still be linearized, and the second that it does not have to be.
+///
+/// So a set bit is always an advantage. A state is redundant if another has the same value and a superset of its bits.
 #[derive(Default)]
 pub(super) struct Search {
     events: Vec<(u64, EventKind, usize)>,
     /// The slot of each operation, which is the position of the operation's bits in a state.
     slots: Vec<usize>,
-    /// The index of each operation's last event.
+    /// For each operation, the index in `events` at which the operation ends.
     ends: Vec<usize>,
     values: Vec<Value>,
     /// The values that running gets return.
     awaited: Vec<usize>,
-    /// A mask of the bit positions (slots) in a search state that belong to running puts.
+    /// A bitmask that selects the running puts in a search state.
     puts_under_way: Vec<u64>,
     /// The length of each bit set in a search state, in 64-bit words. A set has one bit for each running operation.
     words: usize,
@@ -129,10 +131,10 @@ pub(super) struct Search {
 struct TooMany;
 
 impl Search {
-    /// Decides whether the operations are linearizable. It gives up after more than `max_states` states, or if the
-    /// states at one time take more than [`MAX_WORDS`].
+    /// Decides whether the operations are linearizable. Gives up after exploring more than `max_states` states, or if
+    /// the states in memory exceed [`MAX_WORDS`].
     ///
-    /// A first pass follows only the most promising states, because one that reaches the end is enough.
+    /// Finding one valid order is enough, so a quick first pass tries only the most promising states.
     pub(super) fn decide(&mut self, operations: &[RegisterOperation], max_states: u64) -> Decision {
         self.seen = 0;
         self.max_seen = max_states;
@@ -143,7 +145,8 @@ impl Search {
                 Err(TooMany) => break,
                 Ok(true) => return Decision::Linearizable,
                 Ok(false) if !self.is_narrowed => return Decision::NotLinearizable,
-                // The narrow pass has skipped some states, so its failure proves nothing. Search again with all.
+                // The quick first pass skipped some states, so it may have missed a valid order. Go on to the full
+                // search.
                 Ok(false) => {}
             }
         }
@@ -229,7 +232,7 @@ impl Search {
         self.states[0] = u64::from(INITIAL);
     }
 
-    /// Initialises the information about each value.
+    /// Resets `values`: counts the puts and gets of each value, and notes when the value's last get returns.
     fn count_values(&mut self, operations: &[RegisterOperation]) {
         let numbers = || operations.iter().map(|o| o.value).chain([INITIAL]);
         let largest = numbers().max().unwrap_or(INITIAL) as usize;
@@ -287,7 +290,8 @@ impl Search {
         }
     }
 
-    /// Processes the end of an operation, which has returned or is no longer needed.
+    /// Updates all search states when an operation ends. It ends when it returns or, for a put that never returns, when
+    /// no get can read it any more.
     fn end(&mut self, value: usize, slot: usize, is_put: bool) -> Result<(), TooMany> {
         let states = std::mem::take(&mut self.states);
         self.next.clear();
@@ -295,7 +299,8 @@ impl Search {
             let first = has(&state[1..], slot);
             let second = has(&state[1 + self.words..], slot);
             match (is_put, first, second) {
-                // The state stays as it is: this is a get that is already linearized, or a put that no longer can be.
+                // Nothing to decide: either a get that is already linearized, or a put that cannot be linearized any
+                // more.
                 (false, true, _) | (true, false, _) => self.next.extend_from_slice(state),
                 // The operation is returning, so it must be linearized now.
                 (false, false, _) | (true, true, false) => self.place(state, value)?,
@@ -323,8 +328,8 @@ impl Search {
         self.keep_the_best()
     }
 
-    /// Handles the end of a *settled* put: one that may be treated as if no get ever saw its value. This is the last
-    /// chance to linearize it so that a get can read it.
+    /// Handles the end of a *settled* put, which the search is free to skip as if no get ever saw it. Decides whether
+    /// to skip the put, to linearize it now so that gets can read it, or to try both.
     fn end_settled_put(&mut self, state: &[u64], value: usize) -> Result<(), TooMany> {
         let current = state[0] as usize;
         if self.values[value].gets_to_come == 0 && !self.is_awaited(state, value) {
@@ -339,8 +344,10 @@ impl Search {
         Ok(())
     }
 
-    /// Linearizes a put of `value` now, and adds the resulting search states. Of several running puts with this value,
-    /// it uses the one that ends first. Other values may be written and read just before it.
+    /// Linearizes a put of `value` now, and adds the resulting search states to `next`. If several running puts write
+    /// `value`, picks the one that ends first.
+    ///
+    /// Running gets may be waiting for other values. Those gets and their puts may be linearized just before this put.
     fn place(&mut self, state: &[u64], value: usize) -> Result<(), TooMany> {
         let words = self.words;
         let size = 1 + 2 * words;
@@ -401,8 +408,8 @@ impl Search {
         Ok(())
     }
 
-    /// The running puts of `value` that can still be linearized, sorted by end time. Each is given by its bit position
-    /// in `state`.
+    /// Finds the running puts of `value` that can still be linearized in `state`. Yields their bit positions, starting
+    /// with the put that ends first.
     fn open_puts(&self, state: &[u64], value: usize) -> impl Iterator<Item = usize> {
         let slots = self.values[value].puts.iter().map(|&(_, slot)| slot);
         slots.filter(|&slot| has(&state[1..], slot))
@@ -414,8 +421,8 @@ impl Search {
         gets.iter().any(|&slot| !has(&state[1..], slot))
     }
 
-    /// Whether a put is left that can write `value`: a future one, or a running one. The caller has already used up
-    /// `used` of the running ones.
+    /// Whether a future or running put can still write `value`. The first `used` running puts do not count, because the
+    /// caller has already linearized them.
     fn can_be_written_again(&self, state: &[u64], value: usize, used: usize) -> bool {
         self.values[value].puts_to_come > 0 || self.open_puts(state, value).nth(used).is_some()
     }
@@ -433,8 +440,8 @@ impl Search {
             return Ok(());
         }
         let mut order: Vec<&[u64]> = self.next.chunks_exact(size).collect();
-        // Among states with the same value, those with more bits set come first, because they can make the others
-        // redundant.
+        // A state is redundant if another has the same value and a superset of its bits. Sort by value, then by most
+        // bits set, so that supersets come first.
         let bits = |state: &[u64]| state[1..].iter().map(|word| word.count_ones()).sum::<u32>();
         order.sort_by_cached_key(|state| (state[0], std::cmp::Reverse(bits(state)), *state));
         order.dedup();
@@ -464,7 +471,7 @@ impl Search {
     }
 }
 
-/// The parts of a state: its current value and its two sets of bits.
+/// Splits a search state into the register's value and the two bitsets that are described at `Search`.
 fn parts(state: &mut [u64], words: usize) -> (&mut u64, &mut [u64], &mut [u64]) {
     let (current, bits) = state.split_at_mut(1);
     let (first, second) = bits.split_at_mut(words);

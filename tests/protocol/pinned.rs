@@ -1,5 +1,5 @@
-//! The options of the scripts and the model check. All values are fixed here, so that a new default changes no script.
-//! A script about an option sets it explicitly.
+//! The replica options for the scripted tests and the model check. Every value is spelled out here, so that changing a
+//! default does not change the tests' expected output. A script that tests an option overrides it explicitly.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Generates load on many connections, each of which waits for its responses before it sends again. It uses a single
-//! thread and little processor time, because the servers run on the same machine.
+//! The load generator. It opens many connections, and each one waits for its responses before it sends more requests.
+//!
+//! The servers run on the same machine, so the generator uses a single thread and little CPU time.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -71,7 +72,7 @@ struct Connection {
     output: Vec<u8>,
     /// The number of requests without a response.
     waiting: u64,
-    /// The time at which the requests without a response were sent.
+    /// The send time of the requests that are in flight.
     since: Instant,
 }
 
@@ -82,8 +83,8 @@ struct Requests<'l> {
 }
 
 impl Requests<'_> {
-    /// The step from one key to the next, modulo the number of keys. It is a prime number, so that the order has no
-    /// pattern.
+    /// The stride through the keys: key `n` is followed by key `(n + JUMP) % keys`. A large prime scatters the
+    /// accesses.
     const JUMP: u64 = 7_368_787;
 
     /// Prepares the next requests for a connection. There are none if the load has ended.
@@ -109,7 +110,8 @@ impl Requests<'_> {
 }
 
 impl Connection {
-    /// Sends as much of the prepared requests as the socket accepts. An event reports when it accepts more.
+    /// Writes buffered requests until none are left or the socket would block. Call it again once the socket is
+    /// writable.
     fn send(&mut self) -> Result<(), String> {
         while !self.output.is_empty() {
             match self.socket.write(&self.output) {

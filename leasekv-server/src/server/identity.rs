@@ -22,8 +22,8 @@ pub struct Identity {
     pub cluster: u128,
     /// The seed for the hashes of keys. It is a hash of the founding members' IDs.
     pub seed: u64,
-    /// The founding members and their addresses, used until the log has a configuration. Empty unless the options list
-    /// exactly the founding members.
+    /// The cluster's original members and their addresses, used until the log has a configuration. They come from the
+    /// options. If the options list a different set of members, this map is empty.
     pub founders: BTreeMap<Id, String>,
 }
 
@@ -46,7 +46,8 @@ impl Identity {
         let mut founders = settings.peers.clone();
         founders.insert(id, settings.own_address(id, None));
         let derived = opening::whose(id, member::founders(id, &founders).peers()).cluster;
-        // A directory without a stored seed predates stored membership, so the options must list the cluster's members.
+        // Directories from older releases store neither a seed nor the membership. For them, as for a new directory,
+        // derive the cluster ID and the seed from the options, which must list the cluster's members.
         let stored = stored.and_then(|it| Some((it.cluster, it.seed?)));
         let (cluster, seed) = stored.unwrap_or((derived, derived as u64));
         if seed != derived as u64 {
@@ -60,7 +61,7 @@ impl Identity {
         })
     }
 
-    /// Whether the member `id` has founded the cluster as a single server.
+    /// Whether the cluster was created with `id` as its only member.
     pub fn is_only_founder(&self, id: Id) -> bool {
         opening::whose(id, &[]).cluster as u64 == self.seed
     }

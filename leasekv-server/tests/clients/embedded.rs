@@ -16,8 +16,8 @@ pub(crate) trait Store {
     fn get(&mut self, key: &str) -> Option<String>;
 }
 
-/// Runs all workers, which set and get keys until the test ends. The scripts for clients in other languages do the
-/// same.
+/// Runs one thread per worker, which sets and gets keys until the test ends. The test scripts for non-Rust clients
+/// implement the same workload.
 pub(crate) fn work<S: Store>(log: &Log, open: impl Fn() -> S + Sync) {
     thread::scope(|scope| {
         for worker in 0..WORKERS {

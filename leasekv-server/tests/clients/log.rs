@@ -104,7 +104,7 @@ impl Log {
         lines.answers[worker] += usize::from(event == "ok");
     }
 
-    /// Waits until each worker has received this number of further replies.
+    /// Waits until each worker has received `count` more replies.
     pub(crate) fn await_answers(&self, count: usize) {
         let answers = || self.lines.lock().expect("nobody panics").answers;
         let before = answers();

@@ -102,7 +102,8 @@ fn command(forms: &str, chance: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
         }
     }
     match chance.random_range(0..40) {
-        // Without a count, SPOP would remove a random member, which may differ from Redis' choice.
+        // Drop the last argument, except from SPOP. Without its count, SPOP removes one random member, and Redis might
+        // pick a different one.
         0 if command[0] != b"spop" => drop(command.pop()),
         1 => command.push(b"x".to_vec()),
         2 => command[0].make_ascii_uppercase(),
@@ -111,7 +112,8 @@ fn command(forms: &str, chance: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
     command
 }
 
-/// Takes the next reply from some lines. No value in these tests has a line end.
+/// Consumes and returns the lines of one RESP reply. Parsing by lines works because no test value contains a line
+/// break.
 fn next_reply<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let first = lines.next().expect("a reply");
     let mut reply = vec![first];
@@ -132,7 +134,7 @@ fn comparable<'a>(name: &str, mut reply: Vec<&'a str>) -> Vec<&'a str> {
             .retain(|line| line.starts_with(['*', '_']) || line.contains(' ') || *line == "$-1"),
         "xpending" | "xinfo|stream" | "xinfo|consumers" => {
             for at in 1..reply.len() {
-                // In a pending entry, the time comes before the number of deliveries.
+                // A pending stream entry ends with two integers: a time and a delivery count. Blank out the time.
                 let is_delivery = reply[at].starts_with(':')
                     && reply.get(at + 1).is_some_and(|next| next.starts_with(':'));
                 if is_delivery
@@ -156,7 +158,7 @@ fn snapshot(keyspace: &Keyspace) -> Vec<u8> {
     keyspace.freeze().part(0, usize::MAX).0
 }
 
-/// Runs commands on Redis and on each keyspace, and asserts that the replies are the same.
+/// Runs `commands` on a real Redis and on each of our `keyspaces`, and asserts that all give the same replies.
 fn assert_same(
     both: &mut Both,
     keyspaces: &mut [Keyspace],
@@ -195,8 +197,10 @@ fn assert_same(
     }
 }
 
-/// In the middle of each sequence, a second keyspace starts from a snapshot. At the end, Redis is restored from a
-/// backup.
+/// Runs random command sequences on a real Redis and on our keyspace, and compares the replies.
+///
+/// This also tests snapshots: halfway through a sequence, a second keyspace is loaded from one and joins the
+/// comparison. And it tests backups: at the end, our backup is loaded into Redis, and the data is compared again.
 pub(crate) fn compare(protocol: Protocol) {
     let redis = Redis::start();
     let mut both = Both::new(&redis, protocol);

@@ -19,7 +19,7 @@ pub(crate) enum Value {
     Integer(i64),
     Bulk(Vec<u8>),
     Null,
-    /// A list, a map, a set or a message.
+    /// Any RESP aggregate: an array, a set, a push message, or a map flattened to key, value, key, value.
     List(Vec<Value>),
 }
 
@@ -184,7 +184,7 @@ impl Client {
         &mut self.wire
     }
 
-    /// Waits for further bytes, and returns whether the server closes the connection instead.
+    /// Blocks until the server closes the connection (`true`), or until data arrives or the read times out (`false`).
     pub(crate) fn is_closed(&mut self) -> bool {
         match self.wire.fill_buf() {
             Ok(bytes) => bytes.is_empty(),

@@ -1,6 +1,6 @@
-//! Opens the files to be written.
+//! Opens the simulator's output files.
 //!
-//! Every error is one line that names the path. This module must never look at the contents of files.
+//! Each error message is one line and includes the path. This module must never look at the contents of files.
 
 use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Write};

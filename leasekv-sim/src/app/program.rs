@@ -12,11 +12,13 @@ use crate::drivers::real::children::OWN_REPLICA;
 
 /// The names of the replica's program in the university course.
 const OF_COURSE: [&str; 2] = ["3700kvstore", "4730kvstore"];
-/// The number of bytes at the beginning of a program that are checked. The first line must be shorter.
+/// The number of bytes that are read from a program to check its `#!` line. That line must be shorter than this.
 const START_BYTES: u64 = 256;
 
-/// Returns the program to test: `given`, or else `3700kvstore` or `4730kvstore` in the current directory. `None` means
-/// the built-in replica. That is the fallback, and `leasekv` also selects it unless a file has this name.
+/// Returns the program to test, or `None` for the built-in replica.
+///
+/// - If a path is `given`, it is used. The name `leasekv` means the built-in replica, unless such a file exists.
+/// - Otherwise, `3700kvstore` or `4730kvstore` in the current directory is used, or else the built-in replica.
 pub fn chosen(given: Option<&Path>) -> Option<PathBuf> {
     match given {
         Some(path) if path == Path::new(OWN_REPLICA) && !path.is_file() => None,
@@ -25,7 +27,7 @@ pub fn chosen(given: Option<&Path>) -> Option<PathBuf> {
     }
 }
 
-/// Returns the path of the replica's program in a directory, if a file there has one of the university course's names.
+/// Looks in `directory` for `3700kvstore` or `4730kvstore`, the university course's names for a replica program.
 pub fn in_directory(directory: &Path) -> Option<PathBuf> {
     let mut programs = OF_COURSE.iter().map(|name| directory.join(name));
     programs.find(|path| path.is_file())
@@ -120,7 +122,7 @@ fn check_start(start: &[u8]) -> Result<(), String> {
         return Err("saved as UTF-16; save it as UTF-8".to_owned());
     }
     if start.is_empty() || start.contains(&0) {
-        // This is a compiled program, or one that cannot be read. Neither can be checked here.
+        // The file is unreadable or a binary, so there is no `#!` line to check.
         return Ok(());
     }
     let line = start.split(|&byte| byte == b'\n').next();
@@ -155,8 +157,8 @@ fn check_start(start: &[u8]) -> Result<(), String> {
     if !Path::new(path).exists() {
         return Err(missing(path));
     }
-    // On Linux, the rest of a `#!` line after the interpreter is a single argument. For `env`, the argument is checked
-    // only if it is the name of a program, not an option or a variable.
+    // For `#!/usr/bin/env NAME`, check that NAME is installed, unless it is an option or a variable assignment. Linux
+    // does not split the line at further spaces, so there NAME is the whole rest of the line.
     let name = match cfg!(target_os = "linux") {
         true => argument.trim(),
         false => argument.split_whitespace().next().unwrap_or_default(),

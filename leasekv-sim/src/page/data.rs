@@ -30,9 +30,9 @@ const FIRST: Budget = Budget {
 const LEAST_MESSAGES: usize = 1_000;
 /// The length below which datagrams are not cut, in bytes.
 const MIN_CUT_BYTES: usize = 64;
-/// The maximum number of message types that are shown separately. Types and their names are limited because third-party
-/// replicas may send anything.
+/// The maximum number of message types that are shown separately. A third-party replica may send any number of types.
 const MAX_KINDS: usize = 24;
+/// The length at which the name of a message type is truncated. A third-party replica may send names of any length.
 const MAX_KIND_CHARACTERS: usize = 32;
 /// The name under which all other message types are shown.
 const OTHER_KINDS: &str = "(other types)";
@@ -48,7 +48,7 @@ struct Data<'a> {
     messages: Messages<'a>,
     /// The number of messages in the trace.
     total: usize,
-    /// Groups of similar messages that the page does not contain separately.
+    /// Summaries of the messages that are not shown individually. Each band stands for a group of similar messages.
     bands: Vec<Band>,
     attempts: Attempts<'a>,
     states: States<'a>,
@@ -59,15 +59,15 @@ struct Data<'a> {
     violations: &'a [Violation],
 }
 
-/// The messages, with one list for each field. Participants, types and attempts are numbers, and -1 means none.
+/// A table of messages, stored by column: message `i` is `from[i]`, `to[i]`, and so on. Participants, message types and
+/// client attempts are stored as indices, with -1 for none.
 #[derive(Default, Serialize)]
 struct Messages<'a> {
     from: Vec<i32>,
     to: Vec<i32>,
     kind: Vec<usize>,
     sent: Vec<u64>,
-    /// The arrival time. For a message that never arrived, this is the negated time at which the simulator processed
-    /// it.
+    /// Each message's arrival time. A lost message has `-t`, where `t` is the time at which the simulator processed it.
     end: Vec<i64>,
     fate: Vec<u8>,
     effect: Vec<i8>,
@@ -76,8 +76,8 @@ struct Messages<'a> {
     /// The number of each message in the trace. The list is empty if the page contains all messages of the trace.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     number: Vec<usize>,
-    /// The term that each message between replicas contains, or -1 if it contains none. The list is empty if the
-    /// replicas report their states, because these include the term.
+    /// The Raft term in each message, or -1 if it has none. The list is empty if the replicas report their own states,
+    /// because the page then gets the terms from those reports.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     term: Vec<i64>,
     /// For each message between replicas, the client requests whose message IDs (MIDs) occur in it.
@@ -103,14 +103,15 @@ struct States<'a> {
     replica: Vec<i32>,
     causes: Vec<Option<Vec<usize>>>,
     change: Vec<Cow<'a, StateChange>>,
-    /// Whether most changes of state were left out. The trace still contains them.
+    /// Whether there were too many state changes for the page, so that most were left out. The trace still has them
+    /// all.
     thinned: bool,
 }
 
 /// Limits for a page's contents.
 #[derive(Clone, Copy, Debug)]
 struct Budget {
-    /// The total length of all datagrams, in bytes. The longest datagrams are cut first.
+    /// The maximum total size of the datagrams, in bytes. To stay within it, the longest datagrams are truncated first.
     datagrams_bytes: usize,
     /// The approximate maximum number of messages that are shown individually. Others are grouped into bands.
     messages: usize,
@@ -190,7 +191,8 @@ fn within(trace: &Trace, term_key: &str, budget: Budget) -> String {
     serde_json::to_string(&data).expect("plain data can be written to memory")
 }
 
-/// Returns the terms that messages between replicas contain under this key. The list is empty if none contains any.
+/// Reads the Raft term from the JSON field `key` of each message. Client traffic and messages without a term yield -1.
+/// Returns an empty list if no message has a term.
 fn terms(messages: &[&Message], key: &str) -> Vec<i64> {
     let term = |it: &&Message| -> i64 {
         let value: Option<Value> = match it.mid {
@@ -276,7 +278,8 @@ fn messages<'a>(
     (columns, kinds)
 }
 
-/// Returns the names of the message types in the order of their first messages, and the index of each type's name.
+/// Lists the display names of the message types, in order of first appearance. Also returns a map from each type to its
+/// index in that list.
 fn kinds<'a>(messages: &[&'a Message]) -> (Vec<String>, HashMap<&'a str, usize>) {
     let mut counts: HashMap<&str, usize> = HashMap::new();
     let mut order: Vec<&str> = Vec::new();
@@ -392,8 +395,8 @@ mod tests {
     use crate::record::journal::{Effect, Fate};
     use serde::de::DeserializeOwned;
 
-    /// A page contains fates and effects as numbers. The script `model.js` has their names, which must be in the same
-    /// order.
+    /// The page's data stores the enums `Fate` and `Effect` as integers. `model.js` maps the integers back to names, so
+    /// it must list the variants in the same order as Rust does.
     #[test]
     fn the_page_knows_fates_and_effects_by_their_places() {
         fn places<T: DeserializeOwned>(list: &str, place: impl Fn(T) -> usize) {

@@ -26,10 +26,11 @@ pub enum Refused {
     Malformed(String),
 }
 
-/// Decodes and validates a replica's datagram. A message between replicas has the whole datagram as its payload.
+/// Decodes and validates a datagram from a replica. If it is addressed to another replica, the returned payload is the
+/// whole datagram.
 ///
-/// A message with a valid header but an unknown destination or an invalid answer is not an error here: it is returned
-/// as [`Body::Wrong`].
+/// If the header is valid, two problems yield `Ok` with [`Body::Wrong`] rather than an error: an unknown destination,
+/// and an invalid answer to a client.
 ///
 /// # Errors
 ///
@@ -253,8 +254,8 @@ impl<'a> Loose<'a> {
         let shown = quoted(&text);
         match is_proper(&text) {
             true => text.parse().map_err(|_| ()),
-            // The course's simulator compares IDs as strings. So a valid but differently spelt ID, such as one in lower
-            // case, matches no participant.
+            // The course's simulator accepts a spelling such as `000a`, but compares IDs as strings. So `000a` is not
+            // `000A`, and matches no participant.
             false if python::reads_as_id(&text) => Ok(Roster::STRANGER),
             false => Err(()),
         }

@@ -1,8 +1,10 @@
-//! Imitates how Python reads numbers and IDs, because the simulator of the university course is a Python program. It
-//! accepts more than JSON and the description of the protocol allow.
+//! Parses numbers and IDs as leniently as Python does.
+//!
+//! The university course's simulator is written in Python, so it accepts some input that the JSON standard or the
+//! protocol's specification forbids.
 
-/// The digit zero of every script except ASCII. In each script, the nine other digits follow the zero (Unicode 14, as
-/// in Python 3.11).
+/// The code points of all non-ASCII zero digits, such as the Arabic and the Thai one. Each zero is followed by its
+/// digits 1 to 9. The list is from Unicode 14, which Python 3.11 uses.
 const ZEROS: [u32; 65] = [
     0x660, 0x6f0, 0x7c0, 0x966, 0x9e6, 0xa66, 0xae6, 0xb66, 0xbe6, 0xc66, 0xce6, 0xd66, 0xde6,
     0xe50, 0xed0, 0xf20, 0x1040, 0x1090, 0x17e0, 0x1810, 0x1946, 0x19d0, 0x1a80, 0x1a90, 0x1b50,
@@ -12,11 +14,14 @@ const ZEROS: [u32; 65] = [
     0x1d7ce, 0x1d7d8, 0x1d7e2, 0x1d7ec, 0x1d7f6, 0x1e140, 0x1e2f0, 0x1e950, 0x1fbf0,
 ];
 
-/// Whether the simulator of the university course accepts a text as an ID: it must have four characters, and Python's
-/// `int(text, 16)` must accept it.
+/// Whether the university course's simulator accepts `text` as an ID. It must have four characters, and Python's
+/// `int(text, 16)` must parse it.
 ///
-/// Python ignores white space around the number. It allows a sign and then `0x` before the digits, digits of any
-/// script, and single underscores between two digits and after `0x`.
+/// Python allows:
+/// - white space around the number,
+/// - a sign, `0x`, or both in this order,
+/// - any Unicode decimal digits,
+/// - a single underscore between two digits or after `0x`.
 pub(super) fn reads_as_id(text: &str) -> bool {
     if text.chars().count() != 4 {
         return false;
@@ -46,7 +51,7 @@ pub(super) fn reads_as_id(text: &str) -> bool {
     ends_with_digit
 }
 
-/// Converts a digit of any script to the ASCII digit. Other characters stay as they are.
+/// Converts any Unicode decimal digit to its ASCII equivalent. Other characters are returned unchanged.
 fn plain(letter: char) -> char {
     let number = u32::from(letter);
     let zeros_before = ZEROS.partition_point(|zero| *zero <= number);
@@ -153,8 +158,8 @@ mod tests {
         }
     }
 
-    /// Combines these characters to all texts of length four, and compares the accepted texts with those that Python
-    /// accepts. Python computes the expected hash in this way:
+    /// Tries every four-character string made of `letters`. We must accept exactly the strings that Python accepts. The
+    /// expected hash of those strings comes from this Python code:
     ///
     /// `print(md5("\n".join(t for t in map("".join, product(L, repeat=4)) if reads(t)).encode()).hexdigest())`.
     #[test]

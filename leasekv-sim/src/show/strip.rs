@@ -12,20 +12,22 @@ use leasekv::id::Id;
 
 /// The width of the row names, in columns.
 const NAMES: usize = 12;
-/// The width if the output is not a terminal, and the largest width in any case, in columns.
+/// The chart's width in columns when the output is not a terminal.
 const WIDTH: usize = 80;
+/// The chart's maximum width in columns, however wide the terminal is.
 const MAX_WIDTH: usize = 120;
-/// The smallest number of time slices that makes a useful chart.
+/// The minimum number of time slices (one per column). A chart with fewer would be too coarse to be useful.
 const MIN_SLICES: usize = 20;
-/// The shortest waiting time for which a request is shown. Without faults, a request takes about a millisecond.
+/// The chart counts a request as waiting only if it takes at least this long. Without faults, a request takes about a
+/// millisecond.
 const WAITS: Duration = Duration::from_millis(50);
 
 /// The appearance of a chart.
 #[derive(Clone, Copy, Debug)]
 pub struct Look {
-    /// The width of the terminal, if the output is one.
+    /// The terminal's width; `None` if the output is not a terminal.
     pub columns: Option<u16>,
-    /// Whether characters beyond ASCII may be used.
+    /// Whether the chart may use non-ASCII characters.
     pub unicode: bool,
     /// The colours.
     pub paint: Paint,
@@ -114,7 +116,7 @@ fn axis(slices: &Slices) -> String {
     row.into_iter().collect()
 }
 
-/// Explains the characters that stand for leaders.
+/// Returns the legend for the chart's leader row, which shows each leader as one character.
 fn digits(replicas: usize) -> String {
     let same = "leader: the last digit of its ID";
     match replicas.checked_sub(17).map(|last| last as u32 + 16) {
@@ -132,7 +134,8 @@ fn sign(replica: u32) -> char {
 
 fn leaders(report: &Report, slices: &Slices, look: Look) -> String {
     let roster = report.config.roster();
-    // For each slice, the time for which each replica led. The last element is the time without a leader.
+    // `led[slice][i]` is how long replica `i` was the leader during that time slice. The extra element
+    // `led[slice][replicas]` is how long there was no leader.
     let replicas = roster.replicas();
     let mut led = vec![vec![0.0; replicas + 1]; slices.count];
     let changes = &report.timeline.leaders;
@@ -189,8 +192,8 @@ fn faults(timeline: &Timeline, slices: &Slices, look: Look) -> (String, Vec<Stri
     let mut split: Option<usize> = None;
     let mut paused: Vec<(Id, usize)> = Vec::new();
     let mut splits = Vec::new();
-    // Draw lasting faults first and single events after them, so that no event is hidden. The pause of a replica lasts
-    // until that replica continues or dies. Events of other replicas do not end it.
+    // Draw intervals (partitions, pauses) first, so that they do not hide point events such as kills. Pauses are
+    // tracked per replica: each ends only when its own replica resumes or dies.
     for fault in &timeline.faults {
         let at = slices.of(fault.time);
         match &fault.kind {

@@ -32,7 +32,8 @@ pub struct Trace {
     pub faults: Vec<Fault>,
     /// The simulator's messages to the user.
     pub notes: Vec<Note>,
-    /// The violations: errors that fail a run even if it stays within the limits of the university course.
+    /// The correctness errors, such as broken invariants. Each one fails the run, even if the run meets the university
+    /// course's grading limits.
     pub violations: Vec<Violation>,
     /// The end of the run.
     pub end: End,
@@ -66,13 +67,14 @@ pub enum Record {
     State(Box<State>),
     /// A line that a replica has printed.
     Output(Output),
-    /// A change of the leader that the simulator knows.
+    /// A change of leader, as observed by the simulator.
     Leader(Leader),
     /// A fault.
     Fault(Fault),
     /// A message of the simulator to the user.
     Note(Note),
-    /// An error that fails the run even if it stays within the limits of the university course.
+    /// A correctness error, such as a broken invariant. It fails the run, even if the run meets the university course's
+    /// grading limits.
     Violation(Box<Violation>),
     /// The end of the run.
     End(Box<End>),
@@ -93,8 +95,10 @@ pub struct Start {
     pub replicas: Vec<Id>,
     /// The IDs of the clients, by index.
     pub clients: Vec<Id>,
-    /// Further conditions of the run: `virtual` (whether it was in virtual time), `program` (the replicas' program),
-    /// and `replica` (the constants of embedded replicas).
+    /// A JSON object with further settings:
+    /// - `virtual`: whether the run used virtual time
+    /// - `program`: the program that the replicas ran
+    /// - `replica`: the options of embedded replicas, such as timeouts
     pub options: Value,
     /// The command that repeats the run.
     pub command: String,
@@ -107,8 +111,8 @@ pub struct State {
     pub time_ns: u64,
     /// The replica.
     pub replica: Id,
-    /// The numbers of the messages that caused the change, if they are known. An empty list means that a timer caused
-    /// it.
+    /// The messages that caused the change, given by their numbers in the trace. Empty if a timer caused the change;
+    /// `None` if the cause is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub causes: Option<Vec<usize>>,
     /// The new state.
@@ -155,7 +159,8 @@ pub struct Output {
     pub text: String,
 }
 
-/// A violation: an error that fails a run even if it stays within the limits of the university course.
+/// A correctness error, such as a broken invariant. It fails the run, even if the run meets the university course's
+/// grading limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
     /// The time at which the error became visible.
@@ -175,9 +180,9 @@ pub struct Violation {
 /// An operation of a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// The client.
+    /// The client that issued the operation.
     pub client: Id,
-    /// The number of the user's request.
+    /// The request's sequence number. Retries of a request keep its number.
     pub request: u32,
     /// `get` or `put`.
     pub op: String,

@@ -18,17 +18,15 @@ const MAX_LISTED: usize = 200;
 /// Returns the results of a run as one JSON object without line breaks.
 ///
 /// `metrics.median_latency`, `mean_latency` and `duration_s` are in seconds. Fields that end in `_ms` are in
-/// milliseconds. These fields can be `null`: values that do not exist because there were no answers, `linearizable` if
-/// the history was not checked or the check took too long, and `late` if no delays were found. Meaning of some other
-/// fields:
+/// milliseconds. Statistics about answers are `null` if there were no answers. The less obvious fields are:
 ///
+/// - `linearizable`: `null` if the history was not checked or the check took too long
+/// - `late`: delays caused by the host machine; `null` if none were found
 /// - `reachable`: the best tiers (bonus, full or partial credit) that any replica could have reached in this run
-/// - `doomed`: the number of attempts that remained unanswered because the replica was killed before it had time to
-///   answer
-/// - `bursts`: for each number of requests that the simulator made in one round of its main loop, the number of such
-///   rounds
-/// - `bursts_with_events`: the same for requests and events together
-/// - `jobs`: the number of runs at the same time
+/// - `doomed`: the number of attempts whose replica was killed before it had time to answer
+/// - `bursts`: a histogram of the number of requests per round of the simulator's main loop
+/// - `bursts_with_events`: like `bursts`, but events such as faults are counted too
+/// - `jobs`: the number of runs in parallel
 pub fn object(report: &Report) -> Value {
     let Report {
         config,
@@ -109,7 +107,8 @@ pub fn line(report: &Report, is_virtual: bool, command: &str, violation: Option<
     format!("{object}\n")
 }
 
-/// Returns the line for a run in virtual time that a replica's panic has ended. Such a run has no results.
+/// Returns the `--json` line for a virtual-time run in which a replica panicked. The line has no metrics, because the
+/// run was aborted.
 pub fn line_of_panic(config: &Config, seed: u64, command: &str, violation: Option<&str>) -> String {
     let object = json!({
         "config": config.name, "seed": seed, "passed": false, "jobs": 1,
@@ -128,7 +127,7 @@ fn phases(report: &Report) -> Value {
     Value::Object(types.collect())
 }
 
-/// Returns the duplicate answers.
+/// Lists the cases in which a client was answered twice, with the sender and the time of both answers.
 fn duplicates(report: &Report) -> Value {
     let all = report.observed.duplicates.iter().take(MAX_LISTED);
     let all = all.map(|it| {
@@ -149,7 +148,7 @@ fn unanswered(report: &Report) -> Value {
     all.collect()
 }
 
-/// Returns the delays that the machine caused, or `null` if there were none.
+/// Reports signs of an overloaded host: stalls, waits for a CPU, and full socket buffers. `null` if there were none.
 fn late(lateness: &Lateness) -> Value {
     if lateness.is_none() {
         return Value::Null;

@@ -1,9 +1,10 @@
 //! Compares runs with earlier runs of the same configs, and finds the metrics that have become better or worse.
 //!
-//! A change is reported only if it is both significant and large. It is significant if the probability of any false
-//! report, over all comparisons together, stays below [`CHANCE`]. It is large if the mean changes by at least a minimum
-//! share, because with enough runs even tiny changes become significant. This module must not depend on the source of
-//! the runs.
+//! A change is reported only if it passes two tests:
+//! - It is statistically significant. [`CHANCE`] is the significance level for all comparisons together.
+//! - The mean has moved by a minimum percentage. With enough runs, even a tiny change would be significant.
+//!
+//! This module must not depend on where the runs come from.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use super::noise::{self, Difference};
 use super::samples::{Sample, Sweep};
 use super::scoring;
 
-/// The accepted probability that a comparison reports any change although there is none. It is divided evenly among all
+/// The overall significance level: the accepted risk of reporting noise as a change. It is divided evenly among all
 /// compared metrics (Bonferroni correction).
 pub const CHANCE: f64 = 0.01;
 /// The smallest change of a mean that is reported, as a share of the old mean.
@@ -60,7 +61,7 @@ pub struct Change {
     pub is_paired: bool,
     /// The metric's means, before and now.
     pub means: [f64; 2],
-    /// The probability that chance alone causes a difference like this.
+    /// The p-value: the probability of a difference at least this large if nothing has really changed.
     pub p: f64,
 }
 
@@ -82,12 +83,12 @@ pub struct Comparison {
     pub unknown: Vec<String>,
     /// Configs whose latencies cannot be compared, because the runs were made under different conditions.
     pub without_times: Vec<String>,
-    /// Configs with too few runs for any change to be significant, and the number of runs that is needed.
+    /// The configs that have too few runs to show a significant change, and how many runs each would need.
     pub too_few: Option<(Vec<String>, usize)>,
 }
 
-/// Compares runs with earlier ones of the same configs. If every seed of the smaller set also occurs in the larger set,
-/// the runs are compared in pairs.
+/// Compares the runs in `now` with those in `before`, config by config. Runs are paired by seed if one side's seeds are
+/// a subset of the other's.
 pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
     let mut result = Comparison::default();
     let mut found: Vec<Change> = Vec::new();
@@ -119,8 +120,8 @@ pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
             };
             let [was, is] = means;
             let is_large = (is - was).abs() >= least * was.abs() && is != was;
-            // Report the change only if the mean and the ranks have moved in the same direction: a few extreme runs can
-            // move the mean up while most runs moved down.
+            // A few outliers can raise the mean although most runs went down. So report a change only if the mean and
+            // the rank test agree on its direction.
             if is_large && difference.rose == (is > was) {
                 found.push(Change {
                     config: sweep.config.clone(),
@@ -137,8 +138,8 @@ pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
     found.retain(|change| change.p < level);
     result.changes = found;
     let needed = noise::pairs_needed(level);
-    // A change can be significant even if one of the two sets has few runs. Do not list such a config as having too few
-    // runs.
+    // List the configs with too few runs, except those that showed a significant change anyway. That can happen when
+    // only one side is short of runs.
     let has_changed = |config: &String| result.changes.iter().any(|it| it.config == *config);
     most.retain(|(config, runs)| *runs < needed && !has_changed(config));
     if !most.is_empty() {
@@ -159,8 +160,8 @@ fn pairs<'s>(before: &'s [Sample], now: &'s [Sample]) -> Option<Vec<(&'s Sample,
     (is_each_once && pairs.len() == before.len().min(now.len())).then_some(pairs)
 }
 
-/// Compares one metric: returns the numbers of runs that have a value, the means, and the result of the test. Returns
-/// `None` if one side has no values.
+/// Compares one metric between `before` and `now`. Returns `(sample sizes, means, result of the significance test)`.
+/// Runs that lack the metric are skipped. Returns `None` if that leaves one side empty.
 fn change(
     before: &Sweep,
     now: &Sweep,
@@ -189,8 +190,9 @@ fn change(
     Some(([was.len(), is.len()], [mean(&was), mean(&is)], difference))
 }
 
-/// Returns by how many grades (bonus, full, partial, none) a run fell short of the best achievable ones, summed over
-/// messages, failures and duplicates. Latency is compared separately.
+/// Counts the grades that a run lost. The scale is bonus, full, partial, none: getting partial where bonus was
+/// achievable counts as 2. The losses for messages, failures and duplicates are added up. Latency is compared
+/// separately.
 fn lost_tiers(sample: &Sample) -> f64 {
     let pairs = sample.tiers.iter().zip(sample.reachable).take(3);
     let lost = pairs.map(|(tier, best)| scoring::lost_tiers(*tier, best));
@@ -271,8 +273,8 @@ mod tests {
         let before = [sweep(0..40, spread, 1.0)];
         let barely = sweep(0..40, |seed| spread(seed) + 2.0, 1.0);
         assert_eq!(compare(&before, &[barely]).changes, []);
-        // To be reported, latencies in real time need a larger change than counts. They are compared only between runs
-        // that were made under the same conditions.
+        // Real-time latencies have a higher threshold than counts: 5 % slower is ignored, 20 % is reported. If the runs
+        // had different conditions, latencies are not compared at all.
         assert_eq!(compare(&before, &[sweep(0..40, spread, 1.05)]).changes, []);
         let slow = sweep(0..40, spread, 1.2);
         let found = compare(&before, std::slice::from_ref(&slow));

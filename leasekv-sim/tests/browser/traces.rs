@@ -1,4 +1,4 @@
-//! Runs in virtual time, with their traces and HTML pages.
+//! Test helpers that run the simulator in virtual time, and give access to the resulting trace and HTML page.
 
 use std::fs;
 use std::path::PathBuf;
@@ -88,7 +88,7 @@ impl Played {
         self.of(event).next().expect("the event is in the trace")
     }
 
-    /// Returns the last value of `field` in a replica's state reports up to `time_ns`.
+    /// Returns the value of `field` that `replica` had most recently reported as of `time_ns`.
     pub(crate) fn told(&self, replica: &str, time_ns: u64, field: &str) -> Value {
         let told = self.of("state").filter(|line| {
             line["replica"] == replica

@@ -5,8 +5,9 @@ use serde_json::{Value, json};
 use crate::traces::{Played, simulator};
 use crate::webdriver::Browser;
 
-/// The number of seeds that are tried together, and the largest number of seeds in total.
+/// The number of seeds to try in one call of the simulator.
 const BATCH: u64 = 8;
+/// The number of seeds to try before giving up.
 const SEEDS: u64 = 200;
 
 /// Finds a seed with which a lease is broken, because the clocks are wrong by more than the documented limit.
@@ -77,7 +78,8 @@ fn a_broken_promise_opens_at_its_moment_with_the_logs_side_by_side() {
             violation["operations"].as_array().unwrap().len() as f64
         );
     }
-    // The description names replicas by their IDs and a put by its MID, so that the page can follow the put's request.
+    // The text of a lease violation contains replica IDs and the message ID (MID) of a put. The page must use that MID
+    // to select the put's request.
     if violation["name"] == "lease" {
         let text = violation["text"].as_str().unwrap();
         let named = |line: &&Value| line["MID"].as_str().is_some_and(|mid| text.contains(mid));

@@ -9,8 +9,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-/// The name of a mistake, the `kind` of the cause that the test bench must report first, and parts of that cause's
-/// text.
+/// A test case: `(mistake's name, expected kind, expected substrings)`. Both expectations apply to the first failure
+/// cause that the test bench reports.
 type Mistake = (&'static str, &'static str, &'static [&'static str]);
 
 /// Runs the replica with a mistake for a few seconds of virtual time, and returns the results. `changes` contains

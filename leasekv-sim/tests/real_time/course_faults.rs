@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-/// Returns a config of 5 s with 200 requests, half of them puts, and the faults of `changes`.
+/// Returns the config for a 5 s run with 200 requests, half of them puts. Keys in `changes` are added or overridden.
 fn config(changes: &Value) -> Value {
     let mut config = json!({
         "start_wait": 2,
@@ -15,8 +15,8 @@ fn config(changes: &Value) -> Value {
         "requests": 200,
         "mix": 0.5,
         "tests": {
-            // The verdict must not depend on the speed of this machine, nor on how many gets become puts because their
-            // clients have no keys yet.
+            // The limits are generous, so that a slow machine still passes. Also, a client that has no key to read yet
+            // sends a put instead of a get. Allow that any number of times.
             "benchmarks": {
                 "total_msgs": [5000, 10000, 20000],
                 "failures": [1, 3, 10],
@@ -120,9 +120,9 @@ fn a_killed_leader_is_replaced() {
     let (result, history) = run(&json!({"events": [{"type": "kill_leader", "time": 2}]}));
     let outages = result["outages_ms"].as_array().expect("a list");
     assert_eq!(outages.len(), 1, "{result:#}");
-    // The leader cannot answer requests that it received in the same round of the simulator's main loop in which it was
-    // killed. On a slow machine, there can be many of them. In addition, requests whose messages were on their way
-    // between replicas at that moment may be lost with the leader.
+    // Two kinds of request may go unanswered. `doomed` counts those that reached the leader just before the kill, in
+    // the same round of the simulator's loop; a slow machine can have many. We allow two more out of the 200, for
+    // requests that were in flight between replicas.
     let doomed = result["doomed"].as_u64().expect("a number") as usize;
     assert!(count_ok(&history) + doomed >= 198, "{result:#}");
 }

@@ -42,18 +42,18 @@ struct Lives {
     settings: Settings,
     /// The state that is certainly durable.
     sure: State,
-    /// The state that a restart may find instead of `sure`, if the write in progress at the last crash has survived.
+    /// The state including the write that the last crash interrupted. A restart may find either this state or `sure`.
     maybe: Option<State>,
     /// The snapshot that is being written.
     writing: Option<(About, Vec<u8>)>,
     counts: Counts,
 }
 
-/// Starts and ends a replica several times, as the seed determines.
+/// Runs one random test: repeatedly opens a data directory, writes to it, and crashes. `seed` determines all choices.
 ///
 /// # Errors
 ///
-/// If data was lost, if there is data that was never written, or if the directory was refused without reason.
+/// If data was lost, if data appeared that was never written, or if a healthy directory could not be opened.
 pub(super) fn play(seed: u64, mistake: Option<Mistake>) -> Result<Counts, String> {
     let mut chance = Xoshiro256PlusPlus::seed_from_u64(seed);
     let settings = Settings {
@@ -85,8 +85,7 @@ pub(super) fn play(seed: u64, mistake: Option<Mistake>) -> Result<Counts, String
 }
 
 impl Lives {
-    /// Opens the directory and checks its contents. Further faults may happen while it is opened; then it is opened
-    /// again.
+    /// Opens the directory and checks its contents. Injects random faults into the opening too, and retries after them.
     fn open(&mut self) -> Result<Directory<SimulatedDisk>, String> {
         loop {
             let mut faults = Faults::default();

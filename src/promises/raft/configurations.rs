@@ -22,8 +22,8 @@ impl<C: Command> Raft<C> {
         }
     }
 
-    /// Checks the configurations that were committed after the index `checked`. Also checks that the replica has the
-    /// right configuration for its commit index, which it may have taken from a snapshot.
+    /// Checks that each membership change committed after index `checked` is valid. Also checks that `replica` has the
+    /// right configuration at its commit index, whether it got that configuration from its log or from a snapshot.
     pub(super) fn check_configurations(
         &mut self,
         replica: &Consensus<C>,
@@ -53,12 +53,13 @@ impl<C: Command> Raft<C> {
     /// Checks that an entry is durable on a quorum of voters when the first replica commits it.
     pub(super) fn check_quorum(&self, replica: &Consensus<C>, at: LogId) -> Checked {
         let id = replica.members().own();
-        // Count a replica whose storage was wiped: the entry may have been durable there when it was acknowledged.
+        // A replica with a wiped disk counts as holding the entry, because it may have stored and acknowledged the
+        // entry before the wipe.
         let holds =
             |id: Id| !self.disks.lacks(id, at) || self.replicas[usize::from(id.0)].has_forgotten;
         let suffice = |members: &Members| members.is_quorum(holds);
-        // Also accept a quorum of the configuration at the entry: the leader may have committed the entry and then
-        // appended a new configuration in the same step.
+        // In one step, the leader may commit the entry and then append a new configuration. So accept a quorum of
+        // either configuration: the current one, or the one in force at the entry's index.
         let committed = replica.log().configuration_at(at.index);
         if suffice(replica.members()) || committed.is_some_and(|it| suffice(&it.members(id))) {
             return Ok(());

@@ -33,12 +33,12 @@ impl<C> Default for Disk<C> {
 }
 
 impl<C: Command> Disks<C> {
-    /// Creates the value for replicas that keep their state only in memory.
+    /// Tracks no disks. Use this if the replicas keep their state only in memory.
     pub(super) fn none() -> Self {
         Disks(Vec::new())
     }
 
-    /// Creates the value for replicas with stable storage, which is empty at first.
+    /// Starts with one empty disk for each replica.
     pub(super) fn empty(replicas: usize) -> Self {
         Disks(vec![Disk::default(); replicas])
     }
@@ -92,7 +92,7 @@ impl<C: Command> Disks<C> {
         disk.is_some_and(|disk| disk.image.id_at(at.index) != Some(at))
     }
 
-    /// Checks that a message claims only what is durable at its sender.
+    /// If a message casts a vote or acknowledges entries, checks that the vote or the entries are on the sender's disk.
     pub(super) fn check_claims(
         &mut self,
         sender: &Consensus<C>,
@@ -112,8 +112,8 @@ impl<C: Command> Disks<C> {
             Body::AppendResponse(response) => &response.receipts,
             _ => return Ok(()),
         };
-        // A message from an earlier term was sent in this step before the sender's term changed. Its claim may have
-        // been true then.
+        // The sender moved to a new term after it sent this message, within the same step. Skip the check: the
+        // acknowledgement may have been correct when it was sent.
         if message.term != sender.term() {
             return Ok(());
         }

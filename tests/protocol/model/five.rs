@@ -1,10 +1,13 @@
-//! Checks with five replicas. To keep the number of states small, an election is a single step here, and an append
-//! contains all entries that a follower lacks. The checks with three replicas cover the messages within an election,
-//! and appends with a single entry.
+//! Model checks with five replicas. These simplifications keep the number of states small:
 //!
-//! Only leaders have timer events (such as retries and heartbeats) and receive requests. One message is in flight at a
-//! time: if several are sent, the search tries each as the only survivor, which can arrive at any later time. So an
-//! append that followers forward to each other can be delayed at any hop while leaders change.
+//! - An election is a single step, and an append contains all entries that a follower lacks. (The checks with three
+//!   replicas cover individual election messages and single-entry appends.)
+//! - Only leaders receive requests and have timer events, such as retries and heartbeats.
+//! - Only one message is in flight at a time. If several are sent, the search branches: each branch keeps one message
+//!   and drops the rest.
+//!
+//! The message in flight can arrive at any later time. So when followers forward an append to each other, it can be
+//! delayed at any hop while the leader changes.
 
 use leasekv::id::Id;
 
@@ -21,7 +24,7 @@ fn ids(numbers: &[u16]) -> Vec<Id> {
     numbers.iter().copied().map(Id).collect()
 }
 
-/// All sets of voters with these sizes.
+/// Returns every subset of the five replicas whose size is in `sizes`.
 fn electorates(sizes: std::ops::RangeInclusive<usize>) -> Vec<Vec<Id>> {
     let sets = (0..1u16 << 5).map(|set| {
         let members = (0..5).filter(|id| set >> id & 1 == 1);
@@ -35,17 +38,19 @@ fn bounded(scenes: Vec<State>) -> Bounded {
         active: ids(&[0, 1, 2, 3, 4]),
         only_leaders_act: true,
         ask_leaders: true,
-        // The possible sets of voters. No other replica responds during the election.
+        // In an election, any 2 to 4 replicas respond to the candidate, and the rest stay silent.
         electorates: electorates(2..=4),
         ..Bounded::from(scenes)
     }
 }
 
-/// A put is sent along the route 0 → 1 → 2, and replica 2 has to answer the client. Replica 0 is cut off, is deposed or
-/// continues. Replica 1, 2 or 3 is elected by any quorum. (Replica 4 would behave like 3.) There is one put, one
-/// election, and one retry by the old or the new leader. That covers: the put lost at each hop; the response of replica
-/// 2 lost, late or unnecessary; and a new leader with or without the put, which has received a message from replica 2
-/// or not.
+/// The leader changes while a put is forwarded 0 → 1 → 2. Replica 2 is assigned to answer the client.
+///
+/// The old leader, replica 0, is cut off, is deposed or continues. Any quorum elects replica 1, 2 or 3 (4 would behave
+/// like 3). The search allows one put, one election, and one retry by either leader. That covers these cases:
+/// - The put is lost at any hop.
+/// - Replica 2's response is lost, late or unnecessary.
+/// - The new leader may or may not have the put, and may or may not have heard from replica 2.
 fn route() -> Bounded {
     Bounded {
         must_happen: vec![
@@ -66,10 +71,11 @@ fn route() -> Bounded {
     }
 }
 
-/// Like [`route`], but replica 1 or 2 restarts at any time without its memory. The others have heard from it before, so
-/// they detect the restart and ignore its new messages. Its earlier messages may still arrive. Only replica 1 can be
-/// elected, and only by minimal quorums. (The checks with three replicas cover a restart that the others cannot
-/// detect.)
+/// Like [`route`], but replica 1 or 2 may restart at any time and lose all its state. Only replica 1 can be elected,
+/// and only by a bare majority.
+///
+/// The peers already know the replica, so they detect the restart and ignore its new messages. Messages from before the
+/// restart may still arrive. (The checks with three replicas cover an undetected restart.)
 fn forgotten_on_route() -> Bounded {
     Bounded {
         must_happen: vec![
@@ -87,10 +93,11 @@ fn forgotten_on_route() -> Bounded {
     }
 }
 
-/// Replica 2 has to answer a put, but is unreachable. The new leader, replica 1, logs a take-over, in order to answer
-/// the put itself. Replica 2 returns before the take-over is logged, before it is committed, or afterwards. Replica 1
-/// may also fail, and another replica become the leader. Replica 0 does not return, so each quorum without replica 1
-/// needs replica 2.
+/// Replica 2 is assigned to answer a put's client, but is unreachable. So the new leader, replica 1, appends a
+/// take-over entry, which reassigns that job to the leader.
+///
+/// Replica 2 may reconnect at any point: before the entry is appended, before it is committed, or later. Replica 1 may
+/// also fail and be replaced. Replica 0 stays down, so the next leader then needs replica 2 for a quorum.
 fn answerer_returns() -> Bounded {
     Bounded {
         must_happen: vec![
@@ -141,8 +148,8 @@ fn two_answerers_return() -> Bounded {
     }
 }
 
-/// A replica that is assigned to answer a put's client was unreachable. It reconnects and becomes the leader. It may
-/// fail before it has committed anything.
+/// Replica 2 is assigned to answer a put's client, but is unreachable. It then reconnects and becomes the leader, and
+/// may fail again before it commits anything.
 fn absent_answerer_leads() -> Bounded {
     let scene = |reached| answerer_absent(&batched(), reached).returned(0).begin();
     Bounded {

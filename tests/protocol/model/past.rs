@@ -1,5 +1,7 @@
-//! Facts about clients' requests that the model check has to remember, because neither the replicas nor
-//! `leasekv::promises` store them. They are few, because each one increases the number of states.
+//! The history of client requests in the model check.
+//!
+//! It holds only facts that the checks cannot get from the replicas or from `leasekv::promises`. Keep it small: every
+//! extra fact increases the number of states.
 
 use leasekv::consensus::{Entry, Index};
 use leasekv::id::Id;
@@ -9,7 +11,8 @@ use leasekv::replica::View;
 
 use super::state::{number, puts};
 
-/// The requests of all clients, and the conclusions from the answers. A request's number is its position in `attempts`.
+/// The requests that clients have sent, and what the clients have learnt from the answers. Requests are numbered by
+/// their index in `attempts`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Past {
     attempts: Vec<Attempt>,
@@ -36,7 +39,8 @@ impl Past {
         self.attempts.len() - 1
     }
 
-    /// Records a get. Its answer must reflect every put that any client knows to have taken effect by now.
+    /// Records a get, and returns its number. Also notes the newest put that clients have observed so far, because the
+    /// get must not return anything older.
     pub(crate) fn get(&mut self) -> usize {
         let at_least = Some(self.known);
         self.attempts.push(Attempt::Get { at_least });
@@ -48,8 +52,8 @@ impl Past {
         self.attempts.get(number) == Some(&Attempt::Put { is_stored: true })
     }
 
-    /// Records an answer. Checks that a get is not stale: the answer must reflect every put that any client knew to
-    /// have taken effect when the get was sent.
+    /// Records an answer, and checks for a stale read. If any client observed a put before a get was sent, the get must
+    /// not return an older value.
     pub(crate) fn answered(&mut self, view: &View<'_>, answer: &Answer) -> Result<(), Broken> {
         let attempt = &mut self.attempts[number(&answer.mid)];
         let shown = match (attempt, &answer.outcome) {
@@ -77,11 +81,11 @@ impl Past {
         Ok(())
     }
 
-    /// Checks that every put which a replica reports as answered (*settled*) really was answered. No replica would send
-    /// a missing answer later.
+    /// A replica reports an index, `settled`, through which all puts have supposedly been answered. This checks that
+    /// they really were, because no replica would answer them later.
     ///
-    /// The replicas in `excused` may leave clients unanswered, so puts assigned to them are skipped. If the log
-    /// reassigns any puts to one of them, the whole check is skipped.
+    /// The replicas in `excused` may leave clients unanswered, so their puts are skipped. If one of them has taken over
+    /// another replica's puts, the whole check is skipped.
     pub(crate) fn settled(&self, view: &View<'_>, excused: &[Id]) -> Result<(), Broken> {
         let settled = view.service().note().settled;
         let took_over = |entry: &Entry<Command>| match entry.command() {
@@ -111,7 +115,8 @@ impl Past {
     }
 }
 
-/// The index in a replica's log of the put with this message ID, which is also the put's value.
+/// Returns the log index of the put with the message ID `mid`, or 0 if the replica has no such put. Each put writes its
+/// own message ID as the value, so the result of a get also works as `mid`.
 fn place(view: &View<'_>, mid: &str) -> Index {
     let mut puts = puts(view);
     let found = puts.find(|(_, put)| put.mid == mid);

@@ -34,7 +34,7 @@ pub(crate) struct State {
     options: Arc<Options>,
     /// The messages on their way, sorted by their hashes. Each of them can arrive next.
     post: Vec<(u64, Arc<Envelope>)>,
-    /// The time on the common clock; `None` if each replica has its own clock.
+    /// The current time, if all replicas share one clock; `None` if each has its own.
     now: Option<Time>,
     /// The time on the shared clock at the start of the search; `None` if each replica has its own clock.
     began: Option<Time>,
@@ -310,7 +310,8 @@ impl State {
             }
         };
         let request = Request {
-            // Each request has its own client, so that no replica takes it for the repetition of a redirected request.
+            // Use a new client for each request. Otherwise a replica could mistake the request for a retry after a
+            // redirect.
             client: Id(0x10 + number as u16),
             mid: number.to_string(),
             operation: match kind {
@@ -381,8 +382,8 @@ impl State {
         }
     }
 
-    /// Whether the violation of a guarantee is allowed: a replica that has restarted without its memory may answer a
-    /// put again.
+    /// Whether to tolerate this violation. Only duplicate answers are tolerated, and only after a replica has restarted
+    /// without its state: it cannot know which puts it has answered.
     fn is_forgiven(&self, broken: &Broken) -> bool {
         let answers = [
             "one answer an attempt",
@@ -392,7 +393,7 @@ impl State {
     }
 
     fn check(&mut self, view: &View<'_>, outputs: &[Output]) -> Result<(), Broken> {
-        // The end of a lease is only checked on a common clock.
+        // Check when the lease ends only if all replicas share one clock. Otherwise their times are not comparable.
         let lease_end = view.lease_left().map(|left| view.now() + left);
         let lease_end = lease_end.filter(|_| self.now.is_some());
         let promises = Arc::make_mut(&mut self.promises);
@@ -408,8 +409,8 @@ impl State {
                 self.past.answered(view, answer)?;
             }
         }
-        // Replicas that have crashed may leave clients unanswered. After a restart, a replica does not know which puts
-        // it has already answered. If it becomes the leader, it answers none of them.
+        // Excuse the replicas that have crashed. A restarted replica cannot tell which earlier puts it has answered. As
+        // leader it answers none of them, so some clients may get no answer.
         self.past.settled(view, &self.crashed)
     }
 
@@ -417,10 +418,11 @@ impl State {
         if self.is_away(from) || self.is_away(to) {
             return;
         }
-        // The leader's timestamps would distinguish states that are otherwise equal. Followers only use them to
-        // determine which of two appends of a term is newer. The one with the higher commit index is newer, and if
-        // these are equal, the order does not matter. The leader also measures round trips with its timestamps, which
-        // has no effect with the model's options.
+        // Normalise the timestamps, so that states which differ only in them count as equal. This is safe for both of
+        // their uses:
+        // - Followers use them to tell which of two appends in a term is newer. The commit index works as well, and if
+        //   it is equal, the order does not matter.
+        // - The leader uses them to measure round trips, which has no effect with the model's options.
         match &mut letter.message.body {
             Body::Append(append) => {
                 append.sent_at = Time::ZERO + Duration::from_nanos(append.commit.0)

@@ -21,7 +21,7 @@ fn elections() -> Bounded {
     }
 }
 
-/// A leader receives a put, and another replica is elected. The new leader has the put or not.
+/// A leader receives a put, and then another replica is elected. The new leader may or may not have the put.
 fn succession() -> Bounded {
     Bounded {
         must_happen: vec![
@@ -58,8 +58,8 @@ fn contest() -> Bounded {
     }
 }
 
-/// A leader is deposed while its lease lasts, and clients keep sending it requests. All replicas share one clock, and
-/// their timers may fire late.
+/// Looks for stale reads: a leader is deposed before its lease expires, and clients keep sending it requests. All
+/// replicas share one clock, and their timers may fire late.
 fn reads() -> Bounded {
     Bounded {
         must_happen: vec![Event::Read, Event::ReadFromDeposed, Event::StoredTwice],

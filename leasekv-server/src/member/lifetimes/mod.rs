@@ -109,8 +109,8 @@ fn restarted_members_know_which_watched_keys_have_changed() {
     }
 }
 
-/// The first log entry of a new server also switches to the latest version of the log format. The requests in this
-/// entry must already be able to use that version.
+/// A new server upgrades the log format in its first log entry. That entry can also carry client requests, and they
+/// must be allowed to use commands that need the new format.
 #[test]
 fn a_single_server_accepts_all_writes_from_the_start() {
     let mut machines = Machines::new(1);
@@ -142,8 +142,8 @@ fn keys_from_before_the_switch_live_as_long_as_they_should_behind_it() {
     machines.ask("set a 1");
     machines.set_walls(0);
     machines.ask("set lock 1 ex 2");
-    // In version 1 of the log format, the expiry clock stands still until the leader's wall clock has caught up with
-    // it. Here that takes an hour.
+    // The wall clocks have just jumped back by an hour. In version 1 of the log format, this stops the expiry clock for
+    // that hour, so the key outlives its TTL.
     machines.run(5 * SECOND);
     assert_eq!(machines.ask("get lock"), "$1 1");
     machines.allow_version(LATEST_VERSION);
@@ -195,8 +195,8 @@ fn a_new_leader_goes_on_with_the_time_whatever_its_wall_clock_shows() {
     }
 }
 
-/// After a restart, a member must calculate the log's time, by which keys expire, from its own wall clock. An entry
-/// from the leader then corrects the result.
+/// Keys expire by a replicated clock. A restarted member has to estimate that clock from its own wall clock, which may
+/// be wrong. An entry from the leader corrects the estimate.
 #[test]
 fn a_restarted_member_with_a_wrong_clock_learns_the_time_from_the_leader() {
     let mut machines = switched(3);

@@ -19,7 +19,8 @@ pub struct Introduction {
     pub state: State,
     /// The end of the sender's log.
     pub log: LogEnd,
-    /// The sender's address; `None` until its log has a configuration. Encoded as an optional trailing field.
+    /// The sender's address; `None` until the sender's log has a cluster configuration. Serde skips this field: if
+    /// there is an address, it is encoded separately, after the struct.
     #[serde(skip)]
     pub address: Option<String>,
 }
@@ -63,8 +64,8 @@ pub enum Refusal {
 /// A status update that a member sends to its peers after the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// The current position in the history of the sender's data directory, which peers remember to detect a later
-    /// rollback. `None` while the sender does not take part in consensus.
+    /// A marker of how far the sender's data directory has been written. Peers remember it, so that they notice if the
+    /// sender comes back with an older copy. `None` while the sender does not take part in consensus.
     pub moment: Option<Moment>,
     /// The sender's present state.
     pub state: State,

@@ -11,17 +11,17 @@ use crate::trie;
 
 /// The maximum total length of a key and its string, in bytes, for which both are stored in one allocation.
 const MAX_PACKED_BYTES: usize = 4096;
-/// The approximate memory for an item in addition to its key and value, in bytes: reference counts, lengths, the
-/// allocator's overhead and the item's slot in the trie.
+/// The estimated memory overhead of each item, in bytes. It covers reference counts, lengths, the allocator's
+/// bookkeeping and the item's slot in the trie.
 const OVERHEAD_BYTES: usize = 60;
-/// The additional overhead of a large item, in bytes. Item sizes count towards a script's execution budget, so this
-/// must be equal in all builds.
+/// The extra memory overhead of an `Item::Large`, in bytes. All builds must use the same number, because item sizes
+/// count towards a script's execution budget.
 const LARGE_BYTES: usize = 80;
 
 #[derive(Clone, Debug)]
 pub(super) enum Item {
-    /// A small string. The first four bytes are the key's length times 2, plus 1 if there is an expiry time. The
-    /// expiry time, the key and the value follow.
+    /// A key and a small string value in one buffer: header, optional expiry time, key, value. The header is the `u32`
+    /// `key_len * 2 + has_expiry`.
     Packed(Arc<[u8]>),
     Large(Arc<Large>),
 }
@@ -180,7 +180,7 @@ impl Item {
         }
     }
 
-    /// Returns the item with another key.
+    /// Changes the item's key to `key`, and keeps its value and expiry time.
     pub(super) fn renamed(self, key: &[u8]) -> Item {
         match self {
             Item::Packed(bytes) => {

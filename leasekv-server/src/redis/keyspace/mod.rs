@@ -73,8 +73,8 @@ use super::table::{Command, Kind, Run, Spec, look_up};
 
 /// Each time a log entry advances the clock, at most this many expired keys are removed from each database.
 const REMOVED_WITH_TIME: usize = 1000;
-/// The maximum number of expired keys that each write removes. Together with [`REMOVED_WITH_TIME`], this keeps expired
-/// keys from accumulating.
+/// Each write command also removes up to this many expired keys, so that they do not pile up. This is in addition to
+/// [`REMOVED_WITH_TIME`].
 const REMOVED_WITH_WRITE: usize = 2;
 
 /// The handler of a read command. It gets the selected database and the request, whose arity is already checked.
@@ -85,14 +85,14 @@ pub(super) type Writer = fn(&mut Items, &[&[u8]], &mut Reply) -> Outcome;
 
 /// The keys of all databases, with their values.
 ///
-/// Requests may have the prefix of a [database](super::database).
+/// A request names its [database](super::database) with a prefix, as in `#1 SET key value`. Database 0 has no prefix.
 #[derive(Debug)]
 pub struct Keyspace {
     databases: Databases,
     /// The idempotency tokens of writes sent with the at-most-once command `ONCE`, for all databases.
     tokens: Tokens,
-    /// The counter from which RANDOMKEY derives its choice; each call increments it. Each write resets it
-    /// deterministically, so that a script or a transaction selects the same keys on all members.
+    /// The source of randomness for RANDOMKEY: a counter that each call increments. In a script or a transaction,
+    /// RANDOMKEY must pick the same key on all members, so each write resets the counter to a deterministic value.
     random_keys: AtomicU64,
     /// The number of writes run so far in the current log entry.
     writes: u64,
@@ -139,7 +139,7 @@ impl Keyspace {
         self.clock().ms
     }
 
-    /// The replicated expiry clock after the last write.
+    /// Returns the replicated clock by which keys expire, as of the last write.
     pub fn clock(&self) -> Clock {
         self.databases.clock()
     }
@@ -163,12 +163,14 @@ impl Keyspace {
         self.set_clock(clock);
     }
 
-    /// Runs a command from the log. The result depends only on the keyspace and the arguments, so it is the same on
-    /// every member. Reads take the current time from the log's timestamps. If the request is invalid, the reply is an
-    /// error.
+    /// Runs a command from the log. An invalid request gets an error reply.
+    ///
+    /// Every member gets the same result, because it depends only on the keyspace and the arguments. The command may
+    /// also be a read, which then uses the log's timestamp as the current time.
     pub fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         match spec.kind {
-            // A script may name a command that members of an older release do not know.
+            // A script may call a command that is newer than the log format in use. Reject it, because members on an
+            // older release could not run it.
             _ if spec.is_typed() && spec.version > self.clock().version() => {
                 reply.error(&spec.too_new())
             }
@@ -251,8 +253,8 @@ impl Keyspace {
             )));
         }
         let spec = look_up(args)?;
-        // Members of an older release do not know this command and reply with an error. This member must do the same,
-        // so that all members have the same data.
+        // Reject a command that is newer than the log format in use. Members on an older release reject it as unknown,
+        // so running it here would make the data diverge.
         if spec.version > self.clock().version() {
             return Err(spec.too_new());
         }
@@ -266,7 +268,8 @@ impl Keyspace {
             reply.again(answered);
             return Ok(());
         }
-        // Do not record the token: after `NOSCRIPT`, the client sends the script's text with the same token.
+        // After `NOSCRIPT`, the client retries with `EVAL` and the same token. That retry must run, so do not record
+        // the token as used.
         if spec.command == Command::Evalsha {
             return Err(NO_SCRIPT);
         }
@@ -283,8 +286,9 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Replaces a reply to PUBLISH, which begins at `start`, by 0. The number of subscribers differs between members,
-    /// so it must not reach a script or be stored as the reply to a `ONCE` request.
+    /// If the command is PUBLISH, rewrites its reply to 0 receivers. `start` is the offset of that reply in `reply`.
+    ///
+    /// The real count differs between members, so scripts must not see it and `ONCE` must not store it.
     fn hide_receivers(&self, spec: &Spec, start: usize, reply: &mut Reply) {
         if spec.command == Command::Publish && spec.version <= self.clock().version() {
             reply.take_back(start);
@@ -292,8 +296,8 @@ impl Keyspace {
         }
     }
 
-    /// Loads the data for these keys of a database into the processor's cache, without any other effect. If there are
-    /// many keys, commands take half the time when the keys of about 16 commands are prefetched together.
+    /// Prefetches the data of `keys` into the CPU cache. In a large database, prefetching for about 16 commands at once
+    /// halves their run time.
     pub fn prefetch<'k>(&self, database: usize, keys: impl Iterator<Item = &'k [u8]>) {
         self.databases.get(database).touch(keys);
     }
@@ -336,9 +340,10 @@ impl Keyspace {
         answer(outcome, reply);
     }
 
-    /// Whether a read must wait for a log entry with a later time. It must if one of its keys has expired at `now_ms`,
-    /// but not yet at the time of the last entry. A request that names no keys counts as reading all keys. Requests
-    /// that report the idle times of stream consumers also need an up-to-date time.
+    /// Whether a read must wait until a new log entry advances the replicated clock. There are two cases:
+    /// - One of its keys has expired between the last entry and `now_ms`. A request without keys counts as reading all
+    ///   keys.
+    /// - It reports the idle times of stream consumers, and the replicated clock is behind `now_ms`.
     pub fn is_due(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
         let (database, args) = split(args);
         let items = self.databases.get(database);
@@ -356,9 +361,10 @@ impl Keyspace {
                 }))
     }
 
-    /// The earliest expiry time of all keys that are not removed yet, in milliseconds of the replicated clock. Once it
-    /// has passed, the log needs an entry with a later time, so that all members remove the key. An entry removes only
-    /// some of the expired keys, so the result may still be in the past after it.
+    /// Returns the earliest expiry time of any stored key, in milliseconds on the replicated clock.
+    ///
+    /// Once this time has passed, a new log entry is needed to make all members remove the key. One entry removes only
+    /// a limited number of keys, so several entries may be needed.
     pub fn next_end_ms(&self) -> Option<u64> {
         let ends = self
             .databases
@@ -383,7 +389,7 @@ impl Keyspace {
         items.sum::<usize>() + self.tokens.bytes()
     }
 
-    /// The texts of the scripts that were run here or loaded.
+    /// Locks this member's script cache, which holds the source code of scripts that were run or loaded.
     pub fn texts(&self) -> MutexGuard<'_, Texts> {
         self.texts.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -7,8 +7,8 @@ use crate::redis::reply::Reply;
 use crate::redis::table::{Command, Spec};
 use crate::redis::transaction::commands;
 
-/// Runs a transaction, and writes an array with the reply to each command. An error replaces the reply to its own
-/// command only. `run` runs a command that reads or writes keys.
+/// Runs the commands of a transaction, and writes their replies as an array. If one command fails, the others still
+/// run. Commands that read or write keys are passed to the callback `run`.
 pub(super) fn run(
     args: &[&[u8]],
     reply: &mut Reply,
@@ -22,8 +22,8 @@ pub(super) fn run(
                 (Command::Ping, [_]) => reply.simple("PONG"),
                 (Command::Ping | Command::Echo, [_, text]) => reply.bulk(text),
                 (Command::Ping, _) => return Err(Error::wrong_arity(spec.name)),
-                // Nothing else is needed: the commands after `SELECT` already have the prefix of the selected database,
-                // and `EXEC` has ended all watches.
+                // Both are no-ops here. Each queued command is already tagged with its database, and `EXEC` has already
+                // cleared all watches.
                 (Command::Select | Command::Unwatch, _) => reply.ok(),
                 _ => run(spec, &args, reply),
             }

@@ -15,9 +15,9 @@ use crate::redis::keyspace::streams::reading::Reading;
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::table::{Command, Kind, Spec, find, look_up};
 
-/// The version of Redis that scripts see.
+/// The Redis version that is reported to scripts, as a string and as a number.
 const VERSION: (&str, i64) = ("7.0.15", 0x07_000F);
-/// The steps that each command costs a script.
+/// The base cost of calling a Redis command, in steps of the script's execution budget.
 const COMMAND_STEPS: usize = 50;
 
 /// Runs a Redis command for a script, and writes its reply. Returns any extra cost to charge to the script's budget,
@@ -29,7 +29,7 @@ pub(super) struct Commands<'a> {
     pub(super) run: &'a mut Run<'a>,
     /// Whether writes are refused.
     pub(super) is_readonly: bool,
-    /// The script's time of day, in milliseconds since 1970. It comes from the log, so it is the same on all members.
+    /// The current Unix time as the script sees it, in milliseconds. It comes from the log, so all members agree on it.
     pub(super) day_ms: u64,
 }
 
@@ -119,7 +119,8 @@ fn trimmed(mut text: &[u8]) -> &[u8] {
     text
 }
 
-/// `redis.log`. Nothing is logged, because every member runs the script.
+/// `redis.log`, which only checks its arguments. Every member runs the script, so real logging would repeat each
+/// message on all members.
 fn log(args: &Arguments, _: &Host) -> Result<MultiValue> {
     if args.count() < 2 {
         return raise("ERR redis.log() requires two arguments or more.");
@@ -225,8 +226,8 @@ impl Commands<'_> {
                 host.budget.earn();
                 host.budget.spend(bytes / BYTES_PER_STEP)?;
             }
-            // Older log formats must be replayed with their original costs: they charge all arguments like one long
-            // string.
+            // An entry in an older log format must cost the same on replay as it did originally. Those formats charge
+            // for the arguments as if the script had built one string of their total length.
             false => host.budget.make(bytes)?,
         }
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();

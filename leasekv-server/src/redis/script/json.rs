@@ -10,7 +10,7 @@ use super::strings::made;
 
 /// The maximum depth of tables.
 const MAX_DEPTH: usize = 1000;
-/// The steps that each value costs a script.
+/// The cost of processing one JSON value, in steps of the script's execution budget.
 const VALUE_STEPS: usize = 10;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
@@ -20,16 +20,17 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("encode_sparse_array", set_sparse),
 ];
 
-/// The settings of a script for `encode`.
+/// The options of `cjson.encode`. A script can change them for its own run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Settings {
     /// The number of significant digits.
     precision: usize,
     /// Whether a sparse array becomes an object. Otherwise it is an error.
     converts_sparse: bool,
-    /// An array is sparse if its highest index exceeds both `safe_len` and this ratio times its element count. 0
-    /// disables the check.
+    /// The threshold for sparse arrays: an array is sparse if `highest_index > sparse_ratio * element_count`. A ratio
+    /// of 0 disables the check.
     sparse_ratio: usize,
+    /// The length up to which an array never counts as sparse.
     safe_len: usize,
 }
 
@@ -44,7 +45,7 @@ impl Default for Settings {
     }
 }
 
-/// Updates a numeric setting from an optional argument.
+/// Stores argument number `place` in `setting`, if the script passed that argument. Fails if it is outside `range`.
 fn change(args: &Arguments, place: usize, range: (i64, i64), setting: &mut usize) -> Result<()> {
     let (low, high) = range;
     let number = args.int_or(place, *setting as i64)?;
@@ -558,7 +559,8 @@ mod tests {
     use crate::redis::reply::{Protocol, Reply};
     use crate::redis::script::eval;
 
-    /// Settings that outlived a script would make members diverge after a restart.
+    /// Each script must start with the default `cjson` settings. If settings carried over, a restarted member would
+    /// lose them and diverge from the others.
     #[test]
     fn settings_end_with_the_script() {
         let run = |text: &str| {

@@ -9,7 +9,7 @@ use super::strings::{MAX_RESULTS, made};
 
 /// The maximum size of an integer, in bytes.
 const MAX_INTEGER_BYTES: usize = 32;
-/// The steps that each byte of a format costs a script.
+/// The cost of parsing one byte of a format string, in steps of the script's execution budget.
 const FORMAT_STEPS: usize = 10;
 /// The bits of the canonical NaN in single precision.
 const NAN_32: u32 = 0xffc0_0000;
@@ -17,7 +17,7 @@ const NAN_32: u32 = 0xffc0_0000;
 pub(super) const FUNCTIONS: &[(&str, Function)] =
     &[("pack", pack), ("size", size), ("unpack", unpack)];
 
-/// A value or a padding byte in a format string.
+/// One parsed item of a format string, such as `i4` (a 4-byte integer) or `x` (a padding byte).
 struct Field {
     letter: u8,
     /// The size in bytes; 0 for strings of variable length.
@@ -149,7 +149,7 @@ fn pack(args: &Arguments, host: &Host) -> Result<MultiValue> {
                     0 => Some(&*text),
                     size => text.get(..size),
                 };
-                // As in Redis, the error names the next argument instead of this one.
+                // The argument number in this error is off by one on purpose, to match Redis.
                 let part = part.ok_or_else(|| args.wrong(place + 1, "string too short"))?;
                 host.budget.make(part.len())?;
                 bytes.extend_from_slice(part);

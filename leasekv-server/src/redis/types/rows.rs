@@ -93,7 +93,8 @@ impl Collection {
 /// The words of a request.
 pub(crate) type Words = Vec<Vec<u8>>;
 
-/// Returns the command that restores these rows, and the arguments for each row. Not for streams.
+/// Converts the snapshot rows of a collection to a Redis command that recreates them. For a hash, for example, it
+/// returns `HSET` and one `[field, value]` per row. `letter` is the collection's type, which must not be a stream.
 pub(crate) fn restoring(
     letter: &[u8],
     rows: &[&[u8]],
@@ -130,8 +131,9 @@ pub(crate) fn restoring(
     })
 }
 
-/// Returns the Redis requests that recreate one snapshot row of the stream `key`. `is_first` is set for the stream's
-/// first row. `since_1970` converts stored times to Unix milliseconds.
+/// Converts one snapshot row of a stream to Redis requests that recreate the row under `key`.
+///
+/// `is_first` marks the stream's first row. `since_1970` converts stored times to Unix milliseconds.
 pub(crate) fn restoring_stream(
     key: &[u8],
     row: &[u8],

@@ -10,8 +10,9 @@ use crate::server::Shared;
 const OUT_OF_RANGE: Error =
     Error::constant("ERR value is out of range, value must between -2147483648 and 2147483647");
 
-/// Returns the number of databases that clients can select. A store that was created as a cluster has one, as in Redis
-/// Cluster. A single server also has only one while its log must stay readable for the previous release.
+/// Returns the number of databases that clients can select. There is only one if:
+/// - the store was created as a cluster (Redis Cluster has the same limit), or
+/// - the log must still be readable by the previous release.
 pub(super) fn count(shared: &Shared) -> usize {
     match !has_databases(shared) || is_held_back(shared) {
         true => 1,
@@ -33,7 +34,8 @@ fn is_cluster(shared: &Shared) -> bool {
     !members.votes_alone() || !members.peers().is_empty()
 }
 
-/// Whether the store was created as a single server. Such a store keeps its databases when it grows to a cluster.
+/// Whether the store supports several databases. It does if it was created as a single server, even if other members
+/// have joined since.
 fn has_databases(shared: &Shared) -> bool {
     let node = &shared.node;
     match node.member.consensus().log().configuration() {

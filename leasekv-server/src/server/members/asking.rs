@@ -119,8 +119,8 @@ struct Cluster<'s> {
     settings: &'s Settings,
     /// The time at which to give up.
     until: Instant,
-    /// Whether to keep trying while no member can be reached. For the operator's commands it is `false` until the first
-    /// reply, so that a mistyped address is reported immediately.
+    /// Whether to keep retrying when no member is reachable. Operator commands start with `false`, so that a mistyped
+    /// address fails at once. The first reply sets it to `true`.
     is_patient: bool,
 }
 
@@ -171,7 +171,7 @@ impl Cluster<'_> {
         }
     }
 
-    /// Makes `address` the next one to try, after a member has replied.
+    /// Moves `address` to the front of the list, so that it is tried next. Also records that the cluster has replied.
     fn prefer(&mut self, address: &str) {
         self.is_patient = true;
         self.addresses.retain(|other| other != address);

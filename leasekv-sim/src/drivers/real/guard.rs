@@ -15,9 +15,11 @@ use rustix::process::{getpid, getppid};
 
 use super::watchdog::{Word, record};
 
-/// Configures a command so that its process leads its own session and process group, registers with the watchdog, and
-/// (on Linux) dies with the thread that starts it. So the command must be started from a thread that lives as long as
-/// the simulator.
+/// Sets up `command` so that the child process cannot outlive the simulator. The child gets its own session and process
+/// group, and registers with the watchdog.
+///
+/// On Linux, the child is also killed when the thread that spawned it exits. So spawn it from a thread that lives as
+/// long as the simulator.
 pub fn guard(command: &mut Command, watchdog: Option<Arc<OwnedFd>>) {
     let simulator = getpid();
     let prepare = move || -> io::Result<()> {
@@ -29,8 +31,8 @@ pub fn guard(command: &mut Command, watchdog: Option<Arc<OwnedFd>>) {
                 rustix::io::Errno::SRCH.raw_os_error(),
             ));
         }
-        // Give each replica its own session, because Linux shares processor time evenly among sessions. So on a busy
-        // machine, all replicas become ready at about the same time.
+        // Linux divides CPU time evenly among sessions. With one session each, all replicas start up about equally
+        // fast, even on a busy machine.
         rustix::process::setsid()?;
         let group = getpid().as_raw_nonzero().get();
         if let Some(watchdog) = &watchdog {

@@ -28,18 +28,19 @@ pub(super) struct Core {
     pub(super) clock: Clock,
     /// The datagrams that wait for the replica while it is paused.
     pub(super) paused: Option<VecDeque<Input>>,
-    /// Only for the injected bug `ClockReadTooEarly`: the stale clock reading that the replica uses after its pause.
+    /// The time at which the replica was paused; set only with the injected bug `ClockReadTooEarly`. The first step
+    /// after the pause then sees this stale time.
     pub(super) clock_read_at: Option<Duration>,
     /// The time, on the run's clock, at which the replica must be called next.
     pub(super) deadline: Duration,
-    /// The arrival time of the latest datagram to the replica. On one machine, datagrams between the same two sockets
-    /// arrive in order.
+    /// The arrival time of the last undelayed datagram to this replica. It is used to keep such datagrams in order, as
+    /// local sockets do.
     pub(super) last_in: Duration,
 }
 
 impl Core {
-    /// Creates an embedded replica at the start of a run. The rate of its clock is wrong by at most `drift_ppb` parts
-    /// per billion. `starts` and `rates` are the random numbers for the clocks' starting values and rates.
+    /// Creates an embedded replica at the start of a run. Its clock gets a random initial value, drawn from `starts`,
+    /// and a random drift, drawn from `rates`. The drift is at most `drift_ppb` parts per billion.
     pub(super) fn start(
         id: Id,
         peers: &[Id],

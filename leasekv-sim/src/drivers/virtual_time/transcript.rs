@@ -19,7 +19,7 @@ impl Transcript {
         Transcript(is_kept.then(String::new))
     }
 
-    /// Returns the transcript, or `None` if its lines were discarded.
+    /// Returns the recorded text, or `None` if no transcript was requested.
     pub(super) fn into_text(self) -> Option<String> {
         self.0
     }

@@ -1,4 +1,4 @@
-//! Scenes with three replicas.
+//! Starting states ("scenes") for the model checks with three replicas.
 
 use leasekv::id::Id;
 use leasekv::replica::Options;
@@ -28,8 +28,8 @@ pub(crate) fn led(options: &Options, common_clock: bool) -> State {
     state.begin()
 }
 
-/// Replica 0 has committed its first put with replica 1, whose response arrived after one tick. The lease is counted
-/// from the put's creation, so one tick of it has already passed. Replica 2 does not have the put.
+/// Replica 0 has just gained a lease by committing its first put. Replica 1 acknowledged the put after one tick, and
+/// replica 2 does not have it. The lease runs from the put's creation, so one tick is already used up.
 pub(crate) fn just_leased(options: &Options) -> State {
     let state = led(options, true).put(0).deliver_to(1);
     leased_with(state, options)
@@ -52,8 +52,8 @@ fn leased_with(state: State, options: &Options) -> State {
     state.begin()
 }
 
-/// Raft's Figure 8 (b). Only replica 0 has a put of term 1. Replica 1 was elected without it in term 2, and only it has
-/// the first entry of that term.
+/// Figure 8 (b) of the Raft paper: two logs conflict at index 2. Replica 0 has a put from term 1 there. Replica 1, the
+/// leader of term 2, has the first entry of its own term. Neither entry has been replicated.
 pub(crate) fn contested(options: &Options) -> State {
     let state = led(options, false).put(0).lose_all().elect(1, &[2]);
     let terms: Vec<u64> = state.views().map(|view| view.term().0).collect();
@@ -62,8 +62,8 @@ pub(crate) fn contested(options: &Options) -> State {
     state.begin()
 }
 
-/// Replica 0 has committed a put with replica 1. Replica 2 does not have the put. `introduced` tells whether replicas 1
-/// and 2 have heard from each other.
+/// A put is committed: the leader (replica 0) and replica 1 have it, but replica 2 does not. If `introduced` is set,
+/// replicas 1 and 2 have already heard from each other.
 pub(crate) fn stored(options: &Options, introduced: bool) -> State {
     let mut state = led(options, false);
     if introduced {
