@@ -4,7 +4,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Names of clocks, threads, sockets, files and random numbers, which must not occur in a module without I/O.
+/// Identifiers that are forbidden in modules without I/O. They give access to clocks, threads, sockets, files or random
+/// numbers.
 const MACHINE: [&str; 10] = [
     "Instant",
     "SystemTime",
@@ -40,7 +41,8 @@ fn table(text: &str) -> Vec<Row> {
     .collect()
 }
 
-/// Returns one line for each violation in a file. `place` is the row of the file's module in the table.
+/// Checks a file's `code` against the module table, and returns one message per violation. The file belongs to the
+/// module `table[place]`.
 fn faults(code: &str, table: &[Row], place: usize) -> Vec<String> {
     let is_above = |name: &str| table.iter().position(|row| row.module == name) <= Some(place);
     let mut faults = Vec::new();

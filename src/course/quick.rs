@@ -24,9 +24,8 @@ pub(super) fn is_plain(text: &[u8]) -> bool {
 
 /// The length of the longest prefix that needs no escape sequences in JSON.
 fn plain_length(text: &[u8]) -> usize {
-    // Eight bytes are checked at a time. In the combined result, each special byte has its highest bit set: a byte
-    // below 0x20, a quotation mark or a backslash. Other bytes may have that bit set by mistake, which is harmless
-    // because the rest of the text is then checked byte by byte.
+    // Scan eight bytes at a time for a byte that needs escaping: `"`, `\` or anything below 0x20. The bit tricks set
+    // the high bit of each such byte. False positives are harmless: after a hit, the scan continues byte by byte.
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
     const HIGH: u64 = ONES << 7;
     let below = |word: u64, limit: u64| word.wrapping_sub(ONES * limit) & !word;

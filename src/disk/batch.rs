@@ -9,11 +9,11 @@ const USUAL_BYTES: usize = 512;
 /// changes are there or none.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
-    /// The changes as encoded items.
+    /// All changes, already encoded in the on-disk format.
     pub(super) items: Vec<u8>,
     /// The new hard state, if the batch changes it.
     pub(super) hard_state: Option<HardState>,
-    /// Other values to store, each with the number that was passed to [`Batch::keep`].
+    /// The metadata values set with [`Batch::keep`], as pairs of slot number and value.
     pub(super) kept: Vec<(u8, Vec<u8>)>,
     /// The index of the first entry in the batch.
     pub(super) first_entry: Option<u64>,
@@ -22,8 +22,8 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// The longest batch, in bytes. A batch must fit into one frame, together with the data at the beginning of each
-    /// log segment.
+    /// The maximum size of a batch. A batch must fit into one frame (a checksummed unit on disk), with room left for
+    /// the data that starts each log segment.
     pub const MAX_BYTES: usize = 62 << 20;
     /// The maximum length of a value stored with [`Batch::keep`], in bytes.
     pub const MAX_KEPT_BYTES: usize = 1 << 12;
@@ -42,8 +42,8 @@ impl Batch {
         self.hard_state = Some(state);
     }
 
-    /// Replaces the value that is stored under this number. The directory stores such values besides the hard state
-    /// and the log, and does not interpret them.
+    /// Sets the metadata slot `number` to `bytes`. These slots hold opaque values, which are stored alongside the hard
+    /// state and the log.
     ///
     /// # Panics
     ///

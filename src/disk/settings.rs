@@ -3,8 +3,8 @@
 use super::header::FIRST_FORMAT;
 use super::mistakes::Mistake;
 
-/// The maximum number of bytes by which the file of a log segment grows at a time. It is limited because the whole
-/// file, with its unused end, is read when the directory is opened.
+/// A log segment's file is extended in steps of at most this size. Larger steps would slow down opening the directory,
+/// which reads the whole file, including the unused end.
 const MAX_ROOM_BYTES: u64 = 4 << 20;
 
 /// The settings with which a replica's directory is opened.
@@ -13,7 +13,7 @@ pub struct Settings {
     /// The length in bytes at which a new log segment is begun. It is small enough that old data is removed soon after
     /// a snapshot, and large enough that little time is spent on creating files.
     pub segment_bytes: u64,
-    /// The format of the directory if it has to be created.
+    /// The format version for a newly created directory.
     pub first_format: u32,
     /// A bug that a test builds into the disk module deliberately, to check that the tests find it.
     pub mistake: Option<Mistake>,

@@ -18,14 +18,14 @@ use super::frame::SECTOR_BYTES;
 #[derive(Clone, Debug)]
 pub struct SimulatedDisk(Arc<Mutex<Disk>>);
 
-/// The planned faults. Calls that change something are counted from 1, beginning when the faults are set.
+/// The faults to inject. Once they are set, the calls that modify the disk are numbered 1, 2, 3 and so on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// The call during which the machine stops. The call is carried out in part, and no later call has any effect until
-    /// [`SimulatedDisk::lose_power`] or [`SimulatedDisk::kill`].
+    /// The number of the call during which the machine halts. That call is only partly carried out. Later calls have no
+    /// effect until [`SimulatedDisk::lose_power`] or [`SimulatedDisk::kill`] simulates a restart.
     pub stop_at: Option<u64>,
-    /// The number of the call that fails halfway. After a failed sync, the unsynced data never becomes durable,
-    /// although it stays readable and later syncs succeed.
+    /// The number of the call that fails halfway with an I/O error. If that call is a sync, the data that it missed
+    /// stays readable, but later syncs succeed without making that data durable.
     pub fail_at: Option<u64>,
     /// The capacity for all files together, in bytes, see [`SimulatedDisk::used`].
     pub capacity_bytes: Option<u64>,
@@ -39,8 +39,9 @@ pub struct SimulatedFile(u64);
 struct Disk {
     files: BTreeMap<u64, File>,
     made: u64,
-    /// The current file names, and those that certainly survive a power loss.
+    /// The current directory entries: each file name with its key in `files`.
     names: BTreeMap<String, u64>,
+    /// The directory entries that certainly survive a power loss.
     durable_names: BTreeMap<String, u64>,
     /// The changes of file names since the last sync of the directory.
     changes: Vec<Change>,
@@ -61,7 +62,7 @@ struct File {
     durable: Vec<u8>,
     /// The sectors that the next sync makes durable.
     dirty: BTreeSet<usize>,
-    /// The end of the written part. The rest of the file takes no space.
+    /// The offset up to which the file has been written. Beyond it, the file is sparse and takes no space.
     written: usize,
 }
 
@@ -108,13 +109,14 @@ impl File {
         let before = self.seen.len();
         self.seen.resize(length, 0);
         self.written = self.written.min(length);
-        // If a file was cut and has grown again, the next sync must replace its old data by zeros.
+        // Mark the sectors between the two lengths as dirty. If a file is truncated and then extended, the next sync
+        // must overwrite the old data with zeros.
         let changed = before.min(length) / SECTOR_BYTES..=before.max(length) / SECTOR_BYTES;
         self.dirty.extend(changed);
     }
 
-    /// Simulates a partial or complete sync: sets the durable length, and persists the dirty sectors for which
-    /// `reaches` is true. Afterwards no sector is dirty.
+    /// Simulates a partial or complete sync, and sets the durable length to `length`. For each dirty sector, `reaches`
+    /// decides whether it reaches the disk. Either way, the sector is no longer dirty.
     fn settle(&mut self, length: usize, mut reaches: impl FnMut() -> bool) {
         self.durable.resize(length, 0);
         for sector in std::mem::take(&mut self.dirty) {
@@ -164,7 +166,7 @@ impl SimulatedDisk {
         disk.calls = 0;
     }
 
-    /// The number of calls that change files or file names since the faults were set, including failed calls.
+    /// How many calls have tried to modify the disk since the faults were set. Failed calls count too.
     pub fn calls(&self) -> u64 {
         self.disk().calls
     }
@@ -174,8 +176,8 @@ impl SimulatedDisk {
         self.disk().is_stopped
     }
 
-    /// Simulates a power loss and a restart. Of the unsynced data, any sectors, any file length and any changes of
-    /// names may have reached the disk. All planned faults are cleared.
+    /// Simulates a power loss and a restart. Each unsynced change survives or is lost at random. This applies to
+    /// sectors, file lengths and directory entries. All planned faults are cleared.
     pub fn lose_power(&self) {
         let mut disk = self.disk();
         let Disk {
@@ -221,8 +223,8 @@ impl SimulatedDisk {
         self.disk().begin_again();
     }
 
-    /// Plans a read error: after `after` reads of non-empty files, the next read returns a flipped bit. The data on the
-    /// disk stays correct.
+    /// Plans a read error: the next `after` reads are correct, and then one read returns a flipped bit. Reads of empty
+    /// files do not count. The data on the disk stays correct.
     pub fn flip_a_read(&self, after: u64) {
         self.disk().right_reads = Some(after);
     }
@@ -277,8 +279,8 @@ impl Disk {
         self.files.values().map(|file| file.written as u64).sum()
     }
 
-    /// Counts a call that changes a file or a name, and decides whether it is carried out completely, in part or not at
-    /// all.
+    /// Counts a call that modifies the disk, and applies any fault planned for it. Returns whether the call runs
+    /// completely or in part. Returns an error if the machine has already stopped.
     fn call(&mut self) -> io::Result<Carried> {
         if self.is_stopped {
             return Err(stands_still());
@@ -303,7 +305,7 @@ impl Disk {
         if is_made {
             change.apply(&mut self.names);
             self.changes.push(change);
-            // A removed file is kept while its name may come back after a power loss.
+            // Keep a deleted file's contents as long as a power loss could bring the file back.
             let linked = self.changes.iter().filter_map(|change| match change {
                 Change::Link(_, file) => Some(file),
                 _ => None,
@@ -431,8 +433,8 @@ impl Files for SimulatedDisk {
             // The machine stopped during the sync. The sectors stay dirty, and may or may not survive a power loss.
             Carried::InPart(_) if *is_stopped => {}
             Carried::InPart(_) => {
-                // Skip the sector at the durable end of the file: only a part of it would be stored, which would be
-                // visible if the file grows later.
+                // A failed sync keeps the old durable length, which may end in the middle of a sector. Skip that
+                // sector. Otherwise it would be half written, and this would show if the file grows later.
                 it.dirty.remove(&(it.durable.len() / SECTOR_BYTES));
                 it.settle(it.durable.len(), || chance.random());
             }

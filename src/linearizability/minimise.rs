@@ -1,8 +1,8 @@
-//! Reduces a violation to a few operations on a key that still prove it.
+//! Shrinks a key's non-linearizable history to a few operations that still prove the violation.
 //!
-//! A subset of the operations proves that the whole history is not linearizable if no get in the subset can have read
-//! a put outside of it: any valid order of the whole history, restricted to the subset, would then be a valid order
-//! of the subset. So a put that could explain a remaining get must never be removed.
+//! One rule applies: while a get remains, every put that it could have read must remain too. Under this rule, a valid
+//! order of the whole history would also give a valid order of the subset. So if the subset is not linearizable,
+//! neither is the whole history.
 
 use std::collections::{HashMap, HashSet};
 
@@ -14,8 +14,8 @@ const MAX_STATES: u64 = 10_000_000;
 /// The maximum number of operations examined during the whole minimisation. It bounds the running time.
 const MAX_OPERATIONS: u64 = 50_000_000;
 
-/// Finds a minimal set of operations that proves a violation, and returns their indices in ascending order. For the
-/// reader's benefit, it adds puts that show where the values came from. `history` must not be linearizable.
+/// Shrinks a non-linearizable `history` to a minimal set of operations that proves the violation. To make the report
+/// readable, it then adds the puts that the values came from. Returns indices in ascending order.
 pub(super) fn minimise(history: &[RegisterOperation], search: &mut Search) -> Vec<usize> {
     let mut minimiser = Minimiser {
         history,
@@ -41,8 +41,8 @@ pub(super) fn minimise(history: &[RegisterOperation], search: &mut Search) -> Ve
 struct Minimiser<'a> {
     history: &'a [RegisterOperation],
     search: &'a mut Search,
-    /// The indices of the operations to minimise: a prefix of the history that already contains the violation. No get
-    /// among them can have read a later put.
+    /// The starting point for shrinking, as indices into `history`: a prefix that already contains the violation. Its
+    /// gets cannot have read any put outside the prefix.
     start: Vec<usize>,
     states_left: u64,
     operations_left: u64,
@@ -60,8 +60,8 @@ impl Minimiser<'_> {
             .collect();
         instants.sort_unstable();
         instants.dedup();
-        // Later operations cannot explain a get that has returned. So once there is a violation it remains one, and
-        // binary search works.
+        // Binary search works: once a prefix has a violation, all longer prefixes have it too. A get cannot have read a
+        // put that began after the get returned.
         let first = instants.partition_point(|&instant| !self.is_violation(&self.until(instant)));
         let last = instants.get(first).or(instants.last());
         match last.map(|&instant| self.until(instant)) {
@@ -81,8 +81,8 @@ impl Minimiser<'_> {
             .collect()
     }
 
-    /// Removes as many operations from `kept` as possible while the rest still proves the violation. It removes puts if
-    /// `puts` is set, and otherwise gets. It tries large groups first, and single operations last.
+    /// Removes as many operations from `kept` as the proof can spare. One call removes either only puts (if `puts` is
+    /// set) or only gets. It tries large groups first, and single operations last.
     fn leave_out(&mut self, mut kept: Vec<usize>, puts: bool, latest_first: bool) -> Vec<usize> {
         let mut candidates: Vec<usize> = kept
             .iter()
@@ -135,8 +135,8 @@ impl Minimiser<'_> {
     /// Whether the subset `kept` includes every put that one of its gets could have read.
     fn is_closed(&self, kept: &[usize]) -> bool {
         let kept_operations = || kept.iter().map(|&index| &self.history[index]);
-        // Build pairs `(returned, begun)`, sorted by time. By the time `returned`, a kept put that began at `begun` has
-        // completed. It has overwritten every put that ended before `begun`.
+        // A completed put has overwritten all puts that ended before it began. So build a sorted table of pairs
+        // `(t, begun)`, each meaning: at time `t`, all puts that ended before `begun` are overwritten.
         let mut overwritten: Vec<(u64, u64)> = kept_operations()
             .filter(|operation| operation.is_put)
             .filter_map(|put| Some((put.returned_ns?, put.invoked_ns)))
@@ -147,8 +147,8 @@ impl Minimiser<'_> {
             latest = latest.max(*begun);
             *begun = latest;
         }
-        // For each value, one time interval for each get that returns it. The get can only have read a put that was
-        // active in its interval.
+        // Give each get a time window: the get can only have read a put that overlaps this window. Group the windows by
+        // the value that was read.
         let mut gets: HashMap<u32, Vec<(u64, u64)>> = HashMap::new();
         for get in kept_operations().filter(|operation| !operation.is_put) {
             let ended = overwritten.partition_point(|&(ended, _)| ended < get.invoked_ns);

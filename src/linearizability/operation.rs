@@ -15,9 +15,9 @@ pub enum Kind {
 
 /// A client's get or put that took effect or may have taken effect. Each retry is a separate operation.
 ///
-/// Times are in nanoseconds since any moment that is the same for the whole history. If one operation returns in the
-/// nanosecond in which another one is invoked, they count as concurrent. If an operation seems to have returned
-/// before its invocation, which is impossible, its return time is taken to be its invocation time.
+/// Times are in nanoseconds, and the whole history shares one arbitrary origin. If one operation returns exactly when
+/// another is invoked, they count as concurrent. A return time before the invocation is impossible, and is replaced by
+/// the invocation time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     /// The client.
@@ -63,9 +63,8 @@ pub enum Outcome {
 pub struct Violation {
     /// The key. If several keys are violated, it is the one whose first operation comes first in the history.
     pub key: Arc<str>,
-    /// The operations, ordered by invocation time. None of them can be removed, unless the search for fewer
-    /// operations reached its limit. They are a complete proof: they include every put that could explain one of
-    /// their gets.
+    /// The operations that prove the violation, ordered by invocation time. For each get, the list includes every put
+    /// that the get could have read. The list is minimal, unless the minimisation ran out of budget.
     pub operations: Vec<Operation>,
     /// An explanation in one sentence.
     pub explanation: String,

@@ -1,9 +1,10 @@
 //! Tests of the protocol without I/O: scripts, random tests and a model check.
 //!
-//! Each file in `scripts/` contains commands and their expected output. Scripts in `consensus` are about consensus and
-//! routes alone, those in `kv` about whole replicas. `script.rs` describes the commands. `UPDATE_GOLDENFILES=1 cargo
-//! test --test protocol` writes the present output into the scripts. Check that each script still shows what its
-//! comments claim before you commit the difference.
+//! Each file in `scripts/` contains commands and their expected output. `script.rs` describes the commands. The scripts
+//! in `consensus` test only the modules `consensus` and `routes`. The scripts in `kv` test whole replicas.
+//!
+//! To update the expected output, run `UPDATE_GOLDENFILES=1 cargo test --test protocol`. Before you commit, check that
+//! each script still shows what its comments claim.
 
 mod bounded;
 mod chaos;

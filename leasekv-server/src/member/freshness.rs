@@ -5,11 +5,10 @@ use std::time::Duration;
 use super::batch::Batch;
 use leasekv::consensus::{Consensus, Time};
 
-/// The maximum staleness of data served on `READONLY` connections. It exceeds the duration of an election on a slow
-/// disk.
+/// The maximum staleness of data served on `READONLY` connections. It is long enough for reads to continue during an
+/// election, even with slow disks.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(5);
-/// The interval at which a leader without readers checks that it still leads. Each check costs a log entry, and so a
-/// sync.
+/// How often an idle leader renews its lease, to check that it still leads. Each renewal costs a log entry and a sync.
 const IDLE_RENEWAL: Duration = Duration::from_secs(5);
 
 /// Tracks how far, in time, this member's data may lag behind the leader's.
@@ -33,15 +32,17 @@ impl Freshness {
         }
     }
 
-    /// Whether a leader without reads should renew its lease at `now`, to find out whether it still leads.
+    /// Whether an idle leader is due to renew its lease. The renewal shows whether this member still leads.
     pub(super) fn must_renew(&self, now: Time) -> bool {
         self.fresh_at
             .is_some_and(|at| now.since(at) >= IDLE_RENEWAL)
     }
 
-    /// An upper bound on the staleness of this member's data at `now`; `None` if it has not caught up since it started.
-    /// An idle leader renews its lease only every few seconds. Between renewals it reports zero, unless it suspects
-    /// that it has lost its quorum.
+    /// How far this member's data may lag behind the leader's. `None` if this member has not caught up since it
+    /// started.
+    ///
+    /// An idle leader renews its lease only every few seconds. Its lag still counts as zero between renewals, unless it
+    /// suspects that it has lost its quorum.
     pub(super) fn age(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
         let age = self.fresh_at.map(|at| now.since(at))?;
         let has_no_doubt = consensus.leads() && !consensus.doubts_quorum();

@@ -1,5 +1,5 @@
-//! Calculates the *log's time*, by which keys expire. Each log entry contains the log's time of its creation. Between
-//! two entries, a member calculates the log's time from the clocks of its machine.
+//! Keys expire by a replicated clock: the *expiry clock*, also called the *log's time*. Each log entry carries a
+//! timestamp of this clock. Between entries, this module estimates the time from the machine's own clocks.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,10 @@ use crate::redis::keyspace::clock::{Clock, FIRST_VERSION};
 use leasekv::consensus::{Consensus, Index, LogId, Term, Time};
 use leasekv::id::Id;
 
-/// The largest difference between two clocks that can result from rounding, because they are read in whole
-/// milliseconds.
+/// The tolerance for comparing two clocks. Readings are whole milliseconds, so rounding alone can make them differ.
 const ROUNDING_MS: u64 = 1;
-/// The threshold for a jump of the leader's wall clock, in milliseconds. If the clock differs from the time of day in
-/// the log by more than this, and any key has a TTL, an extra entry logs the new time. Smaller corrections wait for the
-/// next write.
+/// The leader records its wall-clock time in the log. If the wall clock then jumps by more than this, and any key has a
+/// TTL, the leader logs the new time in an extra entry. A smaller jump is logged with the next write.
 const JUMP_MS: u64 = 1_000;
 
 /// A clock's reading, and the monotonic time at which it was taken.
@@ -32,25 +30,26 @@ impl Reading {
     }
 }
 
-/// The state from which a member calculates the current *log's time*, the clock by which keys expire. Log entries set
-/// this clock; between entries, it advances with the machine's own clocks.
+/// A member's estimate of the replicated clock by which keys expire. Log entries set this clock. Between entries, it
+/// advances with the machine's own clocks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogTime {
-    /// The replicated expiry clock: as of the last log entry on a leader, and of the last applied entry on other
-    /// members.
+    /// The replicated expiry clock. A leader takes it from its last log entry. Other members take it from their last
+    /// applied entry.
     clock: Clock,
-    /// A reading of the replicated expiry clock, paired with the local monotonic time, from which later readings are
-    /// extrapolated. `None` after a start, until this member becomes leader or applies a newly received entry.
+    /// The base for estimating the expiry clock: an earlier reading, and when it was taken. It starts as `None`, and is
+    /// set when this member becomes leader or applies a newly received entry.
     log: Option<Reading>,
     /// The time of day of this machine.
     day: Reading,
     /// The term in which this member leads; `None` if it does not lead.
     term: Option<Term>,
-    /// The ID of the last log entry that this member had at its start.
+    /// The last log entry that this member restored from disk at startup.
     restored: LogId,
-    /// For each peer, the highest log index that it may have restored from disk: this member's last index when it
-    /// became leader or last lost the connection to the peer. A peer that acknowledges a later entry has received a
-    /// fresh timestamp since it last started.
+    /// For each peer, this member's last log index when it last lost the connection to that peer or became leader.
+    ///
+    /// The peer may have restarted and restored entries up to this index from disk, with outdated timestamps. Once the
+    /// peer acknowledges a later entry, it has a fresh timestamp.
     restored_by_peers: BTreeMap<Id, Index>,
 }
 
@@ -62,7 +61,8 @@ impl LogTime {
         }
     }
 
-    /// The log format version: as of the last log entry on a leader, and of the last applied entry on other members.
+    /// The log format version. A leader takes it from its last log entry. Other members take it from their last applied
+    /// entry.
     pub(super) fn version(&self) -> u32 {
         self.clock.version()
     }
@@ -77,20 +77,20 @@ impl LogTime {
         }
     }
 
-    /// Whether this machine's wall clock is so far from the time of day in the log that a correction should be logged
-    /// soon. The logged value is used to convert absolute expiry times.
+    /// Whether this machine's wall clock has jumped, so that the new time should be logged soon. Commands such as
+    /// `EXPIREAT` rely on the logged wall-clock time.
     pub(super) fn has_day_jumped(&self, now: Time) -> bool {
         self.is_off(now, JUMP_MS)
     }
 
-    /// Whether this machine's time of day differs by more than `tolerated_ms` from the one calculated from the log.
+    /// Whether this machine and the log disagree about the wall-clock time by more than `tolerated_ms`.
     fn is_off(&self, now: Time, tolerated_ms: u64) -> bool {
         let told = self.clock.since_1970(self.ms_at(now));
         self.version() > FIRST_VERSION && told.abs_diff(self.day.ms_at(now)) > tolerated_ms
     }
 
-    /// Synchronizes with the timestamp of an entry that another member created. `clock` is the expiry clock after the
-    /// entry, and `held_since` is when this member received the entry.
+    /// Sets the local expiry clock from another member's log entry. `clock` is the expiry clock after that entry.
+    /// `held_since` is when the entry arrived here.
     fn hear(&mut self, clock: Clock, entry: LogId, held_since: Time) {
         self.clock = clock;
         self.log = (entry > self.restored).then_some(Reading {
@@ -99,9 +99,10 @@ impl LogTime {
         });
     }
 
-    /// Creates the next batch from packed write requests. If `version` is later than the present version of the log
-    /// format, the batch begins with a record of it. If this machine's wall clock deviates from the logged time of day,
-    /// the batch also has a record of the time of day.
+    /// Creates the next timestamped batch from encoded write requests. Up to two records precede the writes:
+    ///
+    /// - a switch to `version`, if the log still has an older format;
+    /// - this machine's wall-clock time, if the log disagrees with it.
     pub(super) fn stamp(&mut self, now: Time, version: u32, writes: &[u8]) -> Batch {
         let mut requests = Vec::new();
         if version > self.version() {
@@ -133,16 +134,17 @@ impl LogTime {
             .insert(peer, consensus.log().last_index());
     }
 
-    /// Whether a peer may have restarted and not received a timestamped entry since. Always `false` if this member does
-    /// not lead.
+    /// Whether some peer may have restarted and still needs a fresh timestamp for its expiry clock. Always `false` if
+    /// this member does not lead.
     pub(super) fn has_uninformed_peer(&self, consensus: &Consensus<Batch>) -> bool {
         let is_uninformed = |(peer, matched)| Some(&matched) <= self.restored_by_peers.get(&peer);
         self.version() > FIRST_VERSION && consensus.matched().any(is_uninformed)
     }
 
-    /// Records this machine's wall-clock time, `day_ms`. A newly elected leader also resumes the expiry clock from the
-    /// timestamp of its last log entry. `clock` is the expiry clock as of the last applied entry, whose index is
-    /// `applied`.
+    /// Records this machine's wall-clock time, `day_ms`. If this member was just elected, this also resumes the expiry
+    /// clock from the last log entry.
+    ///
+    /// `applied` is the index of the last applied entry, and `clock` is the expiry clock after that entry.
     pub(super) fn keep(
         &mut self,
         consensus: &Consensus<Batch>,

@@ -90,8 +90,8 @@ const LOADING: Error = Error::constant("LOADING Redis is loading the dataset in 
 /// The state that a restarted member reads from its directory.
 pub type Memory = opening::Memory<Batch, Keyspace>;
 
-/// The initial membership as seen by the member `id`, used until the log has a configuration. If `id` is not in
-/// `addresses`, the membership is unknown.
+/// The membership that the member `id` assumes until its log has a configuration. `addresses` lists the founding
+/// members. If `id` is not one of them, it starts with an unknown membership.
 pub fn founders(id: Id, addresses: &BTreeMap<Id, String>) -> Members {
     let peers: Vec<Id> = addresses.keys().copied().filter(|it| *it != id).collect();
     match addresses.contains_key(&id) {
@@ -115,8 +115,8 @@ pub struct Member {
     log_time: LogTime,
     freshness: Freshness,
     pace: Pace,
-    /// Fallback addresses for members that are not in the log's configuration: the founding members' addresses, and
-    /// addresses that peers have announced.
+    /// The founding members' addresses, plus addresses that peers have announced. They are the fallback when the log's
+    /// configuration does not list a member.
     addresses: BTreeMap<Id, String>,
     options: Options,
     /// The maximum memory for the keyspace in bytes; `None` if there is no limit.
@@ -125,14 +125,15 @@ pub struct Member {
     lacks_disk: bool,
     /// The latest version of the log format that all members can read.
     allowed_version: u32,
-    /// The log format version to upgrade to in any case, even if unreachable members may be unable to read it.
+    /// A lower bound for `allowed_version`. It forces a log format upgrade, even if an unreachable member might not
+    /// support the new format.
     required_version: u32,
     /// The highest log format version among the entries that are on disk or on their way there.
     stored_version: u32,
     /// Whether a read was answered since the last entry was proposed.
     has_readers: bool,
-    /// The time of the next attempt to hand over the leadership; `None` unless this member is about to stop or to
-    /// be removed. While this is set, new writes are held, because the successor will serve them.
+    /// When to try the next leadership transfer. It is set only while this member is shutting down or being removed.
+    /// Meanwhile new writes are held back, because the next leader will serve them.
     resigns_at: Option<Time>,
     /// The deadline for a leader that is being removed from the cluster. It then steps down even without a successor.
     steps_down_at: Option<Time>,
@@ -256,8 +257,8 @@ impl Member {
         }
     }
 
-    /// Passes the consensus state to `peers`, and reads back the other members' versions, disk space and addresses.
-    /// Must be called before each [`advance`](Self::advance).
+    /// Exchanges state with `peers`: updates it from consensus, then reads the other members' versions, disk space and
+    /// addresses from it. Must be called before each [`advance`](Self::advance).
     pub fn consult(&mut self, now: Time, peers: &mut Peers) {
         self.consensus.set_clock(now);
         peers.follow(&self.consensus);
@@ -328,8 +329,8 @@ impl Member {
     /// Handles a client's request. If the request [may block](Spec::may_block), the event loop must hold back the
     /// connection's later requests until this one is answered.
     pub fn ask(&mut self, request: Request, args: &[&[u8]]) {
-        // A write on the leader needs no leadership check here: it is only queued, and `advance` checks before logging
-        // it.
+        // Check who leads, unless this is a write on the leader. Such a write is only queued here, and `advance` checks
+        // the leadership before appending it to the log.
         if !(request.writes() && matches!(self.leadership, Leadership::Leading(_))) {
             self.consensus.set_clock(request.arrived_at);
             self.follow_leadership();
@@ -400,8 +401,8 @@ impl Member {
         }
     }
 
-    /// Whether a newly unblocked request is about to pop from one of the read's keys. The read must then wait for the
-    /// pop: in Redis, other clients never see an element that is pushed for a blocked client.
+    /// Whether `read` must wait for a pending pop from one of its keys. For example, a push has just unblocked a
+    /// `BLPOP`. As in Redis, no other client may see the pushed element.
     fn is_popped(&self, read: &Request, args: &[&[u8]]) -> bool {
         let popping = &self.requests.blocked.popping;
         !popping.is_empty()
@@ -501,8 +502,8 @@ impl Member {
         self.assert_invariants();
     }
 
-    /// Updates `leadership`. If it has changed, all requests that are not in the log are handled again, as the new
-    /// leadership requires.
+    /// Updates `leadership`. After a change, requests that are not in the log yet are dispatched again. For example,
+    /// they may now be redirected to a new leader.
     fn follow_leadership(&mut self) {
         let (consensus, term) = (&self.consensus, self.consensus.term());
         let leadership = match consensus.leader() {
@@ -554,7 +555,8 @@ impl Member {
                     Some(group) => self.store.run(batch, &group, now_ms, &mut self.requests),
                     None => {
                         run_without_replies(&mut self.store.keyspace, batch);
-                        // Drop published messages while catching up after a start: they may predate the subscriptions.
+                        // While this member catches up after a start, it replays old `PUBLISH` commands. Drop their
+                        // messages, because clients may have subscribed only later.
                         if self.age(self.consensus.now()).is_none() {
                             self.store.keyspace.channels().messages.clear();
                         }
@@ -582,8 +584,8 @@ impl Member {
         self.log_time.ms_at(self.consensus.now())
     }
 
-    /// Hands over the leadership if this member resigns and [can do so](Self::can_hand_over). Tries again
-    /// until another member leads.
+    /// If this leader is resigning, transfers the leadership as soon as [that is possible](Self::can_hand_over).
+    /// Retries until another member leads.
     fn hand_over(&mut self) {
         let now = self.consensus.now();
         if self
@@ -609,8 +611,8 @@ impl Member {
             && !self.must_inform_successor()
     }
 
-    /// Whether this leader must log a fresh timestamp before it hands over the leadership. The successor resumes the
-    /// expiry clock from the last entry's timestamp, and cannot tell how old that entry was on arrival.
+    /// Whether this leader must log a fresh timestamp before it hands over the leadership. The next leader resumes the
+    /// expiry clock from the last entry. If that entry was already old on arrival, the clock would fall behind.
     fn must_inform_successor(&self) -> bool {
         let consensus = &self.consensus;
         let has_peers = !consensus.members().votes_alone();
@@ -680,8 +682,8 @@ impl Member {
         self.consensus.snapshot_to_store()
     }
 
-    /// Takes a snapshot of the present keyspace, to be stored in addition to the log. Returns `None` if no entry was
-    /// applied since the last snapshot that was returned for storage.
+    /// Takes a snapshot of the keyspace, for the caller to store alongside the log. Returns `None` if the caller
+    /// already got a snapshot that covers all applied entries.
     pub fn take_snapshot(&mut self) -> Option<Snapshot> {
         self.store.take_snapshot(&mut self.consensus);
         self.consensus.snapshot_to_store()
@@ -712,7 +714,7 @@ impl Member {
         &self.consensus
     }
 
-    /// The keyspace with all applied entries.
+    /// The keyspace as of the last applied entry.
     pub fn keyspace(&self) -> &Keyspace {
         &self.store.keyspace
     }
@@ -723,15 +725,15 @@ impl Member {
         self.store.keyspace.clock().version()
     }
 
-    /// The version of the data directory's format that is needed to store the output of [`writes`](Self::writes) and
-    /// [`snapshot_to_store`](Self::snapshot_to_store) so far. It never decreases.
+    /// The format version that the data directory must have. It covers everything that [`writes`](Self::writes) and
+    /// [`snapshot_to_store`](Self::snapshot_to_store) have returned so far, and never decreases.
     pub fn disk_format(&self) -> u32 {
-        // Log version 1 uses directory format 2, and each later version uses the next format.
+        // Log version 1 needs directory format 2, version 2 needs format 3, and so on.
         self.stored_version.max(self.version()) + 1
     }
 
-    /// Whether this member has an entry or a snapshot in a log format newer than version 1. If so, it cannot return to
-    /// version 1, whatever is passed to [`allow_version`](Self::allow_version).
+    /// Whether any of this member's entries or snapshots uses log format 2 or later. From then on, not even
+    /// [`allow_version`](Self::allow_version) can bring back version 1.
     pub fn has_switched(&self) -> bool {
         self.stored_version.max(self.version()) > FIRST_VERSION
     }

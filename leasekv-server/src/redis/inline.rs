@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-/// Splits a line without zero bytes into words. The words are appended to `words`, and their positions in `words` to
-/// `found`.
+/// Splits `line` into words. Each word's bytes are appended to `words`, and `found` gets their range in that buffer.
+/// The line must not contain zero bytes.
 ///
 /// Returns `false` if a quote is not closed, or is closed before the end of a word.
 pub(super) fn split(line: &[u8], words: &mut Vec<u8>, found: &mut Vec<Range<usize>>) -> bool {

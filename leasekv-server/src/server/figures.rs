@@ -18,6 +18,7 @@ pub struct Figures {
     pub commands: u64,
     /// Seconds from the arrival of a write to its reply.
     writes: Histogram,
+    /// Seconds from the arrival of a read to its reply.
     reads: Histogram,
     /// Seconds from passing a write to the disk until it was durable.
     syncs: Histogram,
@@ -82,8 +83,8 @@ impl Figures {
         text
     }
 
-    /// Formats the counters. The library cannot be used for them, because it follows the OpenMetrics format: there the
-    /// `# TYPE` line has the name without `_total`. This server uses the older text format.
+    /// Formats the counters by hand, in the classic Prometheus text format. `prometheus_client` would write
+    /// OpenMetrics, which omits the suffix `_total` in the `# TYPE` line.
     fn counters(&self, connections: &Connections) -> String {
         let counters = [
             (

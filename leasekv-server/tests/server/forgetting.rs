@@ -88,8 +88,8 @@ fn copy(from: &Path, to: &Path) {
     assert!(copied.expect("it runs").success());
 }
 
-/// A rolling update without persistent volumes restarts one member after the other with an empty directory. Two such
-/// members must not found a new cluster while the third one still has data.
+/// Without persistent volumes, a rolling update restarts each member with an empty directory. The first two members
+/// must not bootstrap a new cluster while the third one still has data.
 #[test]
 fn two_emptied_members_found_no_cluster_beside_one_with_data() {
     for _ in 0..3 {

@@ -57,8 +57,8 @@ fn without_the_password_nothing_is_told_or_done() {
     ));
 }
 
-/// Two servers are connected. The third one first has the wrong password, and then the ID of another cluster. Each
-/// time, both the third server and the one that refuses it must log the reason.
+/// A member tries to rejoin its two peers: first with a wrong password, then with another cluster's ID. Each time it
+/// must be refused, and both sides must log why.
 #[test]
 fn a_member_with_a_wrong_password_or_of_another_cluster_is_refused() {
     let directory = tempfile::tempdir().expect("a directory");

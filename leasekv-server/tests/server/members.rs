@@ -56,7 +56,7 @@ fn a_follower_and_the_leader_are_replaced_while_they_run() {
     let leader = cluster.leader();
     for old in [(leader + 1) % 3, leader] {
         let new = cluster.join();
-        // `--at` names only the member that is being removed.
+        // The command must work even if its only contact address (`--at`) is the member being removed.
         let line = format!(
             "replace {} {} --at {}",
             old + 1,

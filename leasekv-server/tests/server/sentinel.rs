@@ -124,7 +124,7 @@ fn subscribed_clients_get_no_message_when_a_started_member_hears_of_the_leader()
 
 #[test]
 fn subscribed_clients_get_the_address_of_a_new_leader() {
-    // A member that has never had data would not vote for the new leader.
+    // Give all members data first. A member that has never had data would not vote in the failover below.
     let mut cluster = Cluster::with_data(3, &[]);
     let old = cluster.leader();
     let [mut plain, mut newer] = [(); 2].map(|()| cluster.client((old + 1) % 3));
@@ -203,8 +203,8 @@ fn a_replaced_leader_closes_the_connections_that_need_a_leader() {
     assert!(plain.is_closed());
     reader.ask(&["PING"]);
     observer.ask(&["PING"]);
-    // The requests of a connection that was opened after the change of leader are redirected to the new leader. If the
-    // client ignores that, the connection is closed, so that the client looks for the leader again.
+    // A client connects to the old leader after the failover, and gets `MOVED`. If it ignores the redirects, the server
+    // closes the connection to make the client look up the leader again.
     let mut late = cluster.client(old);
     for _ in 0..2 {
         let moved = late.ask(&["GET", "a"]).text();

@@ -76,8 +76,7 @@ fn description(sweep: &Sweep) -> String {
     text
 }
 
-/// Formats the value of each metric and its tier (the credit that the value earns). If there were several runs, this is
-/// the median value.
+/// Formats one line per metric: its median over all runs, and the grading tier that this median earns.
 fn metrics(sweep: &Sweep) -> String {
     let mut text = String::new();
     for (index, metric) in Metric::ALL.into_iter().enumerate() {

@@ -1,9 +1,11 @@
 //! Decides which messages a page shows separately, and which ones it groups into bands.
 //!
-//! A message storm has hundreds of thousands of messages, too many for a page. Messages are similar if they have the
-//! same sender, receiver, type and fate and are close in time. Similar messages become a band: the page contains the
-//! first and the last of them, and their number. The messages that explain a run are always shown separately: the first
-//! and the last attempt of every request, the answer that completed it, and failures.
+//! A message storm has hundreds of thousands of messages, too many for the HTML page. So similar messages are merged
+//! into a *band*, which keeps only the first message, the last one and a count. Messages are similar if they are close
+//! in time and have the same sender, receiver, type and outcome (such as delivered or lost).
+//!
+//! The most informative messages are always shown separately: each request's first and last attempt, the answer that
+//! completed the request, and failures.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -22,7 +24,7 @@ const WINDOWS_NS: [u64; 6] = [
     10_000_000_000,
     u64::MAX,
 ];
-/// The largest number of similar messages that are still shown separately.
+/// Similar messages are merged into a band only if there are more than this many.
 const FEW: usize = 3;
 
 /// The selection of messages for a page.
@@ -37,14 +39,15 @@ pub(super) struct Chosen {
 /// A group of similar messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Band {
-    /// The first and the last message, by their indices on the page.
+    /// The band's first message, as an index into `Chosen::kept`.
     pub(super) first: usize,
+    /// The band's last message, as an index into `Chosen::kept`.
     pub(super) last: usize,
     /// The number of messages in the band, including the first and the last one.
     pub(super) count: usize,
 }
 
-/// The properties that the messages of a band have in common.
+/// The key for grouping messages into bands: sender, receiver, type, fate, effect and time window.
 type Alike<'a> = (Id, Id, &'a str, Fate, Option<Effect>, u64);
 
 /// Selects messages for a page. `limit` is the approximate maximum number.
@@ -73,7 +76,8 @@ pub(super) fn choose(messages: &[Message], limit: usize) -> Chosen {
     chosen
 }
 
-/// Selects the messages that explain a run, up to about `limit`.
+/// Selects up to about `limit` messages to show separately: failures, and each request's first, last and successful
+/// attempt.
 fn telling(messages: &[Message], limit: usize) -> HashSet<usize> {
     let mut attempts: HashMap<u32, (&str, &str)> = HashMap::new();
     let mut mids: HashSet<&str> = HashSet::new();
@@ -120,7 +124,7 @@ fn within(messages: &[Message], telling: &HashSet<usize>, window: u64) -> Chosen
         );
         let (count, some) = alike.entry(key).or_default();
         *count += 1;
-        // Keep only the first few similar messages and the last one: each further message replaces the last.
+        // Keep only the group's first `FEW` messages and its latest one.
         if some.len() > FEW {
             some.pop();
         }

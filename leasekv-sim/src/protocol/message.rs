@@ -67,7 +67,7 @@ impl AnswerKind {
     /// All kinds of answers.
     pub const ALL: [AnswerKind; 3] = [AnswerKind::Ok, AnswerKind::Redirect, AnswerKind::Fail];
 
-    /// The `type` of an answer of this kind.
+    /// The value of the JSON field `type` in an answer, such as `"ok"`.
     pub fn name(self) -> &'static str {
         match self {
             AnswerKind::Ok => "ok",
@@ -88,7 +88,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// The `type` of a request with this operation.
+    /// The value of the JSON field `type` in a request: `"get"` or `"put"`.
     pub fn name(self) -> &'static str {
         match self {
             Op::Get => "get",

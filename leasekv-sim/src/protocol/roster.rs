@@ -7,7 +7,7 @@ use leasekv::id::Id;
 /// The default number of clients.
 pub const CLIENTS: usize = 8;
 
-/// The first client's ID is the number of replicas plus this offset.
+/// The gap between replica IDs and client IDs. With 5 replicas, the first client is number 21.
 const CLIENT_ID_OFFSET: usize = 16;
 
 /// The IDs of a run's participants: replicas count from `0000`, clients from the number of replicas plus 16.
@@ -24,14 +24,14 @@ pub enum Party {
     Replica(usize),
     /// The client with this index.
     Client(usize),
-    /// All replicas except the sender. The ID `FFFF` stands for them.
+    /// The broadcast ID `FFFF`: all replicas except the sender.
     Everybody,
     /// No participant of this run.
     Nobody,
 }
 
 impl Roster {
-    /// A placeholder for IDs that are valid but match no participant.
+    /// An ID that no participant has. It replaces IDs that parse but are spelt differently, such as `000a` for `000A`.
     pub const STRANGER: Id = Id(0xFFFE);
 
     /// Creates the participants of a run with this many replicas (3 to 21 in a valid config) and the default number of

@@ -107,7 +107,7 @@ fn write_report(
     write_verdict(text, report, paint)
 }
 
-/// The note that latencies are estimates, shown for runs in virtual time that do not measure computing time.
+/// The caveat printed below latencies if the replicas' computing time was simulated rather than measured.
 pub const ESTIMATED: &str =
     "Times are estimates, because the seed decides how long the program computes.";
 
@@ -333,8 +333,8 @@ fn write_errors(
         )?;
     }
     reasons::write_causes(text, report, indent, quote, paint)?;
-    // Do not repeat the errors that the list of causes already contains: deaths, incorrect messages, and errors that no
-    // other rule explains.
+    // Skip the errors that were just printed as causes: deaths, incorrect messages, and errors that were quoted
+    // verbatim for lack of a diagnosis.
     let incorrect = |error: &String| {
         let texts = report.evidence.incorrect.iter();
         error == "  and more like these" || texts.clone().any(|text| error.trim_start() == text)
@@ -351,8 +351,8 @@ fn write_errors(
     Ok(())
 }
 
-/// Returns the cause of a failure in one line. If this project's replica has broken a promise of the consensus
-/// protocol, that is the cause, because it explains all other errors.
+/// Returns the cause of a failure in one line. A broken consensus invariant takes priority, because it explains all
+/// other errors. Invariants are checked only for this project's own replica.
 pub fn cause(report: &Report, found: Option<&Violation>) -> String {
     let promise = found.filter(|found| found.kind == "invariant");
     let said = match (promise, report.why(), found) {
@@ -365,8 +365,8 @@ pub fn cause(report: &Report, found: Option<&Violation>) -> String {
     reasons::shown(said.lines().next().unwrap_or_default().trim())
 }
 
-/// Explains a failure in three lines: the cause, its time, and the command that creates the HTML page. The text is
-/// empty if the run has not failed. `found` is the run's first violation, if there is one.
+/// Explains a failed run in three lines: why it failed, when, and which command creates its HTML page. `found` is the
+/// run's first violation, if any. Returns an empty string if the run has not failed.
 pub fn why(report: &Report, found: Option<&Violation>, command: &str, paint: Paint) -> String {
     if found.is_none() && (report.passed() || !report.complete) {
         return String::new();
@@ -382,8 +382,8 @@ pub fn why(report: &Report, found: Option<&Violation>, command: &str, paint: Pai
         Some(time_ns) => {
             let before = report.timeline.faults.iter().rev();
             let mut before = before.filter(|fault| {
-                // Find the last fault before the failure. A death at the same time is skipped, because it is the
-                // failure itself.
+                // Find the last fault before the failure. If a replica died at the very moment of the failure, skip
+                // that death: it is the failure itself.
                 let at = nanoseconds(fault.time);
                 at < time_ns || at == time_ns && !matches!(fault.kind, FaultKind::Died { .. })
             });
@@ -392,7 +392,7 @@ pub fn why(report: &Report, found: Option<&Violation>, command: &str, paint: Pai
                 Some(fault) => {
                     let ago = (time_ns - nanoseconds(fault.time)) as f64 / 1e9;
                     let who = match fault.kind {
-                        // The text of this fault already begins with the replica's name.
+                        // The sentence needs a subject. For a death, `fault.text` already begins with the replica.
                         FaultKind::Died { .. } => "",
                         _ => "the simulator ",
                     };
@@ -417,8 +417,8 @@ pub fn interrupted_line(report: &Report) -> String {
     format!("  Interrupted after {after:.1} s, not judged: {name} (seed {seed})\n")
 }
 
-/// Returns the line for one of several runs, followed by the cause if it failed. `description` is the description of
-/// its test.
+/// Formats one run of a series as a `[PASS]` or `[FAIL]` line with the test's `description`. For a failed run, the
+/// cause follows.
 pub fn test_line(description: &str, report: &Report, paint: Paint) -> String {
     let mark = match report.is_good() {
         true => paint.good("[PASS]"),

@@ -14,14 +14,14 @@ use crate::verdict::report::Report;
 use crate::verdict::violation;
 use leasekv::linearizability::{self, Kind};
 
-/// Conditions of a run besides its config and seed.
+/// How a run was started. The trace records this alongside the config and the seed.
 #[derive(Clone, Debug)]
 pub struct Circumstances {
     /// Whether the run was made in virtual time.
     pub is_virtual: bool,
-    /// The replicas' program, or a name for the embedded replicas.
+    /// The replicas' program, or just a label if the replicas run inside the simulator.
     pub program: String,
-    /// The constants of the embedded replicas in virtual time, such as their timeouts.
+    /// The replicas' settings, such as timeouts, if the replicas run inside the simulator in virtual time.
     pub constants: Value,
     /// The command that repeats the run.
     pub command: String,
@@ -52,8 +52,8 @@ pub fn compile(
         command: circumstances.command.clone(),
     };
     let recording = recording.unwrap_or_default();
-    // When a broken invariant aborts a run, some records can be later than the simulator's own end time. Use the latest
-    // time.
+    // The trace must not end before its last record. If a broken invariant aborted the run, some records can be later
+    // than the reported end time.
     let ended = [
         recording.messages.last().map(|last| last.time_ns),
         recording.states.last().map(|last| last.time_ns),
@@ -81,8 +81,8 @@ pub fn compile(
     }
 }
 
-/// Returns the violations of a run in the order of time, see [`violation`]. `broken` is the promise of the consensus
-/// protocol that an embedded replica has broken, if any.
+/// Returns a run's violations in chronological order, see [`violation`]. `broken` is the consensus invariant that an
+/// in-process replica broke, if any.
 pub fn violations(report: &Report, broken: Option<&violation::Violation>) -> Vec<Violation> {
     let mut found = Vec::new();
     if let Some(broken) = broken {
@@ -94,7 +94,7 @@ pub fn violations(report: &Report, broken: Option<&violation::Violation>) -> Vec
             operations: Vec::new(),
         });
     }
-    // A run that a broken invariant has aborted has not had its history checked yet.
+    // If a broken invariant aborted the run, the linearizability check was skipped. In that case, do it here.
     let doubtful = match report.linearizability {
         Linearizability::Violated(_) => true,
         Linearizability::Unchecked => broken.is_some(),
@@ -106,7 +106,7 @@ pub fn violations(report: &Report, broken: Option<&violation::Violation>) -> Vec
         let returns = violation.operations.iter().filter_map(|o| o.returned_ns);
         let begins = violation.operations.iter().map(|o| o.invoked_ns);
         found.push(Violation {
-            // The violation can be seen as soon as the last operation has returned.
+            // Date the violation to when its last operation returned, because it becomes visible then.
             time_ns: returns.max().or(begins.max()).unwrap_or(0),
             kind: "history".to_owned(),
             name: "linearizability".to_owned(),
@@ -145,7 +145,7 @@ fn operation(operation: &linearizability::Operation) -> Operation {
     }
 }
 
-/// Returns a config's name and keys, with times in seconds.
+/// Converts a config to JSON, including its name. Times are in seconds.
 pub fn config(config: &Config) -> Value {
     let benchmarks: serde_json::Map<String, Value> = Metric::ALL
         .iter()

@@ -171,15 +171,15 @@ fn time(record: &Record) -> Option<u64> {
 }
 
 fn read_line(line: &[u8]) -> Result<Record, String> {
-    /// The kind of the record, which is read first. Serde cannot read raw JSON values from a tagged enum, so the rest
-    /// of the line is read separately.
+    /// Each line is parsed twice: first for this tag, then as the record type that the tag names. A tagged enum would
+    /// not work, because Serde cannot read raw JSON values inside one.
     #[derive(serde::Deserialize)]
     struct Tag {
         event: String,
     }
     fn body<T: DeserializeOwned>(line: &[u8], event: &str) -> Result<T, String> {
         serde_json::from_slice(line).map_err(|error| match error.line() {
-            // An error without a line number comes from validating a fault's keys. Its message is already complete.
+            // Line 0 means that the JSON parsed, but a fault's fields failed validation. That message needs no prefix.
             0 => error.to_string(),
             _ => format!("`{event}`: {}", plain(&error)),
         })

@@ -44,8 +44,8 @@ pub fn of_groups(before: &[f64], now: &[f64]) -> Difference {
     difference(sum - drawn * mean, variance)
 }
 
-/// Returns the smallest number of pairs that can show a significant difference at the significance level `level`. It is
-/// enough only if all pairs change in the same direction.
+/// Returns how many pairs are needed to get a p-value below `level`. This assumes the best case, in which all pairs
+/// change in the same direction.
 pub fn pairs_needed(level: f64) -> usize {
     let mut rising = Vec::new();
     while rising.len() < 1_000 && of_pairs(&rising).p >= level {
@@ -54,7 +54,7 @@ pub fn pairs_needed(level: f64) -> usize {
     rising.len()
 }
 
-/// Converts the deviation of a rank sum from its expected value to a p-value.
+/// Calculates the two-sided p-value of a rank sum. `off` is the rank sum minus its expected value.
 fn difference(off: f64, variance: f64) -> Difference {
     let rose = off > 0.0;
     if variance <= 0.0 {

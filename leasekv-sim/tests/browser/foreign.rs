@@ -1,13 +1,13 @@
-//! Tests of pages about traces that this project's replicas never produce. Each test changes the trace of an ordinary
-//! run.
+//! Tests of the HTML page with traces that only other people's replicas would produce. Each test makes such a trace by
+//! editing an ordinary one.
 
 use serde_json::{Value, json};
 
 use crate::traces::Played;
 use crate::webdriver::Browser;
 
-/// The page must draw messages whatever their type is. The types include names of built-in JavaScript properties, and
-/// enough other names to reach every hash bucket.
+/// The page must draw messages of any type. The test tries JavaScript property names such as `__proto__`, HTML, and
+/// about a hundred other names.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn any_type_of_message_is_drawn() {
@@ -88,7 +88,7 @@ fn an_answer_of_a_follower_belongs_to_its_request() {
     answer["data"]["src"] = json!(follower);
     let (number, mid) = (answer["number"].clone(), answer["MID"].clone());
     browser.open(&played.redrawn(&lines));
-    // Select the message, then press the key that follows its request.
+    // Select the answer, then press `f` to follow its request step by step.
     browser.run(&format!("leasekv.showMessage({number}, true)"));
     browser.type_into("#diagram", "f");
     let steps = browser
@@ -104,7 +104,7 @@ fn an_answer_of_a_follower_belongs_to_its_request() {
         assert!(steps.iter().any(|step| step[0] == kind), "{kind}");
     }
     assert!(browser.text("#panel").contains(mid.as_str().unwrap()));
-    // Another key shows the replicas one after the other.
+    // Each press of `l` shows the next replica.
     for replica in ["0000", "0001"] {
         browser.type_into("#diagram", "l");
         let panel = browser.text("#panel");
@@ -146,8 +146,7 @@ fn terms_and_deaths_of_strangers_are_seen() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// Message types that the page does not know must look different from each other, and from the known types next to
-/// them.
+/// The trace mixes message types that the page knows with ten unknown ones. Each type must get its own style.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn strange_types_look_different() {

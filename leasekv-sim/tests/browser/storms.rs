@@ -9,7 +9,7 @@ use crate::webdriver::Browser;
 
 /// The number of messages in the message storm.
 const STORM: u64 = 300_000;
-/// The number of lines that a replica prints during the storm.
+/// The number of output lines with which a replica floods the trace.
 const LINES: u64 = 100_000;
 
 /// The page about a message storm must be small and open quickly. It shows similar messages as one band with their
@@ -77,7 +77,7 @@ fn a_storm_is_drawn_as_bands() {
         .of("message")
         .filter(|it| it["effect"] == "completed");
     assert_eq!(browser.number(completed), expected.count() as f64);
-    // Clicking a band of merged messages must show their details. The replicas' output must be searchable.
+    // Selecting a band of merged messages must show its details in the panel.
     let band = browser.run("leasekv.showBand(leasekv.model.bands[0]); return null");
     assert_eq!(band, Value::Null);
     let panel = browser.text("#panel");
@@ -85,6 +85,7 @@ fn a_storm_is_drawn_as_bands() {
         panel.contains("× ") && panel.contains("trace only"),
         "{panel}"
     );
+    // The replicas' output must be searchable.
     browser.type_into("#search", "number 17 of\n");
     let panel = browser.text("#panel");
     assert!(panel.contains("line number 17 of very many"), "{panel}");

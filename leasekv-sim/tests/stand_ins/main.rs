@@ -28,9 +28,9 @@ const PAGE_BYTES: u64 = 10_000_000;
 struct StandIn {
     /// The name of the program's file, without its extension.
     name: &'static str,
-    /// Where the JSON results must report the mistake: either the `kind` of a cause, or the key of a non-empty list.
+    /// The mistake's name in the JSON results: either a `kind` in `causes`, or a top-level key with a non-empty list.
     cause: &'static str,
-    /// Parts of the sentence with which the test bench must name the mistake, in their order.
+    /// Phrases that the simulator's diagnosis must contain, in this order.
     says: &'static [&'static str],
     /// The events in the run's config, for example kills of replicas, as JSON.
     events: &'static str,
@@ -45,8 +45,8 @@ struct StandIn {
 enum Clock {
     /// Virtual time, in which a run takes less than a second.
     Virtual,
-    /// Real time, for mistakes that concern processes, their output or their disks, and for endless redirects, which are
-    /// slower in virtual time.
+    /// Real time. It is needed for mistakes that involve processes, their output or their disks. Endless redirects use
+    /// it too, because simulating them in virtual time takes longer.
     Real,
 }
 
@@ -65,8 +65,8 @@ const fn stand_in(
     }
 }
 
-/// All replicas with a known mistake. The two with the largest pages come first, so that their pages are rendered
-/// alongside real-time runs, which need little processor time.
+/// All replicas with a known mistake. The two with the largest HTML pages come first. Rendering those pages then
+/// overlaps with the real-time runs, which leave the CPU mostly idle.
 const ALL: [StandIn; 13] = [
     StandIn {
         events: r#"[{"type": "kill_leader", "time": 1}]"#,
@@ -214,8 +214,8 @@ fn main() {
         Ok::<(), Failed>(())
     };
     trials.push(Trial::test("remembers", test).with_ignored_flag(missing));
-    // Make two runs at a time, unless the user has requested another number. If the machine is busier, a replica can
-    // start so late that its run shows another mistake.
+    // By default, run only two tests at a time. Under more load, a replica can start so late that its run fails for the
+    // wrong reason.
     arguments.test_threads.get_or_insert(2);
     libtest_mimic::run(&arguments, trials).exit();
 }
@@ -239,8 +239,7 @@ fn has_browser() -> bool {
     is_required || Browser::is_installed()
 }
 
-/// The expected results of the programs in `docs/protocol.md`, in their order: the cause of the failure, or `None` if
-/// the run passes.
+/// The expected failure cause for each example program in `docs/protocol.md`. `None` means that the program passes.
 const STEPS: [Option<&str>; 3] = [Some("no_answers"), Some("early_answer"), None];
 
 /// Runs a program from `docs/protocol.md`, and checks its result.
@@ -321,8 +320,8 @@ fn try_out(stand_in: &StandIn) {
     assert!(terminal.len() < 4_000_000, "{} bytes", terminal.len());
 }
 
-/// Checks the terminal output of a run if it failed: the first lines of the verdict must name the mistake, and nothing
-/// may praise the run.
+/// Checks the terminal output of a failed run. The `FAILED` and `Why:` lines must name the mistake, and there must be
+/// no praise such as `Bonus!`. Does nothing if the run passed.
 fn of_failure(stand_in: &StandIn, terminal: &str, results: &Value) {
     if results["passed"] != false {
         return;
@@ -339,8 +338,7 @@ fn of_failure(stand_in: &StandIn, terminal: &str, results: &Value) {
     }
 }
 
-/// Checks that the JSON results name the mistake, either as a cause of the failure or in a list for this kind of
-/// mistake.
+/// Checks that the JSON results report the mistake: either in `causes`, or in a top-level list named `stand_in.cause`.
 fn names(stand_in: &StandIn, results: &Value, terminal: &str) {
     let causes = results["causes"].as_array().expect("causes");
     if let Some(cause) = causes.iter().find(|it| it["kind"] == stand_in.cause) {

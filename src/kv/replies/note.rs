@@ -7,13 +7,13 @@ use crate::consensus::Index;
 /// A replica's report on answered puts, which it attaches to every message to another replica.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Note {
-    /// The sender's applied index. Each put is assigned to one replica, which answers the client. The sender has
-    /// answered all of its puts up to this index.
+    /// The sender's applied index. For each put, one replica is responsible for answering the client. Up to this index,
+    /// the sender has answered every put that it is responsible for.
     pub applied: Index,
-    /// The index through which all puts are known to have been answered. It is at most `applied`.
+    /// As far as the sender knows, every put up to this index has been answered by some replica. At most `applied`.
     pub settled: Index,
-    /// The last index of the sender's log at its restart. The sender may have answered puts up to there before the
-    /// restart, so it answers none of them now. Zero if it has not restarted, or has applied that index since.
+    /// The sender's last log index when it restarted. The sender answers no puts up to this index, because it may have
+    /// answered them before the restart. Zero if there was no restart, or once this index is applied.
     pub forgotten: Index,
 }
 

@@ -1,5 +1,5 @@
-//! The model for the stateright model checker: all states reachable from given initial states (*scenes*), within
-//! limits.
+//! A bounded model for the `stateright` model checker. The search starts from given initial states (*scenes*), and
+//! explores every state that the limits allow.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +22,8 @@ pub(crate) struct Bounded {
     pub(crate) last_term: u64,
     /// The maximum number of entries in a log.
     pub(crate) entries: usize,
-    /// The maximum number of messages on their way at the same time. If there are more, some of them are lost, and the
-    /// search tries every possible selection.
+    /// The maximum number of messages in flight. Excess messages are dropped, and the search tries every choice of
+    /// which ones to drop.
     pub(crate) in_flight: usize,
     pub(crate) duplicates: usize,
     /// The maximum number of timer events: timeouts, retries and heartbeats.
@@ -36,22 +36,25 @@ pub(crate) struct Bounded {
     pub(crate) ask_leaders: bool,
     pub(crate) puts: usize,
     pub(crate) gets: usize,
-    /// The maximum simulated time. It applies only if all replicas share one clock.
+    /// The limit on simulated time. It is ignored in checks where the replicas have no common clock.
     pub(crate) time: Duration,
-    /// The maximum number of elections that run as one atomic step. The next two fields list their possible winners and
-    /// sets of voters.
+    /// The maximum number of atomic elections, in which the model runs a whole election as one step.
     pub(crate) elections: usize,
+    /// The replicas that can win an atomic election.
     pub(crate) candidates: Vec<Id>,
+    /// The possible sets of voters in an atomic election.
     pub(crate) electorates: Vec<Vec<Id>>,
     /// The replicas that can be cut off, once each.
     pub(crate) leave: Vec<Id>,
-    /// The replicas that can be reached again after they were cut off.
+    /// The replicas that may reconnect after being cut off.
     pub(crate) come_back: Vec<Id>,
-    /// The replicas that can lose their memory, and the maximum number of such restarts.
+    /// The replicas that can restart with all their state lost.
     pub(crate) forget: Vec<Id>,
+    /// The maximum number of restarts that lose all state.
     pub(crate) most_forgotten: usize,
-    /// The replicas that can crash and restart with their disks, and the maximum number of crashes.
+    /// The replicas that can crash and restart from their disks.
     pub(crate) crash: Vec<Id>,
+    /// The maximum number of crashes in total.
     pub(crate) most_crashes: usize,
 }
 
@@ -114,8 +117,8 @@ impl Bounded {
             if state.is_due(id) {
                 actions.push(Action::Wake(id));
             }
-            // Only leaders get the `Oversleep` action. For other roles, a long pause has the same effect as a normal
-            // timeout.
+            // `Oversleep` pauses a replica beyond all its timeouts. Only leaders need this action: for other roles, it
+            // has the same effect as a normal timeout.
             let leads = state.view(id).role() == RoleName::Leader;
             if leads && !state.has_common_clock() && !self.only_leaders_act {
                 actions.push(Action::Oversleep(id));
@@ -159,8 +162,8 @@ impl Bounded {
         }
     }
 
-    /// Adds the possible disk actions. A slow disk can finish at any time, and a crash can preserve any prefix of the
-    /// pending writes.
+    /// Adds the possible disk actions: a replica syncs its pending writes, or it crashes. Any prefix of the pending
+    /// writes may survive a crash.
     fn disks(&self, state: &State, actions: &mut Vec<Action>) {
         let behind = state.ids().filter(|&id| state.parts_under_way(id) > 0);
         actions.extend(behind.map(Action::Sync));
@@ -223,7 +226,7 @@ impl Model for Bounded {
     }
 }
 
-/// All selections of messages that can be lost so that `kept` messages remain.
+/// Lists every way to drop messages from `post` so that `kept` of them remain. Each result holds the dropped messages.
 fn losses(post: &[&Arc<Envelope>], kept: usize) -> Vec<Vec<Arc<Envelope>>> {
     let Some((&first, rest)) = post.split_first() else {
         return vec![Vec::new()];

@@ -43,7 +43,8 @@ pub(super) fn count(arg: &[u8]) -> Result<usize, Error> {
     at_least(0, arg, "ERR value is out of range, must be positive")
 }
 
-/// Parses an integer whose sign selects a variant of the command. Rejects `i64::MIN`, which cannot be negated.
+/// Parses an integer that may be negative, such as the count of SRANDMEMBER. Rejects `i64::MIN`, which cannot be
+/// negated.
 pub(super) fn signed(arg: &[u8]) -> Result<i64, Error> {
     let number = integer(arg)?;
     require(

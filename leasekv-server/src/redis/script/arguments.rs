@@ -62,7 +62,7 @@ pub(super) fn text(value: &Value) -> Option<Text> {
     }
 }
 
-/// Converts a number to an integer as C does on x86 processors.
+/// Truncates a number to an integer like a C cast on x86: NaN and out-of-range values become `i64::MIN`.
 pub(super) fn truncated(number: f64) -> i64 {
     match number >= -(2_f64.powi(63)) && number < 2_f64.powi(63) {
         true => number as i64,
@@ -80,7 +80,7 @@ impl<'a> Arguments<'a> {
         self.values.len()
     }
 
-    /// An argument; `nil` if there are fewer.
+    /// The argument at position `number`, counted from 1; `nil` if it was not passed.
     pub(super) fn get(&self, number: usize) -> &Value {
         self.values.get(number - 1).unwrap_or(&Value::Nil)
     }
@@ -145,7 +145,7 @@ impl<'a> Arguments<'a> {
         self.fail(&text)
     }
 
-    /// Creates an error with the position of the script's present line.
+    /// Creates an error that points to the current line of the script.
     pub(super) fn fail(&self, text: &str) -> Error {
         Thrown::here(self.lua, text).into()
     }

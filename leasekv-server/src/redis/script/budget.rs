@@ -1,12 +1,13 @@
-//! Limits the work of a script, which ends endless loops and bounds the memory for strings. Work is counted in *steps*.
+//! Limits how much work a script may do. The limit stops endless loops and bounds the memory for strings. Work is
+//! counted in *steps*.
 //!
 //! Library functions cost steps in proportion to their work. A Lua instruction costs 8 steps, which is more than its
 //! typical work, because a single instruction can be slow:
 //!
-//! - It compares two strings of any length. So instructions cost more while the script has a long string.
-//! - It may copy a whole Lua table when it adds a key. If the table is exactly full, that happens on every replacement
-//!   of a key. A script that does only this can run for seconds, or for minutes with the extra steps that it gets for
-//!   calling commands ([`MAX_CREDIT`]). For other scripts see `cargo bench --bench scripts`.
+//! - An instruction may compare two strings of any length. So instructions cost more once the script has a long string.
+//! - Adding a key may copy a whole Lua table. If the table is exactly full, that happens whenever one key replaces
+//!   another. A script that does only this can run for seconds. With the extra steps for calling commands
+//!   ([`MAX_CREDIT`]), it can run for minutes. For other scripts see `cargo bench --bench scripts`.
 //!
 //! The count must be the same on every member, so a change of any cost needs a new version of the log format.
 
@@ -16,21 +17,21 @@ use super::thrown::Thrown;
 
 /// The maximum number of steps of a script.
 pub const MAX_STEPS: usize = 2_000_000;
-/// Each Redis command that a script calls raises its budget for Lua instructions by this many steps. Job queues process
-/// thousands of jobs in one script, and lose jobs if it is stopped halfway.
+/// The extra steps that a script earns per Redis command. They pay only for Lua instructions. Job queues need them: one
+/// script processes thousands of jobs, and stopping it halfway would lose jobs.
 const CREDIT_PER_COMMAND: usize = 4_000;
 /// The maximum total of extra steps that a script is granted for calling commands.
 pub const MAX_CREDIT: usize = 8_000_000;
-/// The number of bytes of new strings that cost one step.
+/// Creating a string costs one step per this many bytes.
 pub const BYTES_PER_STEP: usize = 64;
-/// The steps for an instruction while the script has no long string.
+/// The base cost of one Lua instruction, in steps. Long strings raise it: see `LONG_BYTES`.
 pub const INSTRUCTION_STEPS: usize = 8;
-/// The string length, in bytes, that raises the cost of instructions. The cost is multiplied by `1 + longest /
-/// LONG_BYTES`, where `longest` is the length of the script's longest string.
+/// Lua instructions cost more once a script has a string of this many bytes. Their cost doubles at this length, triples
+/// at twice this length, and so on.
 pub const LONG_BYTES: usize = 16 << 10;
-/// The number of instructions that are charged together.
+/// Lua instructions are charged to the budget in batches of this size.
 pub(super) const COUNTED_TOGETHER: u32 = 1_000;
-/// The steps for a call of a library function.
+/// The base cost of calling a library function, in steps.
 pub(super) const CALL_STEPS: usize = 20;
 
 /// The steps that a script has taken.
@@ -39,7 +40,7 @@ pub(super) struct Budget {
     spent: Cell<usize>,
     /// The extra steps granted so far for calling commands.
     earned: Cell<usize>,
-    /// The part of `earned` that instructions have not used yet.
+    /// The earned steps that are still unspent. They pay only for Lua instructions.
     credit: Cell<usize>,
     /// The length of the longest string that the script has made or received, in bytes.
     longest: Cell<usize>,

@@ -13,12 +13,13 @@ const FLAGS: [&str; 5] = [
     "allow-cross-slot-keys",
 ];
 
-/// The properties of a script.
+/// What a script's `#!` line says about writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Flags {
-    /// Whether the script can write.
+    /// Whether the script is allowed to write. Only the flag `no-writes` forbids it.
     pub(super) writes: bool,
-    /// Whether the script begins with `#!lua`, but without the flag `no-writes`. `EVAL_RO` refuses such a script.
+    /// Whether the script declares that it may write: it has a `#!lua` line that lacks `no-writes`. `EVAL_RO` refuses
+    /// such a script.
     pub(super) may_write: bool,
 }
 

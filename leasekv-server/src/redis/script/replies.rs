@@ -10,9 +10,9 @@ use crate::redis::errors::Error;
 use crate::redis::number::integer;
 use crate::redis::reply::{Protocol, Reply};
 
-/// The maximum depth of a result.
+/// The maximum nesting depth of tables in a script's result.
 const MAX_DEPTH: usize = 100;
-/// The steps that each part of a reply costs a script.
+/// The cost of converting one value between RESP and Lua, in steps of the script's budget.
 const PART_STEPS: usize = 10;
 
 /// Creates the table that stands for an error.
@@ -29,7 +29,7 @@ pub(super) fn status_table(lua: &Lua, text: &[u8]) -> Result<Table> {
     Ok(table)
 }
 
-/// Converts the reply at the beginning of `bytes`, and moves `bytes` behind it.
+/// Converts the first reply in `bytes` to a Lua value, and advances `bytes` past that reply.
 ///
 /// # Panics
 /// If the bytes were not encoded by [`Reply`].
@@ -103,7 +103,7 @@ pub(super) fn first_part(text: &[u8]) -> &[u8] {
     text.split(|&byte| byte == 0).next().unwrap_or(text)
 }
 
-/// The state while a result is written.
+/// Writes a script's result as a RESP reply.
 pub(super) struct Writer<'a, 'b> {
     pub(super) reply: &'a mut Reply<'b>,
     /// The protocol that the script has selected with `redis.setresp`. Booleans are written differently in each
@@ -117,7 +117,7 @@ impl Writer<'_, '_> {
     /// Writes the result of a script as Redis does.
     ///
     /// # Errors
-    /// If the result is too deep or too large, or if its order could differ between members.
+    /// If the result is nested too deeply or is too large, or if members could order its elements differently.
     pub(super) fn write(&mut self, value: &Value) -> Result<()> {
         self.budget.spend(PART_STEPS)?;
         match value {

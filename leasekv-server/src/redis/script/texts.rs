@@ -1,7 +1,7 @@
-//! The texts of scripts by their SHA-1, so that clients need to send each text only once.
+//! The script cache. It maps each SHA-1 to a script's text, so that clients need to send the text only once.
 //!
-//! They are not a part of the keyspace: each member has those that it has seen. A client that gets the error `NOSCRIPT`
-//! sends the text again.
+//! The cache is not part of the keyspace: each member caches the scripts that it has seen. A client that gets the error
+//! `NOSCRIPT` sends the text again.
 
 use std::collections::HashMap;
 use std::mem::take;
@@ -9,16 +9,17 @@ use std::sync::Arc;
 
 use super::sha1;
 
-/// The maximum number of cached scripts. The cache has two generations: when `new` reaches half of this limit or of the
-/// size limit, it replaces `old`.
+/// The maximum number of cached scripts.
 const MAX_TEXTS: usize = 2_000;
+/// The maximum total size of the cached scripts.
 const MAX_BYTES: usize = 32 << 20;
 
-/// A bounded collection of texts.
+/// A script cache with two generations. When `new` fills half of the cache, it replaces `old` and starts empty again.
 #[derive(Debug, Default)]
 pub struct Texts {
-    /// The texts that were used recently, and their length.
+    /// The recently used scripts, by SHA-1.
     new: HashMap<String, Arc<[u8]>>,
+    /// The total size of the scripts in `new`.
     new_bytes: usize,
     old: HashMap<String, Arc<[u8]>>,
 }
@@ -33,7 +34,7 @@ impl Texts {
         sha1
     }
 
-    /// Returns the text with a SHA-1, which must have lower-case letters.
+    /// Looks up a script by its SHA-1, given in lower-case hex.
     pub fn get(&mut self, sha1: &str) -> Option<Arc<[u8]>> {
         if let Some(text) = self.new.get(sha1) {
             return Some(Arc::clone(text));

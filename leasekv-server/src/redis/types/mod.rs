@@ -76,7 +76,8 @@ impl Collection {
         }
     }
 
-    /// The number of [rows] in a snapshot: one per element, plus metadata for streams. A key without rows is deleted.
+    /// How many [rows] this collection takes in a snapshot. Each element is one row, and streams add rows for metadata.
+    /// When the count drops to zero, the key is deleted.
     pub(super) fn rows(&self) -> usize {
         match self {
             Collection::List(list) => list.len(),
@@ -90,7 +91,7 @@ impl Collection {
     /// The approximate memory that the collection takes, in bytes. Scripts can read it with MEMORY USAGE, so it must
     /// be the same in all builds.
     pub(super) fn memory(&self) -> usize {
-        /// The memory for the roots of the ropes.
+        /// The fixed overhead of a collection: the root nodes of its ropes.
         const ROOT_BYTES: usize = 160;
         ROOT_BYTES
             + match self {

@@ -9,11 +9,11 @@ use crate::redis::{Frozen, Keyspace, unpack};
 
 /// The approximate size of the part of the keyspace that is converted in one step, in bytes.
 const PART_BYTES: usize = 1 << 18;
-/// The usual size limit for a request in a dump, in bytes. Larger values are split into several requests, so that a
-/// restore does not stall the target server. Long key names raise the limit: see [`MAX_BYTES_PER_KEY_BYTE`].
+/// The size limit for one request in a dump. A larger value is split across requests, so that a restore does not stall
+/// the target server. Long keys get a higher limit: see [`MAX_BYTES_PER_KEY_BYTE`].
 const MAX_BYTES: usize = 1 << 20;
-/// A request in a dump may be this many times as long as its key name. Each request repeats the name, so smaller
-/// requests would bloat the dump.
+/// For a very long key, the request size limit is the key's length times this factor. Every request repeats the key, so
+/// many small requests would bloat the dump.
 const MAX_BYTES_PER_KEY_BYTE: usize = 4;
 /// An upper bound for the bytes that the protocol adds to a request, and to each of its arguments.
 const OVERHEAD_BYTES: usize = 32;
@@ -34,7 +34,7 @@ impl Export {
     /// Freezes the keyspace. Returns `None` if there are already too many exports.
     pub fn begin(keyspace: &Keyspace, max_request_bytes: usize) -> Option<Export> {
         let is_allowed = EXPORTS.fetch_add(1, Ordering::Relaxed) < MAX_EXPORTS;
-        // The count of running exports is incremented even for a refused export. Dropping this value undoes that.
+        // Create the `Export` even if it is refused: its `Drop` undoes the increment above.
         let export = Export {
             keys: keyspace.freeze(),
             max_request_bytes,
@@ -61,7 +61,7 @@ impl Drop for Export {
 
 fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::Result<()> {
     let (mut next, mut selected) = (0, 0);
-    // The last key and its expiry time. A collection may continue in the next item.
+    // The key being written, and its expiry time. A large collection can span several items of the snapshot.
     let mut open: Option<(Vec<u8>, Option<u64>)> = None;
     while next < frozen.items() {
         let (part, behind) = frozen.part(next, PART_BYTES);
@@ -71,7 +71,7 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
             let (item, behind) = unpack(rest).map_err(io::Error::other)?;
             rest = behind;
             let (database, item) = split(&item);
-            // Skip internal items: the expiry clock, deduplication tokens, and watched keys.
+            // Skip everything that is not a user's key: the expiry clock, deduplication tokens, and `WATCH` state.
             let &[letter, end, key, ref rows @ ..] = item else {
                 continue;
             };
@@ -153,7 +153,7 @@ fn select(database: usize, to: &mut impl Write) -> io::Result<()> {
 }
 
 fn write_string(key: &[u8], value: &[u8], max_bytes: usize, to: &mut impl Write) -> io::Result<()> {
-    // The key alone may be as long as a request. Then each request still contains a few bytes of the value.
+    // Each request carries at least a few bytes of the value, even if the key alone uses up `max_bytes`.
     let room = max_bytes.saturating_sub(key.len() + 4 * OVERHEAD_BYTES);
     let (first, mut rest) = value.split_at(value.len().min(room.max(OVERHEAD_BYTES)));
     request(&[b"SET", key, first], to)?;
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(at, written.len());
         assert!(items(&restored) == items(&keyspace), "other keys");
     }
-    /// The key is repeated in each request, so there must be few requests for a long key.
+    /// Every request repeats the key. If the key is huge, splitting its value into many requests would bloat the dump.
     #[test]
     fn what_is_written_is_hardly_longer_than_the_keys_and_values() {
         let mut keyspace = Keyspace::new(7);

@@ -15,7 +15,8 @@ use leasekv::disk::{self, real::RealFiles};
 use leasekv::stored::jobs::jobs;
 use leasekv::stored::opening;
 
-/// Makes the data directory's member the only member of a new cluster. Returns a report for the operator.
+/// Rewrites a member's data directory, so that the member starts as a new one-member cluster. Returns a report for the
+/// operator.
 ///
 /// # Errors
 ///
@@ -76,7 +77,7 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
     Ok(report)
 }
 
-/// Checks that the server will be able to use the files that this process writes.
+/// Checks that the current user owns the data files. Otherwise the server might be unable to use the new files.
 fn check_user(settings: &Settings) -> Result<(), String> {
     let path = settings.data.display();
     let header = rustix::fs::stat(settings.data.join("header"));
@@ -91,7 +92,7 @@ fn check_user(settings: &Settings) -> Result<(), String> {
     }
 }
 
-/// The write that appends a configuration in which all other members are removed.
+/// Builds the log write for the recovery: a configuration entry that removes all other members.
 fn last_write(log: &Restored<Batch>, identity: &Identity, settings: &Settings) -> Write<Batch> {
     let logged = log
         .entries
@@ -133,7 +134,7 @@ fn last_write(log: &Restored<Batch>, identity: &Identity, settings: &Settings) -
     }
 }
 
-/// The time since the last entry that was applied to the keyspace.
+/// The age of the last applied log entry, by the wall clock.
 fn age_in_seconds(keyspace: &Keyspace) -> u64 {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)

@@ -48,7 +48,7 @@ const MAX_TURNS: u64 = 5_000_000;
 /// The interval, in real time, at which signals are checked and the progress bar is updated.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// A run to be made.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Order<'o> {
     /// The replica's program.
@@ -88,8 +88,8 @@ pub fn run(
     stage.terminal.end_progress();
     result?;
     let (mut report, recording) = driver.finish();
-    // Ctrl-C also kills replicas that are just starting. Mark the report as incomplete, so that this does not count as
-    // a crash.
+    // Ctrl-C also kills replicas that are just starting. Their deaths must not count as crashes, so mark the report as
+    // incomplete.
     report.complete &= !stage.signals.stop_requested();
     Ok((report, recording))
 }
@@ -117,7 +117,7 @@ struct Replica {
     states: Option<StateSender>,
 }
 
-/// A future event: a replica receives something, or the simulation learns something about a replica.
+/// A scheduled event: a datagram reaches a replica, or the simulation learns that a replica has died.
 enum Event {
     Datagram(Rc<[u8]>, Number),
     /// The process has ended by itself, with this exit status.
@@ -138,7 +138,7 @@ struct Driver<'o> {
     hops: StreamRng,
     rates: StreamRng,
     pace: Pace,
-    /// Random delays added to the simulator's sleeps, which make requests slightly late. `None` if the config requires
+    /// The source of random timer jitter, which makes client requests slightly late. `None` if the config requires
     /// exact times.
     waits: Option<Waits>,
     now: Duration,
@@ -258,7 +258,7 @@ impl<'o> Driver<'o> {
         turns.min().unwrap_or((Duration::MAX, 0))
     }
 
-    /// Makes all requests and executes all events that are due.
+    /// Fires everything that is due: client requests and scheduled events.
     fn fire(&mut self, stage: &mut Stage<'_>) -> Result<(), String> {
         while self.simulation.fire(self.now) {
             self.carry_out(stage)?;
@@ -318,7 +318,7 @@ impl<'o> Driver<'o> {
         self.note_turn(index, turn)
     }
 
-    /// Waits for the first report of a replica's new process.
+    /// Lets a newly started replica run until it first waits, and handles what it has sent and printed.
     fn listen(&mut self, index: usize) -> Result<(), String> {
         let replica = &mut self.replicas[index];
         let Some(process) = &mut replica.process else {
@@ -469,8 +469,8 @@ impl<'o> Driver<'o> {
         Ok(())
     }
 
-    /// Sends a datagram to a replica. `after` is the delay that the simulated network adds. A datagram with such a
-    /// delay may overtake others or be overtaken.
+    /// Sends a datagram to a replica, with an extra network delay of `after`. Datagrams without an extra delay arrive
+    /// in order. Delayed ones may be reordered.
     fn post(&mut self, to: usize, bytes: Rc<[u8]>, number: Number, after: Duration) {
         let hop = self.draw_hop();
         let last_in = &mut self.replicas[to].last_in;

@@ -30,21 +30,21 @@ pub(super) struct Life {
     mark: Mark,
     phase: Phase,
     said: Said,
-    /// The background thread that ends descendants outside the process group. It is started when the simulator ends the
-    /// replica, or when the replica has died.
+    /// The background thread that kills descendants that have left the process group. It starts when the replica is
+    /// stopped or dies.
     hunt: Option<JoinHandle<()>>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Phase {
     Running,
-    /// The simulator has asked the process to exit at this time, and the process is still there.
+    /// The process got SIGTERM at the given time, and has not exited yet.
     Asked(Instant),
-    /// The simulator has killed the process without asking it to exit, and the process is still there.
+    /// The process got SIGKILL with no SIGTERM first, and has not exited yet.
     Killed,
     /// The process has ended by itself at this time. Its last output may still arrive.
     Ended(Instant),
-    /// The process is gone, and everything about its end was reported.
+    /// The process is gone, and all its exit events have been reported.
     Over,
 }
 
@@ -93,8 +93,10 @@ impl Life {
         self.child.id()
     }
 
-    /// Asks the process group to exit. If necessary, [`look_after`](Self::look_after) kills it later. Returns `false`,
-    /// without sending a signal, if the process is not running any more. Descendants outside the group get no signal.
+    /// Sends SIGTERM to the process group. If the process does not exit in time, [`look_after`](Self::look_after) kills
+    /// it. Descendants outside the group get no signal.
+    ///
+    /// If the process is no longer running, this sends nothing and returns `false`.
     pub(super) fn terminate(&mut self, now: Instant) -> bool {
         let may_be = self.may_be_ended();
         if may_be {
@@ -163,7 +165,7 @@ impl Life {
                 self.hunt_strays();
             }
             (phase, Some(status)) => {
-                // The SIGKILL may have come from this thread or from the background thread that ends descendants.
+                // Use the exit status to detect a SIGKILL, because the background thread in `hunt` can send one too.
                 let was_killed = status.signal() == Some(Signal::KILL.as_raw());
                 if was_killed && matches!(phase, Phase::Asked(_)) {
                     endings.push(Ending::HadToBeKilled);
@@ -197,7 +199,7 @@ impl Life {
 
     /// If the child has died, kills the rest of its process group and reaps the child.
     fn reap_if_dead(&mut self, watchdog: &Watchdog) -> Option<ExitStatus> {
-        // Kill the group before reaping the child: until then, no other process can get the group's number.
+        // Kill the group first, then reap the child. Once the child is reaped, the kernel may reuse the group's ID.
         if !self.is_dead() {
             return None;
         }

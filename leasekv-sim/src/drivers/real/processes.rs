@@ -1,9 +1,11 @@
-//! The driver for real processes in real time, which communicate through UDP sockets.
+//! The driver that runs replicas as real processes, in real time, over UDP.
 //!
-//! It reports datagrams, deaths and the time to the simulation, and carries out its actions. As in the simulator of the
-//! university course, requests are made only once in each round of the main loop. So they can be late and come in
-//! bursts (see `world/turn.rs`). The driver must never decide anything that the simulation decides. It must route
-//! messages fast, because its own delays are a part of every measured latency.
+//! The driver tells the simulation about datagrams, process exits and the time. The simulation makes all decisions, and
+//! the driver must only carry them out. Routing must be fast, because the driver's delays add to every measured
+//! latency.
+//!
+//! As in the university course's simulator, due client requests are sent only once per round of the main loop. So they
+//! can be late and come in bursts (see `world/turn.rs`).
 
 use std::fmt;
 use std::io;
@@ -35,27 +37,29 @@ use crate::verdict::report::Report;
 use crate::world::border::{Action, Input};
 use crate::world::simulation::Simulation;
 
-/// The time for which the driver busy-polls after sending. Most answers arrive faster than a sleeping thread wakes up,
-/// so sleeping would add to every latency. At a few dozen requests per second, polling takes about 1 % of a core.
+/// How long the driver busy-polls after sending a datagram. Waking from sleep takes longer than most answers do, so
+/// sleeping would inflate the latencies. At a few dozen requests per second, polling takes about 1 % of a core.
 const STAY_AWAKE: Duration = Duration::from_micros(300);
-/// The longest sleep of the driver. Other threads cannot wake it, so it must regularly check what they have found out,
-/// for example that the output is not read any more.
+/// The longest sleep of the driver. Other threads cannot wake the driver, so it must poll for their news, such as a
+/// closed output pipe.
 const LONGEST_SLEEP: Duration = Duration::from_millis(500);
-/// The amount by which a sleep may overrun on an idle machine. For a delayed datagram, the driver wakes up this much
-/// earlier and busy-polls until the datagram is due.
+/// How late a sleeping thread may wake up on an idle machine. To deliver a delayed datagram on time, the driver wakes
+/// up this much earlier and then busy-polls.
 const WAIT_MAY_BE_LATE: Duration = Duration::from_micros(200);
 /// The pause between two requests of a burst. It imitates the course's simulator, which takes 0.1 to 0.4 ms to create a
-/// request. Without it, twice as many puts would share an append, and a run could fall below the course's minimum
-/// number of messages.
+/// request.
+///
+/// Without the pause, a leader would batch twice as many puts per append. A run could then have fewer messages than the
+/// course requires.
 const MAKING_A_REQUEST: Duration = Duration::from_micros(200);
-/// The longest time for which a run keeps other runs from starting.
+/// Parallel runs take turns to start their replicas. This is the time limit for one turn.
 const LONGEST_START: Duration = Duration::from_secs(2);
-/// A round of the main loop is reported as late if it is delayed by, or takes, at least this long.
+/// A round of the main loop is reported as late if its delay or its duration reaches this threshold.
 const LATE: Duration = Duration::from_millis(5);
 /// The time between two updates of the progress bar.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
-/// Resources of the process that all runs in real time share.
+/// Process-wide resources, shared by all real-time runs.
 #[derive(Debug)]
 pub struct Stage<'s> {
     /// The watchdog, which kills the replicas if the simulator is killed.
@@ -66,7 +70,7 @@ pub struct Stage<'s> {
     pub terminal: &'s mut Terminal,
 }
 
-/// A run to be made, and what to show of it.
+/// The parameters of one run, including its output options.
 #[derive(Clone, Debug)]
 pub struct Order<'o> {
     /// The replica's program.
@@ -75,8 +79,8 @@ pub struct Order<'o> {
     pub config: Arc<Config>,
     /// The seed.
     pub seed: u64,
-    /// The place for the replicas' directories if they are kept after the run. Otherwise the replicas have temporary
-    /// directories if the config requires disks, and none if it does not.
+    /// Where to create the replicas' data directories so that they outlast the run. With `None`, replicas get temporary
+    /// directories, and only if the config requires disks.
     pub directories: Option<&'o Path>,
     /// Whether to record all messages and changes of state.
     pub keep_recording: bool,
@@ -84,10 +88,10 @@ pub struct Order<'o> {
     pub show_notes: bool,
     /// Whether to show the replicas' output.
     pub show_output: bool,
-    /// The number of other runs at the same time.
+    /// The number of other runs that execute in parallel with this one.
     pub others: usize,
-    /// The lock that a run holds while its replicas start. Without it, the replicas of many runs would start at the same
-    /// time. Some of them would then be too late for the first messages of faster ones, and count as dead.
+    /// A lock that makes parallel runs take turns to start their replicas. If all started at once, slow replicas would
+    /// miss their peers' first messages and count as dead.
     pub starts: &'o Mutex<()>,
 }
 
@@ -185,7 +189,7 @@ pub fn run(
         driver.note(text);
     }
     let result = driver.play(stage.signals);
-    // Stop monitoring delays first, because the monitor reads from the processes and sockets.
+    // Stop the delay monitor before the replicas, because it inspects their processes and sockets.
     driver.watch.end(&ports, &mut driver.lateness);
     let endings = driver.children.stop_all();
     driver.endings.extend(endings);
@@ -230,7 +234,7 @@ struct Driver<'s> {
     simulation: Simulation<Rc<[u8]>>,
     roster: Roster,
     started: Instant,
-    /// The lock that keeps other runs from starting. `None` once all replicas have sent their hello, or after
+    /// The startup lock, which makes parallel runs wait. It is released once all replicas have sent `hello`, or after
     /// [`LONGEST_START`].
     start: Option<MutexGuard<'s, ()>>,
     sockets: Sockets,
@@ -286,8 +290,8 @@ impl Driver<'_> {
                 self.start = None;
             }
             let heard = self.sockets.any_readable();
-            // Report a replica's death only after all datagrams that it sent before, above all its first message,
-            // `hello`.
+            // Report a replica's death only once its socket is drained. The simulation must first see what the replica
+            // sent, especially its `hello`.
             self.tell_endings(|sockets_readable| !sockets_readable);
             if heard {
                 self.route_one_of_each();
@@ -306,7 +310,7 @@ impl Driver<'_> {
         }
     }
 
-    /// Makes all requests and executes all events that are due.
+    /// Fires everything that is due: client requests and scheduled events.
     fn fire(&mut self) {
         while self.simulation.fire(self.started.elapsed()) {
             self.carry_out();
@@ -368,8 +372,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Reports ended processes to the simulation. A report is postponed if `may_tell` returns `false`; its argument
-    /// says whether the replica still has unread datagrams.
+    /// Reports process exits to the simulation. An exit is held back if `may_tell(has_unread_datagrams)` is false for
+    /// its replica.
     fn tell_endings(&mut self, may_tell: impl Fn(bool) -> bool) {
         let endings = std::mem::take(&mut self.endings);
         for (replica, ending) in endings {
@@ -387,7 +391,7 @@ impl Driver<'_> {
         }
     }
 
-    /// Restarts the replicas that are to be restarted and whose earlier processes are gone.
+    /// Carries out pending restarts. Each restart waits until the replica's old process is gone.
     fn start_again(&mut self) {
         for replica in 0..self.starting.len() {
             if !(self.starting[replica].is_due && self.children.is_over(replica)) {
@@ -467,7 +471,7 @@ impl Driver<'_> {
         self.sockets.send(to, bytes);
     }
 
-    /// Notes in the run's journal of messages, if there is one, that a message was sent to its receiver.
+    /// Marks a message as delivered, if the run is being recorded.
     fn note_arrival(&mut self, number: Number) {
         let now = self.started.elapsed();
         if let Some(journal) = self.simulation.journal() {

@@ -11,7 +11,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::sockopt;
 
-/// The size of the receive buffer. It is one byte more than the longest possible datagram.
+/// The size of the buffer passed to `recv_from`: one byte more than the longest possible datagram.
 const DATAGRAM_BYTES: usize = 1 << 16;
 /// The size in bytes of a socket's buffer in the kernel. It holds about ten thousand datagrams.
 const BUFFER_BYTES: usize = 8 << 20;
@@ -26,7 +26,7 @@ pub(super) struct Sockets {
 /// The connection to one replica.
 #[derive(Debug)]
 struct Line {
-    /// The socket. `None` while the replica is down, and after it was killed without a later restart.
+    /// The socket in use. `None` while the replica is down, whether temporarily or for good.
     socket: Option<UdpSocket>,
     /// The socket of a replica that is down. It keeps the port until the replica is restarted.
     kept: Option<UdpSocket>,
@@ -106,8 +106,8 @@ impl Sockets {
         self.lines.iter().any(|line| line.readable)
     }
 
-    /// Reads one datagram of a replica with its source address, if there was one at the end of the last wait. Between
-    /// two waits, only one datagram of each replica is read.
+    /// Reads one datagram from a replica, and returns it with its source address. Returns `None` unless the last `wait`
+    /// found the socket readable. Each `wait` allows only one read per replica.
     pub(super) fn take(&mut self, replica: usize) -> Option<(&[u8], SocketAddr)> {
         let line = &mut self.lines[replica];
         if !std::mem::take(&mut line.readable) {
@@ -175,8 +175,8 @@ impl Sockets {
         loop {
             match socket.recv_from(&mut self.buffer) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                // Continue after any other error: it belongs to a datagram that was sent earlier, and there may be
-                // further datagrams to discard.
+                // Keep draining, even after an error. The error only reports that an earlier send failed, and more
+                // datagrams may be queued.
                 _ => {}
             }
         }
@@ -184,8 +184,8 @@ impl Sockets {
     }
 }
 
-/// Enlarges a socket's buffer for the datagrams that a busy leader sends while the driver is not running. If the buffer
-/// is full, datagrams are lost, and a lost answer is never sent again.
+/// Enlarges a socket's receive buffer. A busy leader keeps sending while the driver's thread is descheduled. A full
+/// buffer would drop datagrams, and a lost answer is never sent again.
 fn enlarge_buffer(socket: &UdpSocket) {
     // Only a privileged process may exceed the system's limit. Other processes get the largest size that is allowed.
     // Even the default size is sufficient for some thousand datagrams per second.

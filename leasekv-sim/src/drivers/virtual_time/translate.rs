@@ -1,4 +1,5 @@
-//! Converts between the messages of embedded replicas (*cores*) and those of the simulation.
+//! Replicas that run inside the simulator (*cores*) have their own message types. This module converts them to and from
+//! the simulation's types.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -51,7 +52,8 @@ pub(super) fn envelope(roster: &Roster, src: Id, output: Output) -> Envelope<'st
     }
 }
 
-/// Creates the journal's record of an embedded replica's output that has not reached the simulation.
+/// Creates the journal record for a message that a replica produced but that was never routed. This happens when an
+/// invariant violation aborts the run.
 pub(super) fn unheard(now: Duration, from: Id, output: &Output) -> Message<Data<Posted>> {
     let message = match output {
         Output::Send { to, letter } => {

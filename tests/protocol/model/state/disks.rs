@@ -1,4 +1,4 @@
-//! The steps of disks: pending writes become durable, or are partly lost.
+//! The model's disk actions: a sync makes pending writes durable, and a crash may lose some of them.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::machine::Machine;
 use crate::model::event::Event;
 
 impl State {
-    /// Makes the disks of these replicas slow.
+    /// Gives these replicas slow disks: their writes stay pending until a `Sync` action. Other disks sync at once.
     pub(crate) fn with_slow_disks(mut self, ids: &[u16]) -> State {
         self.slow_disks = ids.iter().copied().map(Id).collect();
         self
@@ -42,11 +42,11 @@ impl State {
         }
     }
 
-    /// Crashes a replica, and restarts it with the content of its disk.
+    /// Crashes a replica, and restarts it from its disk. Only the first `parts` pieces of its pending writes survive.
     ///
     /// # Panics
     ///
-    /// If the disk is still empty, which no scene allows.
+    /// If the disk is still empty. No initial state of the model allows that.
     pub(super) fn crash(&mut self, id: Id, parts: usize) {
         self.counts.crashes += 1;
         if let Err(place) = self.crashed.binary_search(&id) {

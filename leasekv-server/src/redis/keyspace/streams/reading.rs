@@ -1,4 +1,5 @@
-//! XREAD and XREADGROUP. Without an entry, they reply with null here; `waiting.rs` explains blocking.
+//! XREAD and XREADGROUP. This module never blocks: if there is nothing to read, the reply is null. For blocking, see
+//! `waiting.rs`.
 
 use crate::redis::errors::Error;
 use crate::redis::keyspace::items::Items;
@@ -72,7 +73,7 @@ impl<'a> Reading<'a> {
         })
     }
 
-    /// For each key, the ID after which entries are wanted.
+    /// For each stream, the entry ID after which reading starts. This resolves the special IDs `$` and `>`.
     pub(crate) fn starts(&self, items: &Items) -> Result<Vec<EntryId>, Error> {
         let start = |(key, arg): (&&[u8], &&[u8])| {
             let last_id = items.view::<Stream>(key)?.past.last_id;
@@ -95,9 +96,10 @@ impl<'a> Reading<'a> {
         self.keys.iter().zip(self.ids).map(start).collect()
     }
 
-    /// Returns how many clients blocked on this same request could be served from the available entries. XREADGROUP
-    /// fails if its stream or group is gone. If a key has the wrong type, XREAD fails only if another of its keys is a
-    /// stream, and otherwise keeps waiting.
+    /// Several clients may be blocked on identical requests. Returns how many of them the available entries can serve.
+    ///
+    /// XREADGROUP fails if its stream or group is gone. XREAD fails if one key has the wrong type and another key is a
+    /// stream. If no key is a stream, XREAD keeps waiting.
     pub(crate) fn supply(&self, items: &Items) -> Result<usize, Error> {
         let Ok(starts) = self.starts(items) else {
             let is_stream = |key: &&[u8]| matches!(items.find::<Stream>(key), Ok(Some(_)));
@@ -189,7 +191,8 @@ pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
     })
 }
 
-/// Delivers entries that the group has not read yet. `delivery` is the template for the new pending entries.
+/// Delivers entries that the group has not read yet. Unless NOACK was given, each entry becomes pending, with the
+/// consumer and the time taken from `delivery`.
 fn deliver_new(
     stream: &mut Stream,
     mut group: Group,
@@ -216,7 +219,7 @@ fn deliver_new(
     Ok(())
 }
 
-/// Delivers the consumer's pending entries after the ID in `delivery`.
+/// Redelivers up to `count` of the consumer's pending entries, starting after `delivery.id`.
 fn deliver_again(
     stream: &mut Stream,
     delivery: &Pending,

@@ -1,4 +1,4 @@
-//! Tests with embedded replicas of the faults that the simulator of the university course does not have.
+//! Tests of the faults that this simulator adds to those of the university course. The replicas run in-process.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -83,8 +83,7 @@ fn between(trace: &str, from: f64, to: f64) -> Vec<&str> {
         .collect()
 }
 
-/// Finds the first line of a transcript that contains the simulator's message `beginning`, and returns the ID at its
-/// end.
+/// Finds the first line of `trace` that contains the text `beginning`. Returns that line's last word, which is an ID.
 fn noted<'t>(trace: &'t str, beginning: &str) -> &'t str {
     let line = trace.lines().find(|line| line.contains(beginning));
     line.and_then(|line| line.split_whitespace().last())
@@ -282,8 +281,8 @@ fn a_one_way_cut_lets_the_other_way_through() {
     assert!(back > 10, "{back}");
 }
 
-/// A replica whose disk was emptied has lost data that it had acknowledged. The checks must not report this as a broken
-/// promise, neither after its restart nor after another crash.
+/// Wiping a replica's disk destroys data that the replica has acknowledged. This must not count as an invariant
+/// violation, either when the replica restarts or when it crashes again later.
 #[test]
 fn a_replica_that_has_lost_its_disk_may_crash_and_come_back() {
     let events = json!([
