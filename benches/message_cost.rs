@@ -1,9 +1,9 @@
-//! Measures what a message costs a replica besides system calls: the allocations and the time for decoding it,
-//! handling it and encoding the results. Also counts the messages and bytes for each request.
+//! Measures the time and the allocations that a replica needs to decode a message, handle it and encode the results.
+//! System calls are not included. Also counts the messages and bytes for each request.
 //!
 //! Run it with `cargo bench --bench message_cost [-- REQUESTS]`. Five replicas in one process exchange the same
-//! datagrams as separate processes would. To measure instructions, run it under callgrind with two different numbers
-//! of requests, and divide the difference of the results by the difference of the numbers.
+//! datagrams as separate processes would. To count the instructions per request, run it twice under callgrind, say with
+//! 1,000 and 3,000 requests. Then divide the extra instructions by the 2,000 extra requests.
 
 use std::collections::VecDeque;
 use std::hint::black_box;
@@ -20,8 +20,8 @@ const CLIENT: Id = Id(0x20);
 /// Every Nth request is a get, and the others are puts. The tests of the university course have similar shares of gets.
 const GET_EVERY: u64 = 4;
 
-/// The number of warm-up requests. The measured requests continue their numbering: a request's number is its message ID
-/// (`MID`), and replicas do not answer a put that reuses an ID.
+/// The number of warm-up requests. The measured requests are numbered from here on, not from 0: the number serves as
+/// the message ID (`MID`), and replicas do not answer a put that reuses an ID.
 const WARM_UP: u64 = 1_000;
 
 /// A phase of handling a message.

@@ -16,7 +16,7 @@ fn replica() -> Command {
 }
 
 impl Net {
-    /// Asserts that all replicas run. `after` is the last thing that was sent to one of them.
+    /// Asserts that no replica has exited. `after` is the last input sent, and appears in the failure message.
     fn assert_all_live(&mut self, after: &Value) {
         for (place, replica) in self.replicas.iter_mut().enumerate() {
             let status = replica.try_wait().expect("a child");
@@ -27,7 +27,7 @@ impl Net {
         }
     }
 
-    /// Forwards messages until replicas have sent each other one of each of these types.
+    /// Forwards messages between the replicas until every type in `types` has been seen.
     fn route_until_sent(&mut self, types: &[&str]) {
         let deadline = Instant::now() + PATIENCE;
         while !types.iter().all(|it| self.longest.contains_key(*it)) {
@@ -118,7 +118,7 @@ fn help_and_version_are_printed() {
 
 #[test]
 fn replicas_end_by_themselves_when_the_simulator_is_gone() {
-    // Replicas must end both before and after the election of a leader.
+    // Test both cases: the simulator disappears before a leader is elected, and afterwards.
     Net::start(3, "", None).assert_ends_alone();
     let mut net = Net::start(3, "", None);
     net.put("k", "v");
@@ -193,15 +193,15 @@ fn hostile_datagrams() -> Vec<Vec<u8>> {
 /// messages. They may corrupt the data, but must not crash the receiver.
 #[test]
 fn absurd_messages_between_replicas_stop_none_of_them() {
-    // With these options, snapshots replace the log early and are sent in several parts, and followers campaign soon
-    // after the last message from a leader.
+    // These options provoke all message types quickly: logs are compacted early, snapshots take several messages, and
+    // the election timeout is short.
     let options = "log_floor=0,log_percent=0,max_append_bytes=60,\
                    heartbeat_interval=200ms,leader_stickiness=400ms,election_timeout=1s";
     let mut net = Net::start(3, options, None);
     let originals = messages_of_all_types(&mut net);
     let mut altered: Vec<(String, Value)> = originals.iter().flat_map(with_absurd_values).collect();
-    // Messages with another term come last, because they may depose the leader, whose messages are ignored from then
-    // on.
+    // Send the messages with a corrupted term last. They can depose the leader, and the replicas would then ignore the
+    // remaining messages from that leader.
     altered.sort_by_key(|(place, _)| place == "/term");
     let sent = altered.len();
     let mut read = 0;
@@ -235,12 +235,12 @@ fn messages_of_all_types(net: &mut Net) -> Vec<Value> {
     for number in 0..5 {
         net.put(&format!("k{number}"), "v");
     }
-    // The follower that is cut off campaigns, because it receives nothing from the leader. It also lacks entries that
-    // only a snapshot still contains.
+    // The isolated follower times out and campaigns. Once reconnected, it needs a snapshot, because the entries that it
+    // missed have been compacted.
     net.route_until_sent(&["vote", "vote_response", "pre_vote", "pre_vote_response"]);
     net.cut_off = None;
     net.route_until_sent(&["append_response", "snapshot", "snapshot_response"]);
-    // All replicas have the same log now, so the next append contains an entry that they can all store.
+    // All replicas have caught up. One more put yields a sample append that every follower can accept.
     net.put("k", "v");
     net.longest.values().cloned().collect()
 }

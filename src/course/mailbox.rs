@@ -15,21 +15,21 @@ use super::MAX_DATAGRAM_BYTES;
 /// dropped.
 const MAX_UNSENT_BYTES: usize = 16 << 20;
 
-/// The time for which the simulator's port must have been closed before the replica ends.
+/// The replica exits once the simulator's port has been closed for this long.
 const GONE_AFTER: Duration = Duration::from_secs(1);
 
-/// Two "connection refused" errors within this time belong to the same outage of the simulator; after a longer gap,
-/// [`GONE_AFTER`] starts again. Such errors occur only on sending, so this is well above a replica's longest silence,
-/// about six seconds.
+/// The longest gap between two "connection refused" errors that still counts as one outage. After a longer gap, the
+/// [`GONE_AFTER`] timer restarts.
+///
+/// Only sending causes these errors, and a replica can be silent for about six seconds. This must be well above that.
 const GONE_WITHIN: Duration = Duration::from_secs(60);
 
 /// A socket connected to the simulator's port. It exchanges datagrams only with the simulator.
 pub(super) struct Mailbox {
     socket: UdpSocket,
     received: Vec<u8>,
-    /// Whether there may be datagrams to receive. The poll reports only new datagrams, so this stays `true` until a
-    /// call of `recv` has found none. While it is `false`, that call is skipped, for example when a timer wakes the
-    /// loop.
+    /// Whether the socket may have datagrams. Polling is edge-triggered, so this stays `true` until `recv` finds none.
+    /// The flag saves a `recv` call when something else wakes the loop, such as a timer.
     readable: bool,
     /// Answers that are waiting for room in the socket's buffer, in order.
     unsent: VecDeque<Vec<u8>>,
@@ -147,8 +147,7 @@ impl Mailbox {
     /// Tries to send a datagram. Returns `false` if the buffer is full, and `true` in all other cases, even if
     /// sending failed.
     fn try_send(&mut self, datagram: &[u8]) -> bool {
-        // The first call may fail only because an earlier datagram was refused. It has then not sent this datagram, so
-        // try again.
+        // Try twice: `send` can report "connection refused" for an earlier datagram, and then does not send this one.
         for _ in 0..2 {
             match self.socket.send(datagram) {
                 Ok(_) => return true,

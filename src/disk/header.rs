@@ -1,8 +1,8 @@
 //! The header file of a replica's directory. It contains the version of the directory's format, and the IDs of the
 //! replica and its cluster.
 //!
-//! The version is in a line of text, which every later program and every person can read. The IDs are in a frame after
-//! this line (see `frame.rs`).
+//! The file starts with the version as a line of plain text, so that people and future releases can always read it. A
+//! frame with the IDs follows (see `frame.rs`).
 
 use super::access::Access;
 use super::errors::{Damage, Failure, OpenError};
@@ -13,17 +13,17 @@ use super::names;
 use super::settings::Settings;
 use crate::id::Id;
 
-/// The format of a new directory. [`raise_format`](super::Directory::raise_format) can change it to a later one.
+/// The format version that a new directory starts with. [`raise_format`](super::Directory::raise_format) upgrades it.
 pub const FIRST_FORMAT: u32 = 2;
-/// The latest format that this program can write and read. The formats differ in the possible contents of log entries
-/// and snapshots.
+/// The newest format version that this program can read and write. The version determines what log entries and
+/// snapshots may contain.
 pub const LATEST_FORMAT: u32 = 4;
 /// The first format whose header can contain [`DirectoryOwner::seed`].
 const SEEDED_FORMAT: u32 = 4;
 
 const TITLE: &str = "leasekv directory, format ";
-/// The number of the header's only frame. It depends on the format, so that a changed digit in the title line is
-/// noticed.
+/// The sequence number of the header's only frame. It is derived from the format version, so that a corrupted version
+/// in the header's first line no longer matches the frame.
 fn frame_number(format: u32) -> u64 {
     u64::from(format - 1)
 }
@@ -92,8 +92,8 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32)
     let known = (FIRST_FORMAT..=LATEST_FORMAT).map(|format| (format, format!("{TITLE}{format}\n")));
     let found = { known }.find(|(_, title)| bytes.starts_with(title.as_bytes()));
     let (format, title) = found.ok_or_else(|| no_title(place.clone(), &bytes))?;
-    // Report the offset of the format version. The frame's number depends on the version, so the damage may be in
-    // either of them.
+    // A corrupted version in the first line also makes the frame look invalid, because the frame's number is derived
+    // from the version. So report any damage as starting at the version.
     let damage = |found: String| {
         OpenError::Damaged(Damage {
             place: place.clone(),

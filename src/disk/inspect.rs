@@ -80,7 +80,7 @@ pub struct SnapshotFound {
     pub term: u64,
     /// The length of the snapshot's contents, in bytes.
     pub bytes: u64,
-    /// The length of the caller's data that is stored with the snapshot, in bytes.
+    /// The length of the application's metadata in the snapshot, in bytes.
     pub extra_bytes: usize,
 }
 

@@ -18,7 +18,8 @@ use super::names;
 pub(super) struct Bounds {
     /// The index of the last entry that the snapshot covers.
     pub(super) through: u64,
-    /// Log frames with a lower number than this were replaced by the snapshot, so their entries are ignored.
+    /// The number of the first log frame whose entries still count. The snapshot replaces the entries in earlier
+    /// frames.
     pub(super) log_from: u64,
 }
 
@@ -29,7 +30,7 @@ pub(super) struct Segment {
     pub(super) number: u64,
     /// The number of the segment's first frame.
     pub(super) first_frame: u64,
-    /// An upper bound for the log's last index at the start of this segment.
+    /// An upper bound for the last index that the log had when this segment was started.
     pub(super) last_index: u64,
     /// The length of the segment's intact frames, in bytes.
     pub(super) bytes: u64,
@@ -42,7 +43,7 @@ pub(super) struct Log {
     pub(super) segments: Vec<Segment>,
     /// The last hard state.
     pub(super) hard_state: Option<HardState>,
-    /// The latest values stored with [`Batch::keep`](super::Batch::keep), by their numbers.
+    /// For each slot number, the latest value that [`Batch::keep`](super::Batch::keep) has stored there.
     pub(super) kept: BTreeMap<u8, Vec<u8>>,
     /// An upper bound for the index of the last valid entry.
     pub(super) last_index: u64,
@@ -54,8 +55,8 @@ pub(super) struct Log {
     pub(super) torn: Option<TornTail>,
 }
 
-/// Reads log segments, and passes their contents to `take`. `numbers` must be in ascending order. If an error occurs,
-/// everything that could be read is returned with it.
+/// Reads the log segments `numbers`, which must be ascending, and passes their contents to `take`. After an error, the
+/// returned `Log` still describes everything that could be read.
 pub(super) fn read<F: Files>(
     access: &Access<F>,
     numbers: &[u64],
@@ -80,7 +81,7 @@ struct Reader<'a, F> {
     bounds: Bounds,
     take: Take<'a>,
     log: Log,
-    /// The indices of the first and the last entry that are valid so far, including those that the snapshot covers.
+    /// The index range `(first, last)` of the valid entries read so far. It can overlap the snapshot.
     entries: Option<(u64, u64)>,
 }
 
@@ -146,7 +147,7 @@ impl<F: Files> Reader<'_, F> {
                 Err(fault) => {
                     let may_be_torn = is_last && (at > 0 || !is_first);
                     let damage = self.explain(file, fault, number, at, may_be_torn)?;
-                    // The zeros after the torn part are only room for more frames, so they are not counted as lost.
+                    // Trailing zeros are just unused space, so they do not count as lost bytes.
                     let last = file[at..].iter().rposition(|&byte| byte != 0);
                     let bytes = last.map_or(0, |last| last as u64 + 1);
                     self.log.torn = Some(TornTail { at: damage, bytes });
@@ -177,11 +178,11 @@ impl<F: Files> Reader<'_, F> {
         read
     }
 
-    /// Decides whether a fault is the unfinished end of the log after a crash.
+    /// Classifies an unreadable frame. Returns `Ok` if it is a torn write that a crash has left at the end of the log.
     ///
     /// # Errors
     ///
-    /// If the fault has any other cause.
+    /// If the frame is unreadable for any other reason.
     fn explain(
         &self,
         file: &[u8],

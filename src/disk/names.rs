@@ -42,7 +42,7 @@ pub(super) fn temporary(name: &str) -> String {
     format!("{name}{TEMPORARY}")
 }
 
-/// Determines a file's kind. A file belongs to this program only if its name is exactly as this module would write it.
+/// Classifies a file by its name. The spelling must be exact: `log-000000000007` is a segment, but `log-7` is `Other`.
 pub(super) fn kind(name: &str) -> Kind {
     if let Some(finished) = name.strip_suffix(TEMPORARY) {
         return match kind(finished) {

@@ -14,7 +14,7 @@ use super::names;
 
 /// The number of bytes that are written between two syncs, so that no sync takes long.
 const SYNC_EVERY_BYTES: u64 = 4 << 20;
-/// The number of bytes that are read in one call, unless a frame is longer.
+/// The size of each read from the file, in bytes. A longer frame gets a larger read.
 const READ_BYTES: usize = 1 << 20;
 
 /// A snapshot that is being written.
@@ -117,13 +117,14 @@ pub(super) fn temporary(index: u64) -> String {
     names::temporary(&names::snapshot(index))
 }
 
-/// The contents of a snapshot's first and last item.
+/// A snapshot's metadata, as read from the start and the end of its file.
 #[derive(Debug)]
 pub(super) struct Read {
     pub(super) about: About,
     /// The total length of the snapshot's pieces, in bytes.
     pub(super) bytes: u64,
-    /// Log frames with a lower number than this were replaced by the snapshot, so their entries are ignored.
+    /// The number of the first log frame whose entries still count. The snapshot replaces the entries in earlier
+    /// frames.
     pub(super) log_from: u64,
 }
 
@@ -206,9 +207,9 @@ struct Part<'a, F> {
     access: &'a Access<F>,
     name: &'a str,
     bytes: Vec<u8>,
-    /// The number of bytes in memory that have been processed.
+    /// The read position in `bytes`.
     at: usize,
-    /// The number of bytes of the file that have been processed.
+    /// The read position in the file.
     offset: usize,
 }
 
@@ -227,8 +228,8 @@ impl<F: Files> Part<'_, F> {
         Ok(())
     }
 
-    /// Reads the only item of the next frame, which must have this number. The outer error is an I/O failure; the inner
-    /// error describes invalid contents.
+    /// Reads the next frame, and returns the single item in it. `number` is the expected frame number. The outer error
+    /// is an I/O failure; the inner error describes invalid contents.
     fn next_item(&mut self, index: u64, number: u64) -> Result<Result<Item<'_>, String>, Failure> {
         let (owner, offset) = (Owner::Snapshot(index), self.offset);
         self.fill(frame::OVERHEAD_BYTES)?;

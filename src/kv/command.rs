@@ -10,8 +10,7 @@ use crate::id::Id;
 pub enum Command {
     /// A client's put.
     Put(Arc<Put>),
-    /// Makes the leader answer the clients of earlier puts, because the follower assigned to do so seems to have
-    /// failed. It does not change the store.
+    /// Makes the leader answer clients in place of a follower that seems to have failed. The store does not change.
     TakeOver(TakeOver),
 }
 
@@ -30,16 +29,16 @@ pub struct Put {
     pub answerer: Id,
 }
 
-/// Each put names the replica that answers its client. This command reassigns that duty from a replica that seems to
-/// have failed. See `replies/answers.rs`.
+/// Each put is assigned to one replica, which answers the client. If that replica seems to have failed, this command
+/// reassigns its puts to the leader. See `replies/answers.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TakeOver {
-    /// The replica that had to answer the puts.
+    /// The replica that was supposed to answer the puts, but seems to have failed.
     pub from: Id,
     /// The replica that answers the puts from now on: the leader of this entry's term.
     pub by: Id,
-    /// The last index through which `from` is known to have answered its clients. Its later puts, up to this entry, are
-    /// reassigned.
+    /// The log index up to which `from` is known to have answered its puts. The takeover covers the puts between that
+    /// index and this entry.
     pub after: Index,
 }
 
@@ -55,7 +54,7 @@ impl Command {
 
 impl consensus::Command for Command {
     fn size_bound(&self) -> usize {
-        /// The maximum size of the field names, two IDs and the separators, in bytes.
+        /// The maximum overhead of an encoded command, in bytes: field names, two IDs and separators.
         const FRAME: usize = 100;
         FRAME + self.put().map_or(0, |put| put.text_size_bound())
     }

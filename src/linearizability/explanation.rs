@@ -109,8 +109,8 @@ fn stale(
     None
 }
 
-/// Explains the violation if two values, each written only once, must each have been written before the other;
-/// otherwise `None`.
+/// Looks for an ordering cycle: A must have been written before B, but B also before A. Only values that were written
+/// once are considered. Returns the explanation, or `None` if there is no such pair.
 fn contradiction(
     operations: &[Operation],
     names: &Names,

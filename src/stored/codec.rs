@@ -40,10 +40,10 @@ struct Others {
 /// The prefix that marks an entry as a configuration. No encoded command begins with these bytes.
 const CONFIGURATION: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\0";
 
-/// A configuration as it is stored.
+/// The on-disk form of a cluster configuration.
 #[derive(Debug, Serialize, Deserialize)]
 struct StoredConfiguration {
-    /// For each member its ID, its address, whether it votes, and the random number from its join request.
+    /// The members, as `(ID, address, is a voter, nonce of the join request)`.
     seats: Vec<(Id, String, bool, Option<u64>)>,
     removed: Vec<Id>,
     lease: Duration,
@@ -114,8 +114,8 @@ pub fn read_payload<C: Recorded>(bytes: &[u8]) -> Result<Payload<C>, String> {
     }
 }
 
-/// Encodes the fields of a hard state that `disk::HardState` does not have: the peers' incarnations, and whether the
-/// replica is a *newcomer*, which may have lost its stored state.
+/// Encodes the hard state's fields that `disk::HardState` lacks: the peers' incarnations and `is_newcomer`. A newcomer
+/// is a replica that may have lost its stored state.
 pub fn write_others(state: &HardState) -> Vec<u8> {
     let known = state.known.iter();
     let mut bytes = Vec::new();
@@ -129,8 +129,8 @@ pub fn write_others(state: &HardState) -> Vec<u8> {
     bytes
 }
 
-/// Decodes the data that [`write_others`] has encoded: whether the replica is a *newcomer*, which may have lost its
-/// stored state, and the last known incarnations of its peers.
+/// Decodes the output of [`write_others`]. Returns `is_newcomer` and each peer's last known incarnation. A newcomer is
+/// a replica that may have lost its stored state.
 ///
 /// # Errors
 ///

@@ -23,8 +23,8 @@ impl Member {
         let changes_something =
             !gathered.writes.is_empty() || gathered.needs_entry || self.must_switch();
         if !changes_something && !gathered.is_empty() {
-            // Reads alone need a new entry only if no entry is in flight and there is no lease. The new entry then
-            // renews the lease.
+            // Only reads are queued. If an entry is in flight, they wait. If there is a lease, they are served now.
+            // Otherwise they need a new entry, which renews the lease.
             if !is_idle {
                 return;
             }
@@ -33,7 +33,8 @@ impl Member {
                 for (request, args) in reads.each_read() {
                     self.serve(*request, &args);
                 }
-                // A key that is read has expired since the last entry, so the read needs an entry with a later time.
+                // A read may have found that its key expired after the last entry. That read needs a new entry with a
+                // later timestamp.
                 if self.requests.gathered.needs_entry {
                     self.propose();
                 }
@@ -64,9 +65,10 @@ impl Member {
         may_lead_on && self.requests.proposed().len() < self.options.max_under_way
     }
 
-    /// Whether this leader must now log the switch to a later version of the log format. Before that, it must have
-    /// committed an entry of its own term, which proves that a quorum has accepted its log. A sole voter need not wait
-    /// for this, so it logs the switch before any request.
+    /// Whether this leader must now log an upgrade of the log format.
+    ///
+    /// The upgrade waits until the leader has committed an entry of its own term, which proves that a quorum has
+    /// accepted its log. A sole voter needs no such proof, so it logs the upgrade before any request.
     pub(super) fn must_switch(&self) -> bool {
         matches!(self.leadership, Leadership::Leading(_))
             && self.log_time.version() < self.allowed_version
@@ -75,8 +77,8 @@ impl Member {
 
     /// Whether this leader must create an entry to renew its lease. There are two reasons:
     ///
-    /// - The lease ends soon, and there are readers. Without a new lease, their next reads would have to wait.
-    /// - There were no readers for some seconds, and this member must find out whether it still leads.
+    /// - Clients are reading, and the lease ends soon. Without a new lease, their next reads would have to wait.
+    /// - No client has read for a few seconds. The renewal then checks that this member is still the leader.
     fn must_renew(&self) -> bool {
         let lease = self.consensus.lease();
         let left = self.consensus.lease_left();
@@ -88,7 +90,7 @@ impl Member {
     /// Whether an entry is needed only for its timestamp. There are three possible reasons:
     ///
     /// - Keys are due to expire.
-    /// - There are keys that expire, and the time of day has jumped.
+    /// - The wall clock has jumped, and some keys have a TTL.
     /// - This leader is about to hand over the leadership, and its successor needs a fresh timestamp.
     fn must_tell_time(&self) -> bool {
         let has_jumped = || self.log_time.has_day_jumped(self.consensus.now());
@@ -96,8 +98,8 @@ impl Member {
         self.must_inform_successor() || self.ends_at_ms().is_some_and(is_due)
     }
 
-    /// When the next entry is due even without requests, so that keys expire, in milliseconds on the replicated expiry
-    /// clock. `None` if no key has a TTL.
+    /// Keys expire by the timestamps in log entries, so even an idle leader must create entries. Returns the timestamp
+    /// at which the next one is due, in milliseconds. `None` if no key has a TTL.
     ///
     /// The entry is due early if a restarted peer has not received a timestamp yet. If elected, that peer would have to
     /// rely on its own wall clock, which may be wrong.
@@ -111,8 +113,8 @@ impl Member {
         }
     }
 
-    /// The time at which this leader must create the next entry even without requests, so that keys expire. `None` if
-    /// no key expires, this member does not lead, or an entry is in flight.
+    /// The time at which this leader must wake up and create an entry to expire keys. `None` if no key has a TTL, this
+    /// member is not the leader, or an entry is in flight.
     pub(super) fn next_end_of_keys(&self) -> Option<Time> {
         let is_leading = matches!(self.leadership, Leadership::Leading(_));
         let at_ms = self

@@ -21,8 +21,8 @@ const MAX_EXPONENT: i64 = 1000;
 pub(super) const INVALID: Error = Error::constant("ERR value is not a valid float");
 pub(super) const TOO_LARGE: Error = Error::constant("ERR increment would produce NaN or Infinity");
 
-/// Adds two decimal numbers, which may have exponents. Rounds them and the sum to 64 significant bits, and then the sum
-/// to 17 decimals.
+/// Adds two decimal numbers, such as `10.5` and `3e-2`. Both operands and the sum are rounded to 64 significant bits.
+/// The sum is then formatted with at most 17 decimal places.
 pub(super) fn sum(a: &[u8], b: &[u8]) -> Result<String, Error> {
     let (a, b) = (
         Fraction::parse(a).ok_or(INVALID)?,

@@ -3,8 +3,8 @@
 /// Whether a pattern matches the whole text. The running time is at most proportional to the product of both lengths.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut p, mut t) = (0, 0);
-    // The position after the last `*` in the pattern, and the position in the text where the match of that `*` ends. If
-    // the rest of the pattern does not match there, the `*` is extended by one byte, and the rest is tried again.
+    // The point to backtrack to: the values of `p` and `t` just after the latest `*`. On a mismatch, that `*` consumes
+    // one more byte of the text, and matching resumes from there.
     let mut star = None;
     loop {
         if pattern.get(p) == Some(&b'*') {
@@ -49,7 +49,8 @@ fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     }
 }
 
-/// Whether a character class includes a byte, and the length of the class in the pattern.
+/// Matches `byte` against a character class such as `[a-c]`. `class` starts after the opening bracket. Returns whether
+/// the byte matches, and how many bytes of `class` were consumed.
 fn class_has(class: &[u8], byte: u8) -> (bool, usize) {
     let is_not = class.first() == Some(&b'^');
     let mut at = usize::from(is_not);

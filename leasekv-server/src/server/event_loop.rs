@@ -41,8 +41,8 @@ const FIRST_CONNECTION: usize = 1_024;
 
 /// The highest number of connections that may wait to be accepted. The system may allow fewer.
 const MAX_UNACCEPTED: i32 = 4_096;
-/// The number of connections that are accepted beyond the limit of clients. Whether the other side is a client or
-/// another member is known only after its first bytes.
+/// The number of extra connections allowed above the client limit, so that other members can still connect. A member
+/// cannot be told from a client until it has sent its first bytes.
 const SPARE_CONNECTIONS: usize = 32;
 /// The highest number of bytes that are read from a connection in one iteration of the event loop.
 const READ_BYTES: usize = 256 << 10;
@@ -120,7 +120,8 @@ fn listen(mut listener: TcpListener, poll: &Poll, token: Token) -> io::Result<Tc
     Ok(listener)
 }
 
-/// Ends the wait of a client that has closed its connection, so that no element is popped for it.
+/// If a client has closed its connection, cancels its blocking command, such as BLPOP. Otherwise an element could be
+/// popped for a client that is gone.
 fn unblock_if_closed(connection: &Connection, node: &mut Node) {
     if (connection.is_half_closed || connection.is_ending) && connection.is_blocking() {
         node.member.unblock(member::Connection(connection.number));
@@ -170,8 +171,8 @@ impl Server {
             waker,
         );
         links.follow(&node);
-        // Listen only now, because joining and reading the directory may take seconds. A client whose connection is
-        // refused tries another member, but a connected client would wait.
+        // Start listening last, because joining the cluster and reading the data directory can take seconds. Until now,
+        // clients were refused, so they could try another member instead of waiting here.
         let listener = listen(listener, &poll, LISTENER).map_err(unusable)?;
         info!("listening on {}", settings.listen);
         Ok(Server {
@@ -518,7 +519,7 @@ impl Server {
         let old = connections.iter().find(is_old).map(|old| old.number);
         let old = old.and_then(|number| connections.take(Connections::index_of(number)));
         if let Some(mut old) = old {
-            // With this change, `close` does not report the member as lost.
+            // Forget who the peer is, so that `close` does not report the member as lost.
             old.remote = Remote::Unknown {
                 is_one_too_many: false,
             };
@@ -526,8 +527,8 @@ impl Server {
         }
     }
 
-    /// Copies the member's replies to the clients' output buffers. If this member has just lost the leadership, a
-    /// `MOVED` reply closes the connection instead: see [`dismiss`](Self::dismiss).
+    /// Copies the member's replies to the clients' output buffers. `is_replaced` means that this member has just lost
+    /// the leadership. A client is then disconnected rather than sent `MOVED`: see [`dismiss`](Self::dismiss).
     fn answer(&mut self, is_replaced: bool) {
         let Shared {
             node,
@@ -613,7 +614,8 @@ impl Server {
         self.shared.connections.put_back(connection);
     }
 
-    /// Removes a connection that was [taken out](Connections::take), and reports its end to the member.
+    /// Cleans up after a connection, and tells the local member that the client or peer is gone. The caller must
+    /// already have [taken](Connections::take) the connection out of the table.
     fn close(&mut self, connection: &Connection, reason: &str) {
         let Shared {
             node, connections, ..
@@ -641,7 +643,7 @@ impl Server {
     /// exceed the limit.
     fn resume(&mut self) {
         let now = self.shared.node.now();
-        // Rotate the list for fairness: the first client may use up all the free capacity.
+        // Start with a different client each time, because the first one to resume may leave no room for the others.
         let mut stopped = std::mem::take(&mut self.stopped);
         let first = 1.min(stopped.len());
         stopped.rotate_left(first);
@@ -658,8 +660,8 @@ impl Server {
         while self.shared.connections.held.requests > limit
             && self.cut_off_largest(|connection| connection.counted.requests)
         {}
-        // Slow readers get some time before they are disconnected. Meanwhile no replies are added, because reading is
-        // suspended.
+        // A client that is slow to read its replies gets a grace period before it is disconnected. No more replies pile
+        // up meanwhile, because the server has stopped reading requests.
         if self.shared.connections.held.replies > limit && now >= self.next_tick {
             let is_stuck = |since: Time| now.since(since) >= CROWDED_PATIENCE;
             self.cut_off_largest(|connection| match connection.stuck_since {
@@ -714,8 +716,8 @@ impl Server {
         self.accept(LISTENER);
     }
 
-    /// Whether the server can stop now: a stop was requested, and all replies are sent or [`ENDING_PATIENCE`] is over.
-    /// The first call after the request starts the handover to another leader.
+    /// Whether the server can exit now. After a stop is requested, the first call starts the leadership handover. The
+    /// server then waits for the handover and for pending replies, but no longer than [`ENDING_PATIENCE`].
     fn is_over(&mut self) -> bool {
         let node = &mut self.shared.node;
         let now = node.now();

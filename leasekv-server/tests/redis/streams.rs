@@ -1,5 +1,5 @@
-//! Compares how a real Redis and this project's parser divide a stream into requests. The streams are random, but
-//! resemble requests. The replies show the division, because the error for an unknown command repeats the request.
+//! Checks that our parser splits a byte stream into the same requests as a real Redis does. The input is random, but
+//! resembles requests. Redis quotes an unknown command in its error reply, which shows how it has split the input.
 
 use leasekv_server::redis::{Command, Limits, Parser, Protocol, Reply, look_up};
 use rand::rngs::Xoshiro256PlusPlus;

@@ -1,5 +1,5 @@
-//! Tests with keys of many sizes up to the limit. They must reach a member that lacks them, and survive a restart of
-//! all members.
+//! Tests with values of many sizes, up to the limit. Each value must reach a member that is catching up, and survive a
+//! restart of all members.
 
 use crate::client::Value;
 use crate::cluster::{Cluster, wait_until};
@@ -25,7 +25,7 @@ fn write(cluster: &Cluster, length: usize) {
     assert_eq!(appended, Value::Integer(length as i64));
 }
 
-/// Writes a list of one-byte elements that exceeds the length limit of older log formats. Returns its length.
+/// Writes a list that is longer than older log formats allow. Each element is one byte. Returns the number of elements.
 fn write_list(cluster: &Cluster) -> i64 {
     let some = 200_000;
     let words: Vec<&str> = ["RPUSH", "list"]

@@ -1,4 +1,4 @@
-//! Tests of members that restart with other addresses, or with options that differ from the stored members.
+//! Tests in which a member restarts at a new address, or with options that contradict the membership on its disk.
 
 use crate::cluster::{Cluster, wait_until};
 

@@ -71,7 +71,7 @@ pub fn main() -> ExitCode {
             // If the program cannot be run, write the reason into the file for Gradescope, so that the student sees it.
             let grades = options.gradescope.as_deref();
             if let Some(path) = grades.filter(|path| !input::is_standard(path)) {
-                // Ignore an error: the message that was just printed may already say that this file cannot be written.
+                // Ignore a failed write: it may be the very error that was printed above.
                 let _ = std::fs::write(path, gradescope::refusal(&said));
             }
             ExitCode::from(UNUSABLE)
@@ -96,7 +96,7 @@ fn run(options: &Options) -> Result<u8, String> {
             "report",
             Ok(pictures::draw(from, report, &options.term_key)?),
         );
-        // Ignore an error: the file has been written, even if this message is not read.
+        // The report has been written, so a failure to print this confirmation does not matter.
         let _ = std::io::stdout().write_all(written.told().as_bytes());
         return Ok(0);
     }

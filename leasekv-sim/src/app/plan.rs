@@ -22,8 +22,8 @@ use crate::trace::compile::Circumstances;
 use leasekv::course::arguments::OPTIONS_VARIABLE;
 use leasekv::replica::Options;
 
-/// A run to be made, with the files for its results. If embedded replicas run a config with many seeds, one task stands
-/// for all of these runs.
+/// A planned run, and the files for its results. If the replicas run inside the simulator's process, one task covers
+/// all seeds of a config.
 #[derive(Debug)]
 pub struct Task {
     /// The university course's test, if the config is run as a part of the course's suite.
@@ -88,10 +88,10 @@ impl Task {
         format!("{why}. In real time: {command} --seed {}", self.seed)
     }
 
-    /// Returns the shell command that repeats the run, without the seed.
+    /// Returns the shell command that repeats the run. The caller must append `--seed`.
     pub fn command(&self, replicas: &Replicas) -> String {
-        // A student's program in the current directory would be the default, so the command must then select the
-        // built-in replica explicitly.
+        // If the current directory has a student's program, the simulator runs that by default. To get the built-in
+        // replica, the command must then name it.
         let own = program::chosen(None).map(|_| OWN_REPLICA);
         match replicas {
             Replicas::Embedded(options) => {
@@ -111,7 +111,7 @@ impl Task {
                     true => own,
                     false => Some(shown.as_str()),
                 };
-                // The replicas' processes inherit the options in this variable, so the command must contain them.
+                // The replicas read their options from this environment variable, so the command must set it too.
                 let options = std::env::var(OPTIONS_VARIABLE).unwrap_or_default();
                 replay::command(&self.called, replica, &options, false)
             }
@@ -122,7 +122,7 @@ impl Task {
 /// All runs to be made, and the settings that they share.
 #[derive(Debug)]
 pub struct Plan {
-    /// The runs in their order. With embedded replicas and many seeds, there is one task for each config.
+    /// The planned runs, in order. With in-process replicas, one task covers all seeds of a config.
     pub tasks: Vec<Task>,
     /// Whether to show the runs as a suite, with one line for each test and a table at the end.
     pub is_suite: bool,
@@ -135,11 +135,11 @@ pub struct Plan {
     pub jobs: usize,
     /// Whether to show the replicas' output.
     pub show_output: bool,
-    /// The place for the replicas' directories, if they are kept after the run.
+    /// Where to keep the replicas' data directories after the run. `None` if they are not kept.
     pub directories: Option<PathBuf>,
     /// The directory for the traces of the worst failed runs.
     pub keep: PathBuf,
-    /// The files for the results of all runs, and earlier results for a comparison.
+    /// The output files that cover all runs, and the baseline to compare the results with.
     pub ends: Ends,
 }
 
@@ -177,11 +177,11 @@ pub struct Grades {
 /// The program of a run's replicas, and whether it runs in real or in virtual time.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Replicas {
-    /// Processes of this program, in real time.
+    /// Each replica is a process of the given executable, and runs in real time.
     Processes(PathBuf),
-    /// Embedded replicas with these options, in virtual time.
+    /// The replicas run inside the simulator's process, in virtual time, with the given options.
     Embedded(Box<Options>),
-    /// Processes of this program, which is written in Python, in virtual time.
+    /// Each replica is a process of the given Python program, and runs in virtual time.
     Python(PathBuf, Machine),
 }
 

@@ -1,6 +1,6 @@
-//! The config files of the folder `configs`, as a part of the program.
+//! The config files in `configs/`, compiled into the binary.
 
-/// A config file that the program contains.
+/// A config file that is compiled into the binary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BuiltIn {
     /// The path in `configs`, without the extension, for example `extra/chaos`.

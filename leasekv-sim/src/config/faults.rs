@@ -1,7 +1,7 @@
-//! Permanent faults of the network and the clocks that the simulator of the university course does not have. That
-//! simulator only has `drops`, the share of lost messages.
+//! Network and clock faults that last for a whole run, such as latency and clock drift. The university course's
+//! simulator has only one such fault: message loss (`drops`). This module adds the others.
 //!
-//! All keys are optional. Without them, a run is the same as in that simulator.
+//! All of these config keys are optional. Without them, a run behaves as in the course's simulator.
 
 use std::time::Duration;
 
@@ -25,11 +25,11 @@ const MAX_DELAY_MS: f64 = 10_000.0;
 /// The largest clock drift that this project's replica tolerates, in parts per million. A test in
 /// `drivers/virtual_time` checks that this equals the replica's own limit.
 pub const DRIFT_BOUND_PPM: u32 = 1_000;
-/// The largest error of a clock's rate that can be configured, in parts per million. Such a clock runs at a tenth of
-/// its speed.
+/// The largest clock drift that a config may set, in parts per million. At this limit, the slowest clock runs at a
+/// tenth of normal speed.
 const MAX_DRIFT_PPM: u64 = 900_000;
 
-/// Permanent faults besides `drops`, the share of lost messages.
+/// Network and clock faults that last for the whole run. Message loss between replicas is set separately, by `drops`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Faults {
     /// The delay of each message between replicas.
@@ -70,7 +70,7 @@ pub enum Latency {
     Exponential {
         /// The mean, before the maximum is applied.
         mean: Duration,
-        /// The maximum, which replaces all longer delays.
+        /// The cap: longer delays are shortened to this.
         max: Duration,
     },
 }

@@ -45,7 +45,7 @@ const MAX_SHARED_KEYS: u64 = 100_000;
 pub struct Config {
     /// The file's name without directory and extension.
     pub name: String,
-    /// The purpose of the run in one line, if the file contains it.
+    /// An optional one-line description of what the run tests.
     pub purpose: Option<String>,
     /// The time during which clients make requests.
     pub lifetime: Duration,
@@ -65,16 +65,16 @@ pub struct Config {
     pub mix: f64,
     /// The time between the start of the replicas and the first request.
     pub start_wait: Duration,
-    /// The time for answers after the end of `lifetime`.
+    /// The extra time after `lifetime` in which replicas can still answer.
     pub end_wait: Duration,
     /// The share of messages between replicas that the network loses.
     pub drops: f64,
-    /// Permanent faults besides `drops`.
+    /// The other faults that last for the whole run, such as latency and clock drift.
     pub faults: Faults,
-    /// The faults of the replicas' simulated disks. If this is set, embedded replicas have disks even if no event
-    /// restarts them.
+    /// The faults of the simulated disks. In-process replicas normally get disks only if an event restarts a replica.
+    /// With this setting, they always do.
     pub disk: Option<DiskFaults>,
-    /// The number of messages between replicas at which a run ends early.
+    /// The limit on messages between replicas. A run that reaches it ends early.
     pub max_packets: u64,
     /// The seed, if the file contains one.
     pub seed: Option<u64>,
@@ -86,10 +86,10 @@ pub struct Config {
     pub maximum_get_fail_fraction: f64,
     /// The largest tolerated share of puts without an answer, from 0 to 1.
     pub maximum_put_fail_fraction: f64,
-    /// A get becomes a put if its client has stored no key yet. This is the largest tolerated share of such gets.
+    /// The largest tolerated share of gets that had to be replaced by puts, because the client had no key to read yet.
     pub maximum_get_generation_fail_fraction: f64,
-    /// The largest share of appends that a replica can save by batching. It determines the smallest number of messages
-    /// that a correct run can have.
+    /// The largest share of appends that batching is assumed to save. A correct run must send a minimum number of
+    /// messages, and that minimum is reduced by this share.
     pub maximum_appends_batched_fraction: f64,
 }
 
@@ -255,8 +255,8 @@ fn benchmarks(tests: &Section<'_>) -> Result<[[f64; 3]; 4], ConfigError> {
     Ok(benchmarks)
 }
 
-/// Reads the seed. A negative seed is converted to the unsigned number with the same 64 bits. For a seed beyond 64
-/// bits, the bits of the nearest floating-point number are used.
+/// Reads the seed, which can be any integer. A negative seed is cast to `u64`. A seed that does not fit into 64 bits is
+/// read as an `f64`, and its bit pattern is used.
 fn seed(top: &Section<'_>) -> Result<Option<u64>, ConfigError> {
     let Some(value) = top.map.get("seed") else {
         return Ok(None);

@@ -20,7 +20,7 @@ pub const MAX_HOPS: usize = 6;
 pub struct Observed {
     /// The observations about each replica, by the replica's index.
     pub replicas: Vec<SeenReplica>,
-    /// The redirects, by the replica that sent them and the replica to which they lead.
+    /// The redirects, keyed by `(redirecting replica, target)`.
     pub redirects: BTreeMap<(Id, Id), Redirects>,
     /// The request that was redirected most often.
     pub most_redirected: Option<Redirected>,
@@ -32,7 +32,7 @@ pub struct Observed {
     pub types: Vec<SeenType>,
     /// The number of messages between replicas in each second of the run.
     pub per_second: Vec<u64>,
-    /// Puts that were acknowledged before a quorum can have stored them.
+    /// Puts that were acknowledged too early: a quorum could not have stored them yet.
     pub early: Counted<EarlyAnswer>,
     /// The first wrong value that a get returned.
     pub wrong_value: Option<WrongValue>,
@@ -40,16 +40,15 @@ pub struct Observed {
     pub misdirected: Option<Misdirected>,
     /// Leaders that were replaced although no fault had occurred.
     pub deposed: Counted<Deposed>,
-    /// Occasions on which two replicas claimed the leadership alternately.
+    /// Cases of two apparent leaders: A claimed to lead, then B, then A again.
     pub two_leaders: Counted<TwoLeaders>,
     /// The time of the last acknowledged put.
     pub last_put: Option<Duration>,
-    /// The kills of leaders after which no put was acknowledged until the end of the run. Each has its time and the
-    /// killed leader.
+    /// The leader kills that the cluster never recovered from, as `(time, leader)`. No put was acknowledged after them.
     pub unended_outages: Vec<(Duration, Id)>,
 }
 
-/// The numbers of messages between replicas that have the same type. A broadcast counts once for each receiver.
+/// The counts for one type of message between replicas. A broadcast counts once for each receiver.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SeenType {
     /// The messages' `type`.
@@ -67,7 +66,7 @@ impl SeenType {
     }
 }
 
-/// The number of similar events, with the first examples.
+/// Counts the events of one kind, and keeps the first ones as examples.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Counted<T> {
     /// The number of events.
@@ -117,7 +116,7 @@ pub struct SeenReplica {
     pub death: Option<Death>,
     /// The time at which a planned event killed the replica. `None` if the replica has restarted since.
     pub killed: Option<Duration>,
-    /// The first time at which the replica had to be killed because it did not exit when asked to.
+    /// When the replica first failed to exit on request, and had to be killed.
     pub stubborn: Option<Duration>,
     /// The number of requests that the replica received.
     pub requests: u64,
@@ -127,7 +126,7 @@ pub struct SeenReplica {
     pub last_answer: Option<Duration>,
     /// The time of the last message to another replica.
     pub last_message: Option<Duration>,
-    /// The time of the last message to another replica in which the replica named itself as the leader.
+    /// When the replica last claimed to be the leader in a message to a peer.
     pub last_led: Option<Duration>,
     /// Whether the replica was cut off from the majority at the end of the run.
     pub cut_off: bool,
@@ -257,7 +256,7 @@ pub struct Unanswered {
     pub fate: Fate,
 }
 
-/// A put that was acknowledged before a quorum can have stored it.
+/// A put that was acknowledged too early: a quorum could not have stored it yet.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EarlyAnswer {
     /// The time of the acknowledgement.
@@ -266,7 +265,7 @@ pub struct EarlyAnswer {
     pub by: Id,
     /// The request's number.
     pub request: u32,
-    /// The replicas that had received the put, as far as the acknowledging replica could know.
+    /// The replicas that could have received the put and confirmed it to `by`, directly or through others.
     pub had: Vec<Id>,
 }
 
@@ -277,36 +276,36 @@ pub struct WrongValue {
     pub time: Duration,
     /// The replica that sent the answer.
     pub by: Id,
-    /// The number of the get.
+    /// The get's request number.
     pub request: u32,
-    /// The origin of the value.
+    /// Where the wrong value came from.
     pub origin: Origin,
-    /// The number of the put whose value the get should have returned.
+    /// The request number of the put that wrote the expected value.
     pub current: u32,
-    /// When, and by which replica, the put of the expected value was acknowledged. `None` if it never was.
+    /// When the put `current` was acknowledged, and by which replica. `None` if it was never acknowledged.
     pub acknowledged: Option<(Duration, Id)>,
-    /// The leader that the answer named.
+    /// The `leader` field of the answer.
     pub named: Id,
     /// The replica that had most recently claimed to be the leader when the wrong answer was sent.
     pub leader: Option<Id>,
-    /// Whether there had been no incorrect message or value before.
+    /// Whether this was the run's first incorrect message or value.
     pub is_first: bool,
 }
 
-/// The origin of a value that a get returned. Puts are given by their number.
+/// Where a get's wrong value came from. The `u32` in a variant is the request number of a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// The get returned an empty text, as if the key had never been put.
     Nothing,
-    /// An acknowledged put to the key, whose value a later put has replaced.
+    /// The value is stale: its put was acknowledged, but a later put has overwritten it.
     Replaced(u32),
-    /// A put to the key that was answered with a redirect or a fail, and not with `ok` since.
+    /// The value comes from a refused put: the client got `redirect` or `fail`, and no `ok` afterwards.
     Refused(u32),
-    /// A put to the key that has not been answered yet.
+    /// The value comes from a put that has not been answered yet.
     Open(u32),
-    /// A put to another key.
+    /// The value comes from a put to another key.
     OtherKey(u32),
-    /// The client of the get has made no put with this value.
+    /// The client never wrote this value, to any key.
     Unknown,
 }
 
@@ -334,7 +333,7 @@ pub struct Deposed {
     pub silence: Duration,
 }
 
-/// Two replicas that claimed the leadership alternately.
+/// Two replicas that seemed to lead at the same time: `one` claimed to lead, then `other`, then `one` again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TwoLeaders {
     /// The time at which replica `one` claimed the leadership again.

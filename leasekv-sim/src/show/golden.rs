@@ -1,5 +1,5 @@
-//! A report for tests in which all numbers are different, and the text that is expected for it. So a test notices if a
-//! value is shown in the place of another.
+//! A sample report for tests, and its expected text. All numbers in the report differ, so a test notices if two values
+//! are mixed up.
 
 use serde_json::json;
 

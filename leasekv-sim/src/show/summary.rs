@@ -21,7 +21,7 @@ pub fn tables(sweeps: &[Sweep]) -> String {
         return text;
     }
     let at_a_time = sweeps.iter().map(|sweep| sweep.way.at_a_time).max();
-    // Runs at the same time affect each other's latencies, so the heading mentions them.
+    // Parallel runs affect each other's latencies, so the heading says how many ran at a time.
     let shared = match at_a_time {
         Some(several @ 2..) => format!(", {several} runs at a time"),
         _ => String::new(),
@@ -103,9 +103,10 @@ pub fn tables(sweeps: &[Sweep]) -> String {
     text
 }
 
-/// Writes how many tiers of credit the runs lost on average, compared with the best possible tiers. There is one row
-/// for each config, and one for the sum. The latency is left out, because in virtual time it depends only on the
-/// simulated network.
+/// Writes a table of how far the runs fell short of the best possible grade, on average. The unit is one tier, such as
+/// from bonus to full credit. There is a row for each config, and one for the sum.
+///
+/// Latency is left out, because in virtual time it depends only on the simulated network.
 fn lost_tiers(sweeps: &[Sweep], text: &mut String) {
     const COUNTED: [Metric; 3] = [Metric::TotalMsgs, Metric::Failures, Metric::Duplicates];
     let mut header = vec!["config"];
@@ -137,8 +138,8 @@ fn lost_tiers(sweeps: &[Sweep], text: &mut String) {
     writeln!(text, "\nloss of tiers ({meaning})\n{table}").expect("memory");
 }
 
-/// Writes each config's unanswered requests in two columns: unavoidable ones, whose replica was killed on receiving
-/// them, and all others. Configs without unavoidable ones have no row.
+/// Writes a table that splits each config's unanswered requests into doomed ones and others. A request is *doomed* if
+/// the replica was killed just as it received the request. Configs without doomed requests are left out.
 fn doomed(sweeps: &[Sweep], text: &mut String) {
     let mut table = new_table(&[
         "config",
@@ -237,7 +238,7 @@ fn sorted(times: impl Iterator<Item = Duration>) -> Vec<f64> {
     times
 }
 
-/// Returns the minimum, median, 99th percentile and maximum of values in ascending order.
+/// Returns the minimum, median, 99th percentile and maximum. `values` must be sorted in ascending order.
 fn spread(values: &[f64], scale: f64) -> [String; 4] {
     let Some(last) = values.len().checked_sub(1) else {
         return std::array::from_fn(|_| "-".to_owned());

@@ -8,7 +8,7 @@ use crate::config::Metric;
 use crate::record::journal::Fate;
 use crate::record::observed::{Phase, SeenType, Unanswered};
 
-/// The largest number of message types in a line, and of duplicates or unanswered attempts that are listed.
+/// The maximum length of each list in an explanation: message types, duplicates or unanswered attempts.
 const SHOWN: usize = 3;
 
 /// Explains a metric's value in a few lines. Returns no lines if the value earned the best possible credit, or if the

@@ -10,13 +10,13 @@ use crate::record::stats::Counters;
 /// The grade of a metric's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tier {
-    /// The value is strictly below the first threshold.
+    /// Extra credit: the value is strictly below the lowest of the metric's three thresholds.
     Bonus,
-    /// The value is strictly below the second threshold.
+    /// Full credit: the value is strictly below the metric's middle threshold.
     Full,
-    /// The value is strictly below the third threshold.
+    /// Partial credit: the value is strictly below the metric's highest threshold.
     Partial,
-    /// The value is not below any threshold, or was not judged.
+    /// No credit: the value is not below any threshold, or was not judged.
     None,
 }
 
@@ -69,15 +69,15 @@ pub struct Verdict {
     pub values: [Option<f64>; 4],
     /// The tiers of credit that the metrics earn. All are [`Tier::None`] if the run has not passed.
     pub tiers: [Tier; 4],
-    /// The best tiers (bonus, full or partial credit) that any replica could have reached in this run.
+    /// For each metric, the grade that an ideal implementation would have earned in this run.
     pub reachable: [Tier; 4],
 }
 
-/// Returns the number of tiers of credit by which a metric has missed its best possible tier.
+/// Returns how many grades `tier` is below `reachable`, the best possible grade. From `Bonus` to `Partial` is 2.
 ///
 /// # Panics
 ///
-/// If the tier is better than the best possible one, because then the best possible one was calculated wrongly.
+/// If `tier` is better than `reachable`, which means that `reachable` was miscalculated.
 pub fn lost_tiers(tier: Tier, reachable: Tier) -> u8 {
     assert!(
         tier >= reachable,
@@ -122,8 +122,9 @@ pub fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdi
     }
 }
 
-/// Returns the best grades that an ideal replica could earn in this run: one with no duplicates, only unavoidable
-/// failures, and the minimum number of messages. If the random workload alone fails the run, no credit is achievable.
+/// Returns the grades that an ideal implementation would earn in this run. It sends no duplicates and as few messages
+/// as allowed, and fails only where that is unavoidable. If even it could not pass with this random workload, no metric
+/// earns credit.
 fn reachable(config: &Config, counters: &Counters, evidence: &Evidence) -> [Tier; 4] {
     let least = least_msgs(config).ceil();
     let best = Counters {
@@ -201,8 +202,9 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         config.maximum_put_fail_fraction,
         "puts drawn",
     );
-    // A get becomes a put if its client has no key yet, and the course limits how often that happens. Blame the
-    // replicas only if they left an answerable put unanswered; otherwise the random workload is the reason.
+    // A client with no key to read yet sends a put instead of a get. The course limits how often that may happen. But
+    // it can be mere bad luck in the random workload. So the limit applies only if the replicas missed a put that they
+    // could have answered.
     let unanswered = evidence.unanswered_get + evidence.unanswered_put;
     let all_answered = evidence.unanswered_put == 0 || unanswered <= evidence.doomed;
     let without_key = match evidence.stored && !all_answered {
@@ -324,14 +326,17 @@ mod tests {
         assert!(error_of(|counters, _| counters.incorrect = 1).contains("1 incorrect"));
         assert!(error_of(|_, evidence| evidence.deaths = vec!["died".into()]).contains("died"));
         assert!(error_of(|_, evidence| evidence.stored = false).contains("no state"));
-        // The run may have 1 unanswered get (0.2 × 5), 2 unanswered puts (0.4 × 5), and no get that became a put (0.1 ×
-        // 5). It needs 12.5 messages (10 requests × 5 replicas × 0.5 × 0.5).
+        // With 5 gets and 5 puts, the limits are:
+        // - at most 1 unanswered get (0.2 × 5)
+        // - at most 2 unanswered puts (0.4 × 5)
+        // - no get replaced by a put (0.1 × 5, rounded down)
+        // - at least 12.5 messages (5 puts × 5 replicas × 0.5 for batching)
         assert_eq!(error_of(|_, evidence| evidence.unanswered_get = 1), "");
         assert!(error_of(|_, evidence| evidence.unanswered_get = 2).contains("at most 20% of"));
         assert_eq!(error_of(|_, evidence| evidence.unanswered_put = 2), "");
         assert!(error_of(|_, evidence| evidence.unanswered_put = 3).contains("3 puts unanswered"));
-        // A get becomes a put if its client has no key yet. This is no error if every put was answered: then only the
-        // randomly drawn requests are to blame.
+        // A client with no key to read yet sends a put instead of a get. If the replicas answered every put, that is
+        // bad luck in the random workload, and not an error.
         assert_eq!(
             error_of(|counters, _| counters.failed_to_generate_get = 1),
             ""
@@ -368,7 +373,7 @@ mod tests {
                 .reachable
                 .map(Tier::number)
         };
-        // A correct run has at least 13 messages, so it cannot be below the bonus threshold of 13.
+        // The bonus is out of reach: it takes fewer than 13 messages, but a correct run needs at least 13.
         assert_eq!(reachable(&counters, &evidence)[0], 1);
         for (doomed, best) in [(0, 0), (1, 1), (2, 2), (10, 3)] {
             evidence.doomed = doomed;

@@ -22,13 +22,13 @@ use leasekv::id::Id;
 const MAX_TYPES: usize = 50;
 /// The longest name of a message type, in bytes. Longer ones are counted as [`OTHER`].
 const MAX_TYPE_BYTES: usize = 160;
-/// The name under which all other message types are counted.
+/// The catch-all name for message types that exceed `MAX_TYPES` or `MAX_TYPE_BYTES`.
 const OTHER: &str = "(other)";
 /// A change of leader within this time after a fault is expected, and is not reported.
 const SETTLING: Duration = Duration::from_secs(2);
 /// If two replicas alternate in claiming leadership within this time, they are reported as simultaneous leaders.
 const IN_TURNS: Duration = Duration::from_secs(1);
-/// Messages are counted per second for this many seconds. All later ones share one counter.
+/// The number of seconds that get a message counter of their own. The rest of a longer run shares one counter.
 const MAX_SECONDS: usize = 10_000;
 
 /// Collects the observations of a run.
@@ -38,9 +38,9 @@ pub struct Observer {
     seen: Observed,
     /// Attempts that are unanswered, or for which a duplicate answer may still come.
     asked: FxHashMap<Mid, Asked>,
-    /// The redirects of each request: their number and the latest ones.
+    /// For each request, how often it was redirected, and its latest redirects.
     redirected: Vec<Redirected>,
-    /// For each put that was not acknowledged yet, the replicas that can have stored it.
+    /// For each unacknowledged put, the replicas that it may have reached so far.
     puts: Puts,
     /// The replica that claimed the leadership most recently.
     leads: Option<usize>,
@@ -66,7 +66,7 @@ struct Asked {
 /// The state of the cluster while a message is sent.
 #[derive(Clone, Copy, Debug)]
 pub struct Circumstance {
-    /// Whether there is a partition or a cut.
+    /// Whether the network is partitioned, or a link is cut.
     pub split: bool,
     /// Whether a living leader is known.
     pub led: bool,
@@ -108,14 +108,14 @@ impl Observer {
         self.seen.replicas[replica].hello.get_or_insert(now);
     }
 
-    /// Notes that a replica sends another message before its `hello`. `why` describes that message.
+    /// Notes that a replica sends a message before it has sent its `hello`. `why` describes the message.
     pub fn no_greeting(&mut self, replica: usize, why: String) {
         let seen = &mut self.seen.replicas[replica];
         seen.no_greeting.get_or_insert(why);
     }
 
-    /// Notes that a replica sends a message to itself. Only client answers are recorded, because they are probably
-    /// misaddressed.
+    /// Notes that a replica sends a message to itself. This is recorded only for an answer such as `ok`, which was
+    /// probably meant for a client.
     pub fn speaks_to_itself(&mut self, replica: usize, kind: &str, now: Duration) {
         if AnswerKind::ALL.iter().any(|it| it.name() == kind) {
             self.seen.misdirected.get_or_insert(Misdirected {
@@ -149,8 +149,8 @@ impl Observer {
         stubborn.get_or_insert(now);
     }
 
-    /// Notes that a replica died by itself, or that the simulator killed it because of an unreadable datagram. In the
-    /// second case, `closed` is set.
+    /// Notes the unplanned death of a replica. `closed` is `true` if the simulator killed it for sending an unreadable
+    /// datagram, and `false` if it died by itself.
     pub fn died(&mut self, replica: usize, how: &str, closed: bool, now: Duration) {
         self.seen.replicas[replica].death.get_or_insert(Death {
             time: now,
@@ -214,8 +214,8 @@ impl Observer {
         &mut types[at]
     }
 
-    /// If a replica's message claims the leadership, notes that. Also checks whether the replica replaces another
-    /// leader.
+    /// Tracks who claims to lead, using the `leader` field of a message. Also detects a replaced leader, or two leaders
+    /// at the same time.
     fn note_leader(&mut self, from: usize, leader: Id, now: Duration, split: bool) {
         let own = self.roster.replica(from);
         if leader != own {

@@ -1,7 +1,10 @@
-//! The turns of a run, which are the rounds of the simulator's main loop. They work as in the simulator of the
-//! university course. Each turn waits up to 0.1 s for a datagram, and takes one datagram from each replica that has
-//! sent any. Then it fires all requests and events that are due. So requests can be late and come in bursts, and a
-//! replica can be killed in the same turn in which it received a request.
+//! A *turn* is one iteration of the simulator's main loop. As in the university course's simulator, a turn:
+//!
+//! 1. waits up to 0.1 s for a datagram,
+//! 2. takes one datagram from each replica that has sent any,
+//! 3. fires all requests and events that are due.
+//!
+//! So requests can be late and come in bursts. A replica can also receive a request and be killed in the same turn.
 //!
 //! This module only tracks the state of a turn. It must never route or fire anything.
 
@@ -9,23 +12,22 @@ use std::time::Duration;
 
 use crate::protocol::message::Mid;
 
-/// The longest time that a round of the simulator's main loop waits for a datagram.
+/// The longest time that an iteration of the main loop waits for a datagram.
 pub const LONGEST_WAIT: Duration = Duration::from_millis(100);
 
-/// The state of the present turn, which is a round of the simulator's main loop.
+/// The state of the current iteration of the simulator's main loop.
 #[derive(Clone, Debug, Default)]
 pub struct Turn {
-    /// Whether a datagram has been received in the present round of the simulator's main loop.
+    /// Whether a datagram has arrived in this loop iteration.
     begun: bool,
-    /// The time at which the previous turn (round of the main loop) ended.
+    /// The time at which the previous loop iteration ended.
     over_at: Duration,
     fired: Fired,
-    /// The clients' attempts that were sent in the present round of the simulator's main loop, each with the index of
-    /// the receiving replica.
+    /// The client requests sent in this loop iteration, as `(receiving replica, message ID)`.
     handed: Vec<(usize, Mid)>,
 }
 
-/// The number of requests and events that the simulator has fired in one round of its main loop.
+/// The number of requests and events that were fired in one iteration of the main loop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fired {
     /// The number of user requests.
@@ -35,18 +37,17 @@ pub struct Fired {
 }
 
 impl Turn {
-    /// Notes that a datagram was received in the present round of the simulator's main loop.
+    /// Notes that a datagram has arrived in this loop iteration.
     pub fn begin(&mut self) {
         self.begun = true;
     }
 
-    /// Whether requests and events that are due may be fired: a datagram was received, or the loop has waited long
-    /// enough.
+    /// Whether the main loop may now fire the due requests and events. It must first receive a datagram or time out.
     pub fn may_fire(&self, now: Duration) -> bool {
         self.begun || now >= self.longest_wait()
     }
 
-    /// The time at which the wait for a datagram times out; zero if one has already arrived in this round.
+    /// The deadline until which the main loop waits for a datagram. Zero if a datagram has arrived in this iteration.
     pub fn longest_wait(&self) -> Duration {
         match self.begun {
             true => Duration::ZERO,
@@ -54,13 +55,13 @@ impl Turn {
         }
     }
 
-    /// Notes that a user's request was made in the present round of the simulator's main loop.
+    /// Counts a user request that was made in this loop iteration.
     pub fn fire_request(&mut self) {
         self.fired.requests += 1;
         self.fired.all += 1;
     }
 
-    /// Notes that an event was executed in the present round of the simulator's main loop.
+    /// Counts an event that was executed in this loop iteration.
     pub fn fire_event(&mut self) {
         self.fired.all += 1;
     }
@@ -70,14 +71,13 @@ impl Turn {
         self.handed.push((replica, attempt));
     }
 
-    /// Returns the clients' attempts that a replica received in this round of the simulator's main loop.
+    /// Returns the message IDs of the client requests that a replica received in this loop iteration.
     pub fn handed_to(&self, replica: usize) -> impl Iterator<Item = Mid> {
         let of = self.handed.iter().filter(move |(to, _)| *to == replica);
         of.map(|&(_, attempt)| attempt)
     }
 
-    /// Ends the present round of the simulator's main loop. Returns the number of requests and events that happened in
-    /// it.
+    /// Ends this loop iteration. Returns how many requests and events it has fired.
     pub fn end(&mut self, now: Duration) -> Fired {
         self.begun = false;
         self.over_at = now;

@@ -58,8 +58,8 @@ fn a_sweep_shows_how_its_metrics_are_spread_and_its_worst_seeds() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// The top of the page has links to the configs with failed runs. Times of runs that shared the machine are marked,
-/// both on the page about all runs and on the page about a single run.
+/// The overview page starts with links to the configs that have failed runs. If runs were made in parallel, their
+/// timings are marked, both in the overview and on each run's own page.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn a_page_of_many_configs_leads_to_those_that_failed() {
@@ -69,7 +69,7 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
     let (results, page) = (path("results.jsonl"), path("merged.html"));
     let all = ["all", "--virtual", "--seeds", "2", "--json", &results];
     assert_eq!(simulator(&all).status.code(), Some(0));
-    // Change the results as if four runs had been made at a time and two runs had failed.
+    // Edit the results to pretend that there were four parallel jobs, and that two runs failed.
     let text = std::fs::read_to_string(&results).unwrap();
     let told = |line: &str| {
         let mut run: Value = serde_json::from_str(line).unwrap();
@@ -120,8 +120,8 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// A grade requires a value strictly below its threshold. So a value equal to the threshold must be drawn on the worse
-/// side, even if it is the only or the largest value.
+/// To earn a grade, a value must be strictly below the threshold. So if a value equals the threshold, its bar belongs
+/// on the worse side of the line. That also holds for the only or the largest value in a chart.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn bars_stand_on_the_right_side_of_thresholds() {

@@ -104,12 +104,12 @@ impl Puppets {
 
 #[test]
 fn requests_come_in_bursts_a_tenth_of_a_second_apart_and_the_turn_of_a_kill_dooms_them() {
-    // At 2 s, a request is due at the same time as the kill.
+    // Kill the leader at 2 s, exactly when a request is due.
     let kill = json!([{"type": "kill_leader", "time": 2}]);
     let mut puppets = Puppets::start(json!({"requests": 250, "mix": 0, "events": kill}));
     (0..5).for_each(|replica| puppets.hello(replica));
-    // No replica answers, so only the passing time wakes the simulator. This message names the leader, so that the
-    // simulator can kill it.
+    // Tell the simulator who leads, so that it knows which replica to kill. After this message the replicas stay
+    // silent, so the simulator wakes only on its timeout.
     puppets.sockets[1]
         .send(br#"{"src":"0001","dst":"0002","leader":"0000","type":"x"}"#)
         .unwrap();
@@ -118,13 +118,13 @@ fn requests_come_in_bursts_a_tenth_of_a_second_apart_and_the_turn_of_a_kill_doom
     assert_eq!(came.len(), 250, "{text}");
     let gaps = came.windows(2).map(|pair| pair[1] - pair[0]);
     let long = gaps.filter(|gap| *gap > Duration::from_millis(60)).count();
-    // There are about 50 bursts of five requests each, and fewer on a busy machine.
+    // Expect about 50 bursts of five requests. A busy machine produces fewer bursts.
     assert!((30..=52).contains(&long), "{long}");
     let bursts = result["bursts"].as_object().unwrap();
     let turns: u64 = bursts.values().map(|turns| turns.as_u64().unwrap()).sum();
     assert!((31..=53).contains(&turns), "{result}");
-    // About five requests were made in the same loop round as the kill. They went to random replicas, so only some were
-    // lost with the leader.
+    // A request is doomed if it reaches the leader in the loop iteration that kills the leader. That iteration has
+    // about five requests, and they go to random replicas, so only some are doomed.
     assert_eq!(result["unanswered"], 250);
     assert!(result["doomed"].as_u64().unwrap() <= 10, "{result}");
 }
@@ -137,8 +137,8 @@ fn what_was_sent_to_the_leader_at_the_moment_of_its_kill_is_doomed() {
     puppets.play(&[]);
     let (text, result) = puppets.end();
     assert!(text.contains("kills the leader, replica 0000"), "{text}");
-    // One request is due at the time of the kill. If the simulator was late at that moment, it made a second request in
-    // the same round of its main loop.
+    // The request that is due at the time of the kill is lost with the leader. If the simulator runs late, it sends the
+    // next request in the same loop iteration, and that one is lost too.
     let doomed = result["doomed"].as_u64().unwrap();
     assert!((1..=2).contains(&doomed), "{result}");
     assert_eq!(result["unanswered"], doomed, "{result}");

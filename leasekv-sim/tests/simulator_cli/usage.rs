@@ -58,7 +58,8 @@ fn a_bad_option_for_embedded_cores_is_one_line_with_status_2() {
         assert_eq!(stderr(&output), said);
         assert!(output.stdout.is_empty());
 
-        // Valid options are passed to the built-in replicas. So with the same seed, some options change the results.
+        // Check that valid options reach the built-in replicas: with the same seed, a faster heartbeat changes the
+        // results.
         let results = |options: &str| {
             run(options);
             fs::read_to_string(bench.path("results")).expect("they were written")

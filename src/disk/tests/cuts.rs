@@ -63,8 +63,8 @@ fn take(
     directory.finish_snapshot(valid)
 }
 
-/// Loses power at every point while a snapshot is written. The recovered state must be the one before the snapshot or
-/// the one after it.
+/// Writes a snapshot over and over, cutting the power at each disk operation in turn. Recovery must find either the old
+/// state or the new one.
 fn lose_power_everywhere(index: u64, valid: ValidLog) {
     let (mut before_found, mut after_found) = (0, 0);
     for stop_at in 1.. {
@@ -96,7 +96,8 @@ fn lose_power_everywhere(index: u64, valid: ValidLog) {
             assert_eq!(open(&disk).1, state, "after call {stop_at}, way {way}");
         }
         if !was_stopped {
-            // A snapshot with its pieces takes at least seven calls, and removing several segments takes some more.
+            // Check that enough disk operations were tested: at least seven write the snapshot, and several more remove
+            // old segments.
             assert!(stop_at > 10, "only {stop_at} calls");
             break;
         }

@@ -11,7 +11,7 @@ use super::options::{TICK, coarse, leased, stable};
 use super::scenes::three::{just_leased, leased_by_one_that_restarted, led};
 use super::{check, check_widely};
 
-/// Any replica crashes during elections, before or after its vote is durable.
+/// One of the three replicas crashes during an election, either before or after its vote is durable.
 fn voting() -> Bounded {
     Bounded {
         must_happen: vec![Event::Elected, Event::LostUnsynced],
@@ -27,8 +27,8 @@ fn voting() -> Bounded {
     }
 }
 
-/// A put is committed by a quorum that may or may not include the leader. The leader crashes before or after the put is
-/// durable on its own disk.
+/// The leader's disk is slow, so the followers alone may form the quorum for a put. The leader crashes either before or
+/// after its own copy is durable.
 fn leading() -> Bounded {
     Bounded {
         must_happen: vec![
@@ -63,8 +63,8 @@ fn following() -> Bounded {
     }
 }
 
-/// A leader with a lease is deposed. Either the leader restarts, or the follower whose response gave it the lease has
-/// restarted. All replicas use a common clock.
+/// A leader is deposed while it holds a lease. This covers two restarts: of the leader, and of the follower that
+/// granted the lease. All replicas share one clock.
 fn leasing() -> Bounded {
     let options = stable(leased());
     Bounded {

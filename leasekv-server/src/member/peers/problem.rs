@@ -1,4 +1,4 @@
-//! Messages for the operator about a member that may not take part in the cluster.
+//! Messages that tell the operator why a member is not allowed to take part in the cluster.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use leasekv::id::Id;
 
 const REPLACE: &str = "start it with an empty directory, with --join and without --id, and run `leasekv-server member replace`";
 
-/// A reason why a member may not take part in the cluster.
+/// A reason why a member is not allowed to take part in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Problem {
     /// The given peer has rejected this member's handshake, for the given reason.

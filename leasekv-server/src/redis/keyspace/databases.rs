@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use super::clock::Clock;
 use super::items::Items;
 
-/// The contents of databases that were never written to.
+/// An empty database. Reads use it in place of a database that has not been created yet.
 static EMPTY: LazyLock<Items> = LazyLock::new(|| Items::new(0));
 
 /// The contents of all databases.
@@ -14,7 +14,7 @@ static EMPTY: LazyLock<Items> = LazyLock::new(|| Items::new(0));
 pub(super) struct Databases {
     /// Database 0.
     first: Items,
-    /// The other databases that were written to, by number.
+    /// Databases 1 and up, by number. Each is created on its first write.
     others: BTreeMap<usize, Items>,
 }
 
@@ -34,7 +34,7 @@ impl Databases {
         self.first.clock
     }
 
-    /// All databases that were written to, and database 0, with their numbers.
+    /// Iterates over the existing databases, with their numbers. Database 0 always exists.
     pub(super) fn all(&self) -> impl DoubleEndedIterator<Item = (usize, &Items)> {
         let others = self.others.iter().map(|(&number, items)| (number, items));
         std::iter::once((0, &self.first)).chain(others)

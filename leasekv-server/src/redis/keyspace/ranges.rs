@@ -30,7 +30,8 @@ impl By {
     }
 }
 
-/// A boundary between members. The flag is `true` if members with exactly this score or name are below the boundary.
+/// One end of a range in a sorted set. For example, `Score(5.0, false)` cuts just before the members with score 5, and
+/// `Score(5.0, true)` just after them.
 #[derive(Clone, Copy)]
 enum Cut<'a> {
     Score(f64, bool),
@@ -72,9 +73,9 @@ impl<'a> Cut<'a> {
                 .ranked()
                 .partition_point(|it| it.score < score || with_equal && it.score == score),
             Cut::Name(name, with_equal) => {
-                // Names are only sorted if all scores are equal. Otherwise the result of a search down the tree would
-                // depend on the tree's shape, which differs between servers. A binary search by position is
-                // deterministic.
+                // If the scores differ, the members are not sorted by name, but all servers must still get the same
+                // result. So do a binary search by position. A search down the tree would depend on the tree's shape,
+                // which differs between servers.
                 let is_below = |it: &Scored| *it.name < *name || with_equal && *it.name == *name;
                 let mut rest = 0..set.len();
                 while !rest.is_empty() {

@@ -14,15 +14,15 @@ use crate::rope::Element;
 /// The maximum number of members of a *small* collection. Redis returns the members of a small collection in a
 /// predictable order, and scans them in one call. Applications rely on both.
 const MAX_SMALL: usize = 512;
-/// The maximum size of a random sample with repetitions, as requested by SRANDMEMBER and the like with a negative
-/// count.
+/// The maximum number of members that a command like SRANDMEMBER returns for a negative count, which allows repeats.
 const MAX_REPEATED: u64 = 1 << 20;
 
 /// A type whose members are in a [`Table`].
 pub(crate) trait Tabled: Type {
     type Value: Element;
 
-    /// The keyword, such as WITHSCORES, that requests random members with their values; `None` for sets.
+    /// The option that adds values to the reply of HRANDFIELD or ZRANDMEMBER: WITHVALUES or WITHSCORES. `None` for
+    /// sets.
     const WITH_VALUES: Option<&str>;
 
     fn table(&self) -> &Table<Self::Value>;
@@ -33,7 +33,7 @@ pub(crate) trait Tabled: Type {
     /// Writes a value. With `as_text`, it is written as a bulk string even in RESP3.
     fn write(value: &Self::Value, as_text: bool, reply: &mut Reply);
 
-    /// All members, in the order for replies.
+    /// All members, in the order in which a reply lists them. Only a small collection is sorted as in Redis.
     fn members(&self) -> Vec<&Slot<Self::Value>> {
         let mut members: Vec<_> = self.table().slots().iter().collect();
         if members.len() <= MAX_SMALL {

@@ -6,7 +6,7 @@ use super::*;
 use crate::redis::transaction::{EXEC_READS, EXEC_WRITES};
 use crate::redis::{find, find_write, pack};
 
-/// Runs a command as it is in the log, and returns the reply with spaces instead of line ends.
+/// Runs a command as if it came from a log entry. Returns the reply, with spaces in place of line ends.
 fn run(keyspace: &mut Keyspace, line: &str) -> String {
     let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     let mut bytes = Vec::new();
@@ -18,7 +18,7 @@ fn run(keyspace: &mut Keyspace, line: &str) -> String {
     reply.trim_end().to_owned()
 }
 
-/// Returns the transaction that runs some commands if the keys of these `watch` requests are unchanged.
+/// Builds the `exec` line for a transaction of `commands`. `watches` are the `watch` requests that guard it.
 fn exec(commands: &[&str], watches: &[&str]) -> String {
     let packed = |lines: &[&str]| {
         let mut bytes = Vec::new();
@@ -247,7 +247,7 @@ fn the_end_of_a_watched_key_is_a_change_and_the_removal_of_an_ended_one_is_none(
     keyspace.set_time(1_000_005);
     assert_eq!(run(&mut keyspace, &exec), "_");
 
-    // Only the first thousand expired keys are removed at once.
+    // Each `set_time` removes at most 1,000 expired keys. So `a` has expired but is still stored when it is watched.
     let mut keyspace = after(&[]);
     for number in 0..1_100 {
         run(&mut keyspace, &format!("psetex {number} 5 x"));
@@ -439,8 +439,8 @@ fn command() -> impl Strategy<Value = String> {
         (key(), number()).prop_map(|(key, ms)| format!("getex {key} px {ms}")),
         (key(), number()).prop_map(|(key, by)| format!("incrbyfloat {key} {by}.1")),
         (key(), key()).prop_map(|(a, b)| format!("renamenx {a} {b}")),
-        // This value is near the size limit for sharing an allocation with its key, so renaming can change its
-        // representation.
+        // A short value shares one allocation with its key. 4,000 bytes is near the limit for that, so renaming to a
+        // longer or shorter key can change how the value is stored.
         key().prop_map(|key| format!("setrange {key} 4000 y")),
         key().prop_map(|key| format!("rename {key} {}", "k".repeat(100))),
         key().prop_map(|key| format!("rename {} {key}", "k".repeat(100))),
@@ -545,7 +545,8 @@ fn eval(keyspace: &mut Keyspace, text: &str, key: &str, arg: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// One member answers reads between the writes, and the other one gets a snapshot in the middle.
+/// Two members run the same scripts and must agree. Only the first also serves reads, and only the second is restored
+/// from a snapshot along the way.
 #[test]
 fn a_script_has_the_same_effects_on_every_member() {
     const TEXT: &str = "local t = {} for word in ARGV[1]:gmatch('%w+') do t[word] = #word end \
@@ -622,7 +623,7 @@ fn a_script_runs_in_transactions_and_once_for_a_token() {
     assert_eq!(write(spec, &unknown, Protocol::Resp2), "*2 :3 $-1 ");
 }
 
-/// The old release 3f83848 does not know scripts.
+/// Release 3f83848 cannot run scripts, so they must not appear in the first version of the log.
 #[test]
 fn scripts_wait_for_the_second_version_of_the_log() {
     for name in ["eval", "evalsha"] {

@@ -52,7 +52,7 @@ use library::{Host, Machine};
 use mlua::Value;
 use replies::{Writer, first_part};
 
-/// Some words of a request.
+/// A slice of a request's arguments.
 type Words<'a> = &'a [&'a [u8]];
 
 /// Returns the SHA-1 of a text in hexadecimal digits.
@@ -89,9 +89,11 @@ fn with_machine<R>(version: u32, run: impl FnOnce(&Machine) -> R) -> R {
     result
 }
 
-/// Runs `EVAL script numkeys [key ...] [arg ...]`, or `EVAL_RO` if `is_readonly` is set. `run` runs the script's
-/// commands. `day_ms` is the time of day by the log's clock, in milliseconds since 1970. `version` is the log version,
-/// which determines the library and the costs.
+/// Runs `EVAL script numkeys [key ...] [arg ...]`, or `EVAL_RO` if `is_readonly` is set.
+///
+/// - `version` is the log version. It determines which functions the script can use, and what they cost.
+/// - `day_ms` is the Unix time according to the log, in milliseconds.
+/// - `run` executes the Redis commands that the script calls.
 ///
 /// # Errors
 /// If the arguments are invalid, or an error has ended the script. The script's earlier writes are not undone.

@@ -1,40 +1,40 @@
 //! Rewrites some operators in a script's source, so that our own functions evaluate them.
 //!
-//! - `a .. b` makes a string of any length in one instruction. It becomes `a ..joint.. b`, where `joint` is a value of
-//!   the library whose metamethod counts the bytes. Both operators have the same precedence and associativity.
-//! - `a ^ b` has different last digits on different processors. In the same way, it becomes `a ^joint^ b`.
-//! - `...` copies any number of values in one instruction. It becomes the call `values(...)`, which counts them.
+//! - `a .. b` can build a huge string in one instruction. It becomes `a ..joint.. b`. `joint` is a helper value with a
+//!   metamethod that counts the bytes. The operator is only repeated, so precedence and associativity do not change.
+//! - `a ^ b` can round differently on different processors. It becomes `a ^joint^ b`, which also calls a metamethod.
+//! - `...` can copy any number of values in one instruction. It becomes the call `values(...)`, which counts them.
 //!
 //! Lines keep their numbers.
 
 use std::borrow::Cow;
 
-/// The beginning of the names that scripts must not use.
+/// The prefix of our own Lua globals. Scripts must not use names that start with it.
 const RESERVED: &[u8] = b"__script_";
-/// The global variable that is inserted between the operands of `..` and `^`.
+/// The Lua global whose metamethods evaluate `..` and `^`. For example, `a .. b` becomes `a ..__script_joint.. b`.
 pub(super) const JOINT: &str = "__script_joint";
-/// The global variable with the function that counts the values of `...`.
+/// The Lua function that is wrapped around `...` to count how many values it expands to.
 pub(super) const VALUES: &str = "__script_values";
 
 /// Whether a token is inside a function's parameter list, where `...` must not be rewritten.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Outside,
-    /// Between the word `function` and the list.
+    /// After the keyword `function`, but before the `(` of the parameter list.
     Before,
     Inside,
 }
 
-/// Rewrites the text of a script.
+/// Rewrites `..`, `^` and `...` in a script's source.
 ///
 /// # Errors
-/// If the script has a reserved name, which is returned.
+/// If the script uses a reserved name. The error is that name.
 pub(super) fn rewrite(text: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     let mut new = Vec::new();
     let (mut at, mut copied) = (0, 0);
     let mut place = Place::Outside;
-    // Whether the last token was a `...` that was replaced by a function call. If the next statement begins with `(`, a
-    // semicolon is inserted, or Lua would parse both as one chained call.
+    // Whether the previous token was a `...` that has become `values(...)`. If the next statement begins with `(`, it
+    // needs a semicolon before it. Otherwise Lua would read a chained call: `values(...)(x)`.
     let mut follows_values = false;
     while at < text.len() {
         let rest = &text[at..];
@@ -78,8 +78,8 @@ pub(super) fn rewrite(text: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     Ok(Cow::Owned(new))
 }
 
-/// The length of the first token of a text that is not empty. A comment, white space and an invalid token are tokens,
-/// too.
+/// The length of the first token in `text`. Comments, white space and invalid input also count as tokens. `text` must
+/// not be empty.
 fn token(text: &[u8]) -> usize {
     let while_from = |from: usize, is_part: fn(&u8) -> bool| {
         let rest = text[from..].iter();
@@ -111,7 +111,7 @@ fn is_name(byte: &u8) -> bool {
     byte.is_ascii_alphanumeric() || *byte == b'_'
 }
 
-/// The length of a string or comment in long brackets, such as `[==[text]==]`; `None` if the text begins with none.
+/// If `text` starts with a string or comment in long brackets, such as `[==[abc]==]`, returns its length.
 fn long_bracket(text: &[u8]) -> Option<usize> {
     let inner = text.strip_prefix(b"[")?;
     let level = inner.iter().take_while(|&&byte| byte == b'=').count();

@@ -31,10 +31,10 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
         map(args, host, |text| text.to_ascii_uppercase())
     }),
 ];
-/// The functions that `library.lua` calls.
+/// The Rust halves of `string.gsub` and `string.gmatch`. The rest is in `library.lua`.
 pub(super) const PARTS: &[(&str, Function)] = &[("gsub", gsub), ("gmatch", gmatch)];
 
-/// Returns a string, and counts its bytes.
+/// Returns `text` as a Lua string, and charges its length to the script's budget.
 pub(super) fn made(args: &Arguments, host: &Host, text: &[u8]) -> Result<MultiValue> {
     host.budget.make(text.len())?;
     args.lua.create_string(text)?.into_lua_multi(args.lua)
@@ -46,8 +46,8 @@ fn map(args: &Arguments, host: &Host, change: fn(&[u8]) -> Vec<u8>) -> Result<Mu
     made(args, host, &change(&text))
 }
 
-/// Converts a negative position, which counts from the end of a text, to a 1-based position. Returns 0 if it lies
-/// before the start.
+/// Converts a negative string index to a 1-based one: -1 becomes `len`, and anything before the start becomes 0. Other
+/// indices are unchanged.
 fn place(position: i64, len: usize) -> i64 {
     match position < 0 {
         true => (position + len as i64 + 1).max(0),
@@ -97,7 +97,7 @@ fn rep(args: &Arguments, host: &Host) -> Result<MultiValue> {
     made(args, host, &text.repeat(count))
 }
 
-/// Adds the position in the script to the error of a pattern.
+/// If pattern matching has failed, adds the current location in the script to the error message.
 fn placed<T>(args: &Arguments, found: std::result::Result<T, Thrown>) -> Result<T> {
     found.map_err(|error| match error {
         Thrown::Text(text) => args.fail(&String::from_utf8_lossy(&text)),
@@ -156,8 +156,8 @@ fn search(args: &Arguments, host: &Host, is_find: bool) -> Result<MultiValue> {
     Ok(results.into_iter().collect())
 }
 
-/// `gmatch(text, pattern, at)`: returns the next position for `string.gmatch`, and the captures. Returns nothing if
-/// there is no match.
+/// One iteration of `string.gmatch`, called from Lua as `gmatch(text, pattern, at)`. Returns the position at which to
+/// continue, followed by the captures. Returns nothing if there is no match.
 fn gmatch(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let (text, pattern) = (args.text(1)?, args.text(2)?);
     let from = args.integer(3)? as usize - 1;
@@ -262,8 +262,10 @@ fn gsub(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(results)
 }
 
-/// Prepares a `string.gsub` that Lua code completes. Returns two tables. The first has the text between the matches at
-/// odd indices. The second has each match's captures, their `count`, and the `whole` match.
+/// Finds the matches for `string.gsub`, and leaves the replacing to Lua code. Returns two tables:
+///
+/// 1. The unmatched pieces of the text, at indices 1, 3, 5 and so on. The even indices are for the replacements.
+/// 2. One table per match, with the captures, their number (`count`) and the matched text (`whole`).
 fn split(args: &Arguments, host: &Host, text: &[u8], pattern: &[u8]) -> Result<MultiValue> {
     let lua = args.lua;
     let parts = lua.create_table()?;
@@ -273,8 +275,8 @@ fn split(args: &Arguments, host: &Host, text: &[u8], pattern: &[u8]) -> Result<M
         host.budget.spend(20)?;
         let part = |start, end| captured(args, host, text, Capture::Part(start, end));
         parts.raw_set(2 * number - 1, part(copied, found.start)?)?;
-        // `library.lua` puts the replacement here. Until then there must be another value, because the length of a
-        // table with gaps is undefined.
+        // `false` is a placeholder for the replacement, which `library.lua` fills in. `nil` would leave a gap, and the
+        // length of a table with gaps is undefined.
         parts.raw_set(2 * number, false)?;
         copied = found.end;
         let captures = lua.create_table()?;
@@ -335,7 +337,7 @@ fn format(args: &Arguments, host: &Host) -> Result<MultiValue> {
                 host.budget.make(text.len())?;
                 match options.precision.is_none() && text.len() >= 100 {
                     true => text.to_vec(),
-                    // As in Lua, a short text ends at its first zero byte.
+                    // As in Lua, `%s` stops at the first zero byte if the string is short or a precision is given.
                     false => options.text(first_part(&text)),
                 }
             }

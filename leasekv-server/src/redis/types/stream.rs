@@ -34,7 +34,7 @@ impl fmt::Display for EntryId {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub id: EntryId,
-    /// The fields and their values, packed like a request.
+    /// The fields and their values as length-prefixed strings, in the encoding that `pack` uses for requests.
     pub packed: Text,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Group {
     pub name: Text,
     /// The ID of the last delivered entry.
     pub last_id: EntryId,
-    /// The number of entries that were ever added up to `last_id`, if it is known.
+    /// Redis' `entries-read`: the number of entries up to `last_id`, including deleted ones. `None` if unknown.
     pub read: Option<i64>,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct Group {
 pub(crate) struct Consumer {
     pub group: Text,
     pub name: Text,
-    /// The time of the consumer's last request, by the clock in the log's entries.
+    /// The time of the consumer's last request, on the replicated clock.
     pub seen_ms: u64,
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct Pending {
     pub group: Text,
     pub consumer: Text,
     pub id: EntryId,
-    /// The time of the last delivery, by the clock in the log's entries.
+    /// The time of the last delivery, on the replicated clock.
     pub delivered_ms: u64,
     pub deliveries: i64,
 }
@@ -110,7 +110,7 @@ impl Element for Pending {
     }
 }
 
-/// A part of a stream in a snapshot. The rows of a stream are in the order of these variants.
+/// A snapshot stores a stream as a sequence of rows: first the entries, then the other variants in the order below.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Row {
     Entry(Entry),
@@ -161,7 +161,7 @@ impl Stream {
             + 2 * self.pending.memory()
     }
 
-    /// The rows from number `start` on.
+    /// Returns the stream as rows for a snapshot, skipping the first `start` rows.
     pub(super) fn rows_from(&self, mut start: usize) -> impl Iterator<Item = Row> {
         let mut rest = |len: usize| {
             let skipped = start.min(len);
@@ -391,7 +391,7 @@ impl Stream {
         !self.entries.is_empty() && self.past.max_deleted >= id.max(self.first_id())
     }
 
-    /// The number of entries that were ever added up to `id`; `None` if the metadata does not determine it.
+    /// The number of entries up to `id`, including deleted ones. `None` if it cannot be derived from the metadata.
     pub(crate) fn added_through(&self, id: EntryId) -> Option<i64> {
         let Past { last_id, added, .. } = self.past;
         if added == 0 || id == last_id || self.entries.is_empty() && id < last_id {

@@ -7,8 +7,10 @@ use siphasher::sip::SipHasher13;
 use super::Text;
 use crate::rope::{Element, Rope};
 
-/// A map from names to values, sorted by the names' hashes. The hashes serve as scan cursors, and are the same on all
-/// servers. Collisions do not slow down a search, so no secret seed is needed.
+/// A map from names to values, sorted by the hash of the name. The hashes serve as scan cursors, and are the same on
+/// all servers.
+///
+/// The hash needs no secret seed against hash flooding, because collisions do not slow down a lookup.
 #[derive(Clone, Debug)]
 pub(crate) struct Table<V: Element>(Rope<Slot<V>>);
 

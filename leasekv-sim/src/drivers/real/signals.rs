@@ -1,7 +1,7 @@
-//! Turns signals to the simulator into something that a poll can wait for.
+//! Lets the simulator wait for Unix signals with `poll`.
 //!
-//! The first request to stop and the death of a child process only wake the driver. The signal handlers do nothing
-//! else. A second request to stop ends the simulator immediately, even if the driver is busy.
+//! On SIGCHLD or the first stop signal (SIGINT, SIGTERM, SIGHUP), the handler only wakes the driver. A second stop
+//! signal ends the simulator immediately, even if the driver is busy.
 
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -13,8 +13,8 @@ use std::time::Duration;
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 use signal_hook::{flag, low_level::pipe};
 
-/// A second stop signal forces an immediate exit, but only after this delay. The `timeout` command sends its signal
-/// twice in a row, to the process and to its group.
+/// A second stop signal forces an immediate exit, unless it comes within this time of the first. The exception is for
+/// the `timeout` command, which signals twice in a row: the process, then its group.
 const IMPATIENT_AFTER: Duration = Duration::from_millis(300);
 
 /// The signals that request a stop.
@@ -26,7 +26,7 @@ pub struct Signals {
     /// A socket that becomes readable after any of the signals.
     wake: UnixStream,
     stop: Arc<AtomicUsize>,
-    /// Whether all runs must end because of an error, without a signal that requests it.
+    /// Whether an error, rather than a signal, requires all runs to stop.
     abandoned: Arc<AtomicBool>,
 }
 
@@ -63,7 +63,7 @@ impl Signals {
         })
     }
 
-    /// Returns the same signals for another thread. Each signal wakes all threads.
+    /// Creates a handle for another thread. Each handle has its own socket, so a signal wakes all threads.
     ///
     /// # Errors
     ///
@@ -105,7 +105,7 @@ impl Signals {
     }
 }
 
-/// Returns a socket that becomes readable after the death of a child, and after a request to stop that is not ignored.
+/// Returns a socket that becomes readable on SIGCHLD or a stop signal. Ignored stop signals stay ignored.
 fn woken_by_signals() -> io::Result<UnixStream> {
     let (wake, woken) = UnixStream::pair()?;
     wake.set_nonblocking(true)?;

@@ -1,5 +1,5 @@
-//! Collects the reports of replicas about their state. A replica can print them as lines on stderr. They are added to
-//! the trace, but not shown as output. Replicas that do not support this print none.
+//! Collects the state reports that replicas print on stderr, one per line. The reports go into the trace, and are
+//! hidden from the replica's other output. A replica does not have to print any.
 
 use std::collections::HashMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -16,11 +16,10 @@ use leasekv::course::state::{LINE_START, StateChange};
 /// The largest number of lines that are kept.
 const MAX_LINES: usize = 2_000_000;
 
-/// A report: the process that printed it, the time of its arrival, and its text. Without a text, it marks the start of
-/// the process.
+/// A state report as `(process, arrival time, text)`. A text of `None` means that the process has just started.
 type Line = (Life, Duration, Option<String>);
 
-/// One process of a replica, numbered by the replica's restarts. Each process has its own clock.
+/// Identifies one process of a replica: `number` goes up with each restart. Each process has its own clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Life {
     replica: usize,
@@ -42,7 +41,7 @@ pub struct StateSender {
 }
 
 impl StateSender {
-    /// Takes a line if it is a report about the replica's state. Returns whether it was one.
+    /// If `line` is a state report, records it and returns `true`.
     pub(in crate::drivers) fn take(&self, came: Duration, line: &str) -> bool {
         let Some(text) = line.strip_prefix(LINE_START) else {
             return false;
@@ -51,7 +50,7 @@ impl StateSender {
         true
     }
 
-    /// Returns the destination for the replica's reports after a restart.
+    /// Records a restart of the replica, and returns the sender for the new process's state reports.
     pub(in crate::drivers) fn of_next_life(&self, now: Duration) -> StateSender {
         let mut next = self.clone();
         next.life.number += 1;
@@ -73,7 +72,7 @@ impl StateLines {
         StateLines { sender, lines }
     }
 
-    /// Returns the destination for a replica's reports after its first start.
+    /// Returns the sender for the state reports of a replica's first process.
     pub(in crate::drivers) fn sender(&self, replica: usize) -> StateSender {
         StateSender {
             life: Life { replica, number: 0 },
@@ -81,9 +80,10 @@ impl StateLines {
         }
     }
 
-    /// Returns all reported states in the order of time, with the times converted to the run's clock. Invalid lines are
-    /// left out, and so are changes of the log that contradict earlier ones, because a replica's reports cannot be
-    /// trusted.
+    /// Returns all reported states, sorted by time on the run's clock.
+    ///
+    /// A replica's reports cannot be trusted. So this skips invalid lines, and log changes that contradict earlier
+    /// ones.
     pub(in crate::drivers) fn into_states(self, roster: &Roster) -> Vec<State> {
         let mut told: Vec<(Life, u64, Told)> = Vec::new();
         let mut states = Vec::new();
@@ -102,8 +102,8 @@ impl StateLines {
                 None => {}
             }
         }
-        // Estimate the offset between each process's clock and the run's clock. It is the smallest difference between a
-        // line's arrival time and its timestamp, because the fastest line arrived almost immediately.
+        // Estimate each process's clock offset from the run's clock. For any line, `arrival time - timestamp` is the
+        // offset plus a delay. Take the minimum, where the delay is close to zero.
         let mut ahead: HashMap<Life, u64> = HashMap::new();
         for (life, came, told) in &told {
             let least = ahead.entry(*life).or_insert(u64::MAX);

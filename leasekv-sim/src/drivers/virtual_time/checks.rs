@@ -1,5 +1,4 @@
-//! Checks during a run that embedded replicas keep their invariants. Only the first broken
-//! promise is kept.
+//! Checks the invariants of in-process replicas during a run. Only the first violation is recorded.
 
 use std::time::Duration;
 
@@ -103,7 +102,7 @@ impl Checks {
         self.violation.is_some()
     }
 
-    /// Returns the first promise that a replica has broken, such as one of Raft's invariants.
+    /// Returns the first invariant violation, if there was one.
     pub(super) fn into_violation(self) -> Option<Violation> {
         self.violation
     }
@@ -113,7 +112,7 @@ impl Checks {
         self.promises.committed()
     }
 
-    /// Returns the number of times that a replica removed entries from its log, and the number of installed snapshots.
+    /// Returns the number of log compactions and the number of installed snapshots, over all replicas.
     pub(super) fn snapshots(&self) -> (u64, u64) {
         self.promises.snapshots()
     }

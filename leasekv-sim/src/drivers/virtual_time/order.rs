@@ -16,8 +16,8 @@ pub struct Order {
     pub seed: u64,
     /// The replicas' constants, such as timeouts.
     pub options: Options,
-    /// The settings of the replicas' directories, if the run has disks. `None` chooses the default settings, but with a
-    /// random length of the log segments for each replica.
+    /// The storage settings, if the run has disks. With `None`, each replica gets the defaults and a random log segment
+    /// size.
     pub directories: Option<Settings>,
     /// Whether to keep a transcript of everything that happens.
     pub keep_trace: bool,
@@ -46,7 +46,7 @@ impl Order {
     }
 }
 
-/// Returns the constants of embedded replicas as JSON, for traces. Times are in milliseconds.
+/// Returns the replicas' timing options as JSON, for traces. Times are in milliseconds.
 pub fn constants(options: &Options) -> serde_json::Value {
     let ms = |time: Duration| time.as_secs_f64() * 1e3;
     let timing = &options.consensus.timing;

@@ -17,14 +17,13 @@ pub struct Run {
     pub report: Report,
     /// All messages and changes of state, if they were requested.
     pub recording: Option<Recording>,
-    /// The first promise that a replica has broken, such as one of Raft's invariants. `None` if all promises were kept.
+    /// The first invariant violation by a replica, if there was one.
     pub violation: Option<Violation>,
     /// The transcript with one line for each event, if it was requested.
     pub trace: Option<String>,
     /// The number of steps that the replicas took.
     pub steps: u64,
-    /// The number of times that a replica removed entries from its log, and the number of snapshots that replicas
-    /// installed.
+    /// The number of log compactions and the number of installed snapshots, over all replicas.
     pub snapshots: (u64, u64),
 }
 

@@ -76,7 +76,8 @@ impl Stage {
         ))
     }
 
-    /// Sends a message that names `leader` as the leader. It counts as a message between replicas.
+    /// Tells the simulation who leads, by sending a message that names `leader`. This adds one to the count of messages
+    /// between replicas.
     fn elect(&mut self, leader: Id) {
         let from = self.simulation.roster.replica_index(leader).unwrap_or(0);
         self.send(from, leader, Body::Unicast(0, 0));

@@ -47,7 +47,8 @@ fn ids(args: &[&[u8]]) -> Result<Vec<EntryId>, Error> {
     args.iter().copied().map(id).collect()
 }
 
-/// Reads the first or the last ID of a range: an ID, `-`, `+`, or `(` and an ID that is excluded.
+/// Parses one end of a range into an inclusive ID. The forms are `5-1` (inclusive), `(5-1` (exclusive), `-` (the lowest
+/// ID) and `+` (the highest).
 fn bound(arg: &[u8], is_end: bool) -> Result<EntryId, Error> {
     match (arg, is_end) {
         (b"-", _) => Ok(EntryId::MIN),

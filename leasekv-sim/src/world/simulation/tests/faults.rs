@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Returns the actions that pause or continue a replica, as pairs of whether it is paused and its index.
+/// Picks out the pauses as `(true, replica)` and the resumes as `(false, replica)`.
 fn pauses(actions: &[Action<u32>]) -> Vec<(bool, usize)> {
     let pause = |action: &Action<u32>| match action {
         Action::Pause(replica) => Some((true, *replica)),
@@ -20,7 +20,7 @@ fn delays(actions: &[Action<u32>]) -> Vec<Duration> {
     actions.iter().filter_map(delay).collect()
 }
 
-/// Creates a run with these events in which replica 2 leads from the start.
+/// Creates a run with the given events. Replica 2 is the leader from the start.
 fn led(events: Value) -> Stage {
     let mut stage = stage(json!({ "events": events })).ready();
     stage.elect(Id(2));
@@ -200,7 +200,7 @@ fn a_random_pause_hits_whom_the_seed_says() {
     assert_eq!(hit.len(), 5);
 }
 
-/// Returns the actions that stop or start a replica, as pairs of a word and the replica's index.
+/// Picks out the actions that stop or start a replica, as pairs like `("crash", 2)`.
 fn stops(actions: &[Action<u32>]) -> Vec<(&'static str, usize)> {
     let stop = |action: &Action<u32>| match *action {
         Action::Kill(replica) => Some(("kill", replica)),
@@ -220,7 +220,7 @@ fn a_replica_that_is_stopped_starts_again_in_time_and_clients_know() {
         {"type": "restart", "time": 2, "replica": "0001", "down": 0.25},
         {"type": "wipe", "time": 3, "replica": "0003", "down": 0}
     ]));
-    // The times of events count from the end of the start wait, which is at second 1.
+    // Event times are relative to the end of `start_wait` (1 s), so `"time": 1` means second 2 of the run.
     let mut seen = Vec::new();
     for quarter in 1..=40 {
         let time = f64::from(quarter) / 4.0;
@@ -228,8 +228,8 @@ fn a_replica_that_is_stopped_starts_again_in_time_and_clients_know() {
             seen.push((time, word, who));
             assert!(!stage.simulation.standings.is_alive(who), "{word}");
             if matches!(word, "start" | "empty") {
-                // A restarted replica receives no messages until its new `hello`. Sending it one is harmless, whereas
-                // before its first `hello` that would mark it as dead.
+                // Until a restarted replica has sent a new `hello`, messages to it are just dropped. Only after its
+                // very first start would such an early message mark it as dead.
                 assert_eq!(stage.send(0, Id(0), Body::Unicast(who, 7)), []);
                 stage.send(who, Id::UNKNOWN, Body::Hello);
                 assert!(stage.simulation.standings.is_alive(who));
@@ -277,7 +277,7 @@ fn only_of_who_comes_back_it_is_told_that_it_had_to_be_killed() {
         stage.until(time);
         stage.input(Input::HadToBeKilled(1));
         stage.input(Input::HadToBeKilled(2));
-        // Replica 3 was killed by the end of the run, not by a planned restart, so its slow exit is not reported.
+        // A slow exit is reported only for a replica that will be restarted. Replica 3 will not be.
         stage.input(Input::HadToBeKilled(3));
     }
     let seen = stage.report().observed.replicas;
