@@ -52,8 +52,8 @@ impl Contents {
     }
 }
 
-/// Opens a directory. If it is in use, tries again for three seconds: a child process of another test shares all open
-/// files, and their locks, between fork and exec.
+/// Opens a directory, and retries for up to three seconds if it is locked. A lock can linger when another test starts a
+/// process, because the child holds all our open files between fork and exec.
 fn open(path: &Path) -> Result<(Directory<RealFiles>, Contents), OpenError> {
     let end = Instant::now() + Duration::from_secs(3);
     loop {

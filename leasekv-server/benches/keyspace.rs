@@ -24,8 +24,8 @@ fn key(number: u64, keys: u64, jump: u64) -> String {
 }
 const JUMPS: [u64; 4] = [7_368_787, 5_915_587, 9_576_890_767, 3_267_000_013];
 
-/// Encodes up to [`TOGETHER`] requests for the keys from number `first` on. They are `SET` requests if there is a
-/// value, and `GET` requests otherwise.
+/// Encodes up to [`TOGETHER`] requests, one per key, starting at key number `first`. The requests are `SET`s if `value`
+/// is given, and `GET`s otherwise.
 fn requests(first: u64, keys: u64, jump: u64, value: Option<&str>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for number in first..(first + TOGETHER).min(keys) {

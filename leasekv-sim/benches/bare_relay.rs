@@ -82,7 +82,7 @@ struct Datagram<'a> {
     client: Option<Cow<'a, str>>,
 }
 
-/// A put in flight: its datagram for the next replica in the chain, and the time at which that was last sent.
+/// A put that the leader has forwarded and not yet got back. The datagram is kept for retransmission.
 struct Underway {
     datagram: Vec<u8>,
     sent_at: Instant,
@@ -92,7 +92,7 @@ struct Relay {
     socket: UdpSocket,
     own: String,
     leader: String,
-    /// The next replica on the route. For the last replica on the route, this is the leader.
+    /// The replica to which this one forwards puts. The last follower in the chain forwards them back to the leader.
     next: String,
     values: HashMap<String, String>,
     underway: HashMap<String, Underway>,
@@ -156,7 +156,7 @@ impl Relay {
         }
     }
 
-    /// Handles a put that has returned to the leader, after all replicas on the route.
+    /// Stores and acknowledges a put that has passed through the chain of followers and is back at the leader.
     fn come_round(&mut self, datagram: Datagram<'_>, mid: Cow<'_, str>) {
         if self.underway.remove(&*mid).is_some() {
             let client = datagram.client.unwrap_or_default();
@@ -336,7 +336,7 @@ fn play(program: &Path, config: &Path, seed: u64) -> Result<Shown, String> {
         .stdin(Stdio::null())
         .output()
         .map_err(|error| format!("the simulator: {error}"))?;
-    // A failed test is a valid result, because the university course's limits do not matter here.
+    // Accept exit status 1 (test failed), too. Only the latencies matter here, not the verdict.
     if !matches!(output.status.code(), Some(0 | 1)) {
         return Err(String::from_utf8_lossy(&output.stderr).into_owned());
     }

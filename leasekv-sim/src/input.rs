@@ -17,7 +17,7 @@ pub fn is_standard(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
 
-/// The name of a file to be read, for messages.
+/// The name of an input file as shown to the user: its path, or "standard input" for `-`.
 pub fn name(path: &Path) -> String {
     match is_standard(path) {
         true => "standard input".to_owned(),

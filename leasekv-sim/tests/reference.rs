@@ -43,8 +43,8 @@ fn run_page_lists_the_options() {
 #[test]
 fn configs_page_lists_the_keys() {
     let mut program = known(&json!({"tea": 1}));
-    // This key is accepted here only because the course's own configs misplace it. It has no effect, so it is not
-    // documented.
+    // This key belongs under `tests`, but the university course's configs put it at the top level. There it is accepted
+    // and ignored, so the page does not list it.
     assert!(program.remove("maximum_get_generation_fail_fraction"));
     let mut page = first_column("configs.md", "## Keys of the course");
     page.extend(first_column("configs.md", "## Further keys"));
@@ -180,7 +180,7 @@ fn trace_page_describes_each_key_and_kind() {
     }
 }
 
-/// Returns a config that is valid up to `key`, so that the first error is about `value`.
+/// Returns a minimal config with `key` set to `value`. Tests use it to provoke an error message about `value`.
 fn with(key: &str, value: Value) -> Value {
     let mut config = json!({"lifetime": 5, "replicas": 3, "requests": 1, "tests": {}});
     config[key] = value;

@@ -1,4 +1,4 @@
-//! Types into which the general JSON decoder decodes parts of messages: log entries, log IDs and receipts.
+//! The JSON forms of log entries, log IDs and receipts, as types that serde can deserialize.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ pub(super) fn read_receipt((follower, life, outcome): WireReceipt) -> Option<Rec
     })
 }
 
-/// Converts a time into nanoseconds on the sender's clock.
+/// Encodes a time for a message, as nanoseconds since the epoch of the sender's clock.
 pub(super) fn write_time(time: Time) -> u64 {
     u64::try_from(time.since_epoch().as_nanos()).unwrap_or(u64::MAX)
 }

@@ -12,8 +12,8 @@ pub enum Mistake {
     SyncRetried,
     /// Accepting a frame because of its length, without checking its checksum.
     TornTakenForWhole,
-    /// Treating any damage as the torn end of the log.
+    /// Treating corruption anywhere in the log as a torn final write.
     DamageTakenForEnd,
-    /// Using the data that was read when the directory was opened, without making it durable first.
+    /// Relying on the data found at startup without syncing it first. It may exist only in the page cache.
     StartNotSynced,
 }

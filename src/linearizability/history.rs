@@ -34,8 +34,8 @@ const MAX_SAID_CHARACTERS: usize = 200;
 /// A history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
-    /// The operations that took effect or may have, in the order of their invocation: attempts closed by `ok`, and
-    /// puts that never returned.
+    /// The operations to check, in the order of invocation. These are all operations answered with `ok`, plus the
+    /// unanswered puts, which may have taken effect.
     pub operations: Vec<Operation>,
 }
 
@@ -237,7 +237,7 @@ impl Reader {
         }
         self.fates[index] = fate;
         if fate == Fate::Done {
-            // A get without a value found a key that was never put, which counts as the empty value.
+            // A get that returns `null` has read a key that was never written. Treat that as the empty string.
             let returned = event.value.as_ref();
             let returned = returned.map(|value| self.text(value.as_deref().unwrap_or("")));
             let operation = &mut self.operations[index];
@@ -294,7 +294,7 @@ fn said(error: &serde_json::Error) -> String {
     }
 }
 
-/// The beginning of a text, with control characters replaced by spaces.
+/// Makes a text fit into a one-line error message: truncates it, and replaces control characters with spaces.
 fn on_one_line(text: &str) -> String {
     let mut characters = text.chars();
     let mut short: String = characters.by_ref().take(MAX_SAID_CHARACTERS).collect();

@@ -55,7 +55,7 @@ fn shown_after(passed: Duration, rate_ppb: u64) -> Duration {
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
-/// Converts a duration measured by a clock with this rate to the true duration.
+/// Returns how much true time passes while a clock with the rate `rate_ppb` advances by `shown`.
 fn passed_until(shown: Duration, rate_ppb: u64) -> Duration {
     if rate_ppb == TRUE_RATE_PPB {
         return shown;

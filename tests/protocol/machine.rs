@@ -21,8 +21,8 @@ pub(crate) trait Machine {
     type Options: Clone;
 
     fn new(id: Id, peers: &[Id], options: &Self::Options, seed: u64, now: Time) -> Self;
-    /// Restarts a machine from the content of its disk. All puts up to the index in `stored` are known to have been
-    /// answered.
+    /// Restarts a node from its disk. `stored` holds the recovered state, and the log index through which all puts are
+    /// known to be answered.
     fn restore(
         id: Id,
         peers: &[Id],
@@ -32,8 +32,8 @@ pub(crate) trait Machine {
         now: Time,
     ) -> Self;
     fn receive(&mut self, now: Time, from: Id, letter: Self::Letter);
-    /// The next write for the disk, and an index to store with it. All puts up to that index are known to have been
-    /// answered.
+    /// Returns the next disk write, and the log index through which all puts are known to be answered. The caller
+    /// stores both.
     fn writes(&mut self) -> Option<(Write<Self::Command>, Index)>;
     /// A new snapshot that must be stored.
     fn snapshot_to_store(&mut self) -> Option<Snapshot>;
@@ -42,8 +42,8 @@ pub(crate) trait Machine {
     fn advance(&mut self, now: Time) -> Outputs<Self>;
     fn deadline(&self) -> Time;
     fn consensus(&self) -> &Consensus<Self::Command>;
-    /// The time from which a leader suspects that it has lost its quorum; `None` if there is no sign of that, or if the
-    /// machine does not lead.
+    /// The time at which this leader begins to suspect that it has lost its quorum. `None` if the node is not the
+    /// leader, or has no reason for suspicion.
     fn doubts_from(&self) -> Option<Time>;
     /// The name of a message's type.
     fn kind(letter: &Self::Letter) -> &'static str;
@@ -140,7 +140,7 @@ pub(crate) fn ask(replica: &mut Replica, now: Time, request: Request) {
     replica.receive(now, Input::Request(request));
 }
 
-/// A command for tests of consensus alone.
+/// A plain string as a log command, for testing Raft without the key-value service.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Word(pub(crate) String);
 

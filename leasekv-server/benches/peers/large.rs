@@ -19,7 +19,7 @@ const AT_START: u64 = 3 * MILLION;
 const MOST: u64 = 10 * MILLION;
 /// A pause in which the servers finish their work in the background.
 const REST: Duration = Duration::from_secs(5);
-/// The number of one-second latency samples to take in each case: while a snapshot is being written, and while none is.
+/// The number of one-second latency samples to take during snapshots. Equally many are taken between snapshots.
 const SLICES: usize = 20;
 /// The limit on the total number of one-second latency samples, with or without a snapshot in progress.
 const MAX_SLICES: usize = 240;
@@ -86,8 +86,8 @@ fn puts(keys: u64, until: Until) -> Load {
     }
 }
 
-/// Waits until the servers have finished their work in the background and everything is on the disk. Otherwise the
-/// start of one server would have to wait for the writes of the other.
+/// Waits for the servers to finish their background work, and syncs the disk. Otherwise one server's pending writes
+/// would slow down the other server's startup.
 fn settle() {
     thread::sleep(REST);
     // If the program `sync` is missing, the measurement is only less exact.

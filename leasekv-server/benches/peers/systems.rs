@@ -63,7 +63,7 @@ impl Kind {
         output.is_ok_and(|output| output.status.success())
     }
 
-    /// Returns the client's side of the system's protocol.
+    /// Returns the codec for talking to this system: gRPC for etcd, RESP for the others.
     pub(crate) fn language(self) -> Box<dyn Language> {
         match self {
             Kind::Etcd => Box::new(Grpc::default()),
@@ -258,8 +258,8 @@ impl System {
         let ticks = self.processes.iter().map(|process| {
             let stat = fs::read_to_string(format!("/proc/{}/stat", process.id()));
             let stat = stat.unwrap_or_default();
-            // The file `stat` has the program's name in parentheses, which may contain spaces. The fields after the
-            // name include the processor time in user mode and in the kernel.
+            // Read the user time and the kernel time. Count the fields from the `)` that ends the program's name,
+            // because the name may contain spaces.
             let fields = stat.rsplit(')').next().unwrap_or_default().split(' ');
             let ticks = fields
                 .skip(12)

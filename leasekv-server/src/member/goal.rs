@@ -54,9 +54,9 @@ pub enum Unreached {
 /// The next step towards a requested membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// The change is complete. The ID is that of the added member or, if none was added, of the removed one.
+    /// The change is complete. Contains the new member's ID or, for a plain removal, the removed member's ID.
     Reached(Id),
-    /// This configuration must be logged.
+    /// The leader must append this configuration to its log.
     Configure(Configuration),
 }
 
@@ -174,7 +174,8 @@ impl Goal {
             }
             Goal::Replace { old, new } => {
                 let promotion = promote(new)?;
-                // Remove a failed member first: adding a voter before that could raise the quorum size.
+                // If the old member has failed, remove it first. Promoting the new member first could raise the quorum
+                // size while a voter is down.
                 let is_lost = present.seats.contains_key(&old) && health(old) == Health::Lost;
                 match is_lost || votes(present, new) {
                     true => Ok(Change::Remove(old)),

@@ -16,7 +16,7 @@ pub type Subscribers = BTreeMap<Arc<[u8]>, BTreeSet<u64>>;
 pub struct Channels {
     /// The subscribers of single channels.
     pub named: Subscribers,
-    /// The subscribers of all channels that match a pattern.
+    /// The `PSUBSCRIBE` subscribers, by pattern.
     pub patterns: Subscribers,
     /// Undelivered messages, as (channel, payload). Messages without subscribers are not kept.
     pub messages: Vec<(Vec<u8>, Vec<u8>)>,

@@ -11,8 +11,8 @@ use super::table::Kind::{Connection, Read, Write};
 use super::table::{Command, Kind, Run, Spec};
 use super::types::{Hash, Set, SortedSet};
 
-/// Default fields for a command without a handler function. Such a command needs more than the keys of one database, so
-/// the keyspace or the server dispatches on `command`.
+/// Default fields for a command without a handler function. A handler sees only the keys of one database. Commands that
+/// need more are run directly by the keyspace or the server, in a `match` on `command`.
 const fn special(command: Command, kind: Kind) -> Spec {
     let version = match kind {
         Connection => FIRST_VERSION,
@@ -43,7 +43,7 @@ const fn write(function: Writer) -> Spec {
     }
 }
 
-/// The command `EXEC` of clients, which has no arguments.
+/// `EXEC` as clients send it, without arguments.
 const EXEC: Spec = Spec {
     name: "exec",
     command: Exec,
@@ -81,7 +81,7 @@ const WATCH: Spec = Spec {
     summary: "Let the next EXEC run nothing if one of these keys changes before",
 };
 
-/// `WATCH` as it is stored in the log, with a random ID after the keys: see [`transaction`](super::transaction).
+/// `WATCH` as it is stored in the log: `watch KEY ... ID`, with a random ID. See [`transaction`](super::transaction).
 pub static WATCH_WRITE: Spec = Spec {
     kind: Write,
     arity: -3,
@@ -102,7 +102,7 @@ pub static EXEC_READS: Spec = Spec {
     ..EXEC
 };
 
-/// All commands. The name of a subcommand begins with the name of its command.
+/// All commands and subcommands. Subcommands have names such as `client|list`.
 #[rustfmt::skip]
 pub(super) static SPECS: &[Spec] = &[
     // Commands for strings.

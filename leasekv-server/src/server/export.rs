@@ -1,8 +1,9 @@
 //! Sends all keys to `leasekv-server --dump`.
 //!
-//! The keys are requested with an internal command. When all earlier replies are sent, the connection is moved from the
-//! event loop to a separate thread. This thread sends a frozen copy of the keyspace in parts, as fast as the other side
-//! reads them. So other clients are not delayed, and only one part at a time is in memory as requests.
+//! The dump program asks for the keys with an internal command. Once all earlier replies are sent, the connection moves
+//! from the event loop to its own thread, so that other clients are not delayed. The thread encodes a frozen copy of
+//! the keyspace as Redis commands, and sends them in chunks as fast as the receiver reads. Only one chunk at a time is
+//! in memory.
 
 use std::fs;
 use std::io::{self, BufWriter, Write};
@@ -25,9 +26,9 @@ use crate::redis::Error;
 /// The name of the internal command.
 pub const COMMAND: &str = "LEASEKV.DUMP";
 
-/// The time after which an export fails if the other side accepts no bytes.
+/// The send timeout: an export fails if the receiver reads nothing for this long.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The length in bytes of the parts in which the keys are sent. A part is longer only if it contains a longer argument.
+/// The size of an export's chunks, in bytes. A chunk is larger only if a single key or value exceeds this size.
 const PART_BYTES: usize = 1 << 18;
 
 /// Returns a string that identifies a directory. It is the same for all paths to the directory.
@@ -40,12 +41,12 @@ pub fn identity(directory: &Path) -> io::Result<String> {
     Ok(format!("{}:{}", found.dev(), found.ino()))
 }
 
-/// Runs the request if it is [`COMMAND`], and returns whether the connection must leave the event loop for an export.
-/// Returns `None` for any other request.
+/// Handles [`COMMAND`], and returns `None` for any other request. `Some(true)` means that an export was requested, so
+/// the caller must take the connection out of the event loop.
 ///
-/// `LEASEKV.DUMP DIRECTORY identity` succeeds if this server uses the directory with this [`identity`].
-/// `LEASEKV.DUMP KEYS bytes` requests all keys, as requests that are no longer than `bytes`. The reply consists of
-/// several bulk strings. An empty one marks the end.
+/// - `LEASEKV.DUMP DIRECTORY identity` succeeds if the server's data directory has this [`identity`].
+/// - `LEASEKV.DUMP KEYS bytes` exports all keys as Redis commands, each at most `bytes` long. The reply is a series of
+///   bulk strings that ends with an empty one.
 pub fn answer(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Option<bool> {
     if !args[0].eq_ignore_ascii_case(COMMAND.as_bytes()) {
         return None;

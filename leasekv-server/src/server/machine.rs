@@ -39,8 +39,8 @@ pub fn yield_to_others() {
     }
 }
 
-/// Raises the limit of open files as far as `clients` connections need it and the system allows it. Returns the number
-/// of clients that the limit is sufficient for, at most `clients`.
+/// Tries to raise the open-file limit enough for `clients` connections. Returns the number of clients that the server
+/// can accept: `clients`, or fewer if the system does not allow that many files.
 pub fn allow_clients(clients: usize) -> usize {
     let needed = clients as u64 + OTHERS;
     let mut limit = getrlimit(Resource::Nofile);

@@ -11,13 +11,13 @@ use log::{info, warn};
 
 use leasekv::disk::Failure;
 
-/// The interval between checks of the free disk space. Writes continue until a check finds a shortage; the reserve
-/// absorbs them.
+/// The interval between checks of the free disk space. A shortage can go unnoticed for this long. Meanwhile, writes use
+/// the space that is kept in reserve.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// The default for the disk space in bytes that must stay free. On a small disk, the default is the disk's size divided
-/// by [`RESERVE_PER_DISK`] instead.
+/// The disk space that must stay free by default, in bytes. [`RESERVE_PER_DISK`] lowers it for small disks.
 const RESERVE_BYTES: u64 = 128 << 20;
+/// The divisor that caps the default reserve: at most an eighth of the disk is kept free.
 const RESERVE_PER_DISK: u64 = 8;
 
 /// The free space on the disk that contains the data directory.
@@ -83,7 +83,7 @@ impl Room {
         }
     }
 
-    /// Whether the disk has less free space than the reserve and a snapshot of `snapshot_bytes` need.
+    /// Whether disk space is low, that is, less than the reserve plus `snapshot_bytes` is free.
     pub fn is_short(&mut self, snapshot_bytes: usize) -> bool {
         let free = self.seen.free_bytes.load(Ordering::Relaxed);
         let mut needed = self.reserve_bytes.saturating_add(snapshot_bytes as u64);
@@ -135,8 +135,8 @@ fn bytes(directory: &Path) -> (u64, u64) {
     let snapshots = files.filter(|(name, _)| name.starts_with("snapshot-"));
     let (unfinished, mut whole): (Vec<_>, Vec<_>) =
         snapshots.partition(|(name, _)| name.ends_with(".tmp"));
-    // Count two kinds of snapshot files as free space: an unfinished one, whose space is already budgeted, and old
-    // ones, which will soon be removed.
+    // Count old snapshots as free space, because they will soon be removed. Count an unfinished snapshot as free, too,
+    // because `is_short` already requires room for a whole new one.
     whole.sort_unstable();
     whole.pop();
     let passing = unfinished.iter().chain(&whole).map(|(_, bytes)| bytes);

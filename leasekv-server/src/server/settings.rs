@@ -17,7 +17,7 @@ use leasekv::text;
 /// The environment variable that may contain the password.
 pub const PASSWORD_VARIABLE: &str = "LEASEKV_PASSWORD";
 
-/// The error for a member of a cluster that uses TLS without certificate authorities.
+/// The error message when a cluster member has TLS enabled but no CA file.
 pub const NEEDS_AUTHORITIES: &str =
     "--tls-ca FILE is needed: members check each other's certificates";
 
@@ -28,9 +28,9 @@ pub struct Settings {
     pub id: Option<Id>,
     /// The address on which the server listens for clients and other members.
     pub listen: SocketAddr,
-    /// The members of a new cluster, with their addresses as "host:port". This member need not be listed.
+    /// The initial members for creating a cluster, each with its "host:port". This server may be left out.
     pub peers: BTreeMap<Id, String>,
-    /// The addresses of members whose cluster this server joins if its directory is empty.
+    /// The addresses of an existing cluster to join. Used only if the data directory is empty.
     pub join: Vec<String>,
     /// The address at which clients and other members reach this member, if the options contain one.
     pub advertise: Option<String>,
@@ -40,8 +40,8 @@ pub struct Settings {
     pub cluster: Option<u128>,
     /// The password for clients and other members.
     pub password: Option<Password>,
-    /// The error message if the password could not be read. Never set for [`Purpose::Serve`]; the other purposes may
-    /// work without a password.
+    /// The error from reading the password, if that failed. The error is deferred because the password may not be
+    /// needed. Always `None` for [`Purpose::Serve`], where the error is fatal.
     pub no_password: Option<String>,
     /// The files for TLS. `None` if connections are not encrypted.
     pub tls: Option<TlsFiles>,
@@ -65,14 +65,13 @@ pub struct Settings {
     pub holds_version: bool,
 }
 
-/// The purpose of a process.
+/// The task that the program was started for. It determines which settings are required.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// Running a server.
     Serve,
-    /// Printing all keys, which are requested from a running server or read from its data directory. The directory can
-    /// be read without a password. The password file may even be missing: systemd removes a credential when its unit
-    /// has stopped.
+    /// Printing all keys, either from a running server or from its data directory. Reading the directory needs no
+    /// password, so a missing password file is tolerated. (systemd removes that file when the service stops.)
     Dump,
     /// Sending requests to a running server. No data directory is needed.
     Ask,
@@ -111,8 +110,8 @@ impl fmt::Debug for Password {
     }
 }
 
-/// The upper limit of `--max-request`. A log entry may contain a request of this length and other requests, and the
-/// whole entry must fit into one frame between members.
+/// The largest allowed value of `--max-request`. A request may be batched with others in one log entry, and that entry
+/// must still fit into one frame of the protocol between members.
 const MOST_REQUEST_BYTES: usize = 32 << 20;
 
 impl Settings {
@@ -205,7 +204,7 @@ impl Settings {
             }
         }
         let tls = match (purpose, &certificates, authorities) {
-            // A client only checks the server's certificate, so the authorities are enough.
+            // A client needs no certificate or key of its own, only the CA file to verify the server.
             (Purpose::Ask, None, Some(file)) => Some(TlsFiles {
                 certificates: file.clone(),
                 key: PathBuf::new(),
@@ -243,9 +242,13 @@ impl Settings {
         })
     }
 
-    /// This member's public address. `configured` is its address in the cluster's configuration, if any. Three options
-    /// override that: `--advertise`; a `--peers` entry with the listening port; and a specific `--listen` address, if
-    /// `configured` is an IP address and `--peers` has no entry.
+    /// This member's public address. `configured` is its address in the cluster's configuration, if any. The first of
+    /// these that applies is used:
+    ///
+    /// 1. `--advertise`.
+    /// 2. This member's entry in `--peers`, if its port is the listening port or `configured` is `None`.
+    /// 3. `--listen`, if it is no wildcard, `--peers` does not list this member, and `configured` is an IP address.
+    /// 4. `configured`, or else `--listen`.
     pub fn own_address(&self, id: Id, configured: Option<&str>) -> String {
         if let Some(address) = &self.advertise {
             return address.clone();
@@ -366,8 +369,8 @@ fn read_password(
     Ok(Some(Password(text.to_owned())))
 }
 
-/// Returns an error if other machines may be able to connect. Called if there is no password: then anyone who can
-/// connect can read and change all keys.
+/// Checks that a server without a password uses only local addresses. Otherwise anyone on the network might be able to
+/// read and change all keys.
 fn refuse_exposure(listen: SocketAddr, addresses: &BTreeMap<Id, String>) -> Result<(), String> {
     let listen = (!listen.ip().is_loopback()).then(|| format!("--listen {listen}"));
     let mut others = addresses.values().filter(|address| !is_local(address));

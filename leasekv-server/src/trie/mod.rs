@@ -20,7 +20,8 @@ use std::sync::Arc;
 
 use leaf::Leaf;
 
-/// A value that includes its key. The default value fills unused slots, so it should not need an allocation.
+/// A trie element. Each element contains its own key. Unused slots are filled with `default()`, so that function
+/// should not allocate.
 pub trait Item: Clone + Default {
     /// The key.
     fn key(&self) -> &[u8];
@@ -39,9 +40,9 @@ const WIDE_LEVELS: u32 = 2;
 /// The levels below the first [`WIDE_LEVELS`] consume this many hash bits each. The narrow fan-out avoids nearly empty
 /// leaves after a split.
 const BITS: u32 = 2;
-/// The maximum number of levels, which use all bits of the hash.
+/// The maximum depth of the trie. At this depth, all 64 hash bits are used up.
 const MAX_LEVELS: u32 = WIDE_LEVELS + (u64::BITS - WIDE_LEVELS * WIDE_BITS) / BITS;
-/// The maximum number of items in a leaf, unless their hashes are equal.
+/// The maximum number of items in a leaf. A larger leaf is split, unless all its items have the same hash.
 const MAX_LEAF: usize = 128;
 /// If a branch has this number of items or fewer, it is replaced by a leaf.
 const MIN_BRANCH: usize = MAX_LEAF / 2;
@@ -153,7 +154,7 @@ impl<T: Item> Trie<T> {
         })
     }
 
-    /// Whether `place` is the position of a missing key that would come after all existing keys.
+    /// Whether a new key inserted at `place` would be the last in the trie. `false` if the key already exists.
     pub fn is_last(&self, place: &Place) -> bool {
         let (mut node, mut level) = (&self.root, 0);
         while let Node::Branch(branch) = node {
@@ -224,8 +225,7 @@ impl<T: Item> Trie<T> {
         self.at_leaf(hash, start)
     }
 
-    /// Iterates over the items of the leaf for `hash` and of all later leaves, with their hashes. Skips the first
-    /// `skipped` items.
+    /// Iterates over (hash, item) pairs to the end of the trie. Starts at position `skipped` in the leaf for `hash`.
     fn at_leaf(&self, hash: u64, skipped: usize) -> impl Iterator<Item = (u64, &T)> {
         let mut next = Some(hash);
         let leaves = std::iter::from_fn(move || {
@@ -241,8 +241,8 @@ impl<T: Item> Trie<T> {
         entries.map(|entry| (entry.hash, &entry.item))
     }
 
-    /// Frees up to `leaves` leaves, because freeing millions of items in one call would take long. Returns whether any
-    /// leaves are left. Afterwards the trie can only be dismantled further.
+    /// Drops the trie in steps, because freeing millions of items at once would take long. Each call frees up to
+    /// `leaves` leaves, and returns whether any remain. After the first call, no other method may be used.
     pub fn dismantle(&mut self, leaves: usize) -> bool {
         (0..leaves).all(|_| self.root.dismantle())
     }

@@ -45,6 +45,7 @@ use log::Log;
 
 /// The number of workers. Each writes its own keys.
 const WORKERS: usize = 4;
+/// The number of keys that each worker writes.
 const KEYS: usize = 3;
 /// The number of replies that each worker must receive between two faults.
 const ANSWERS: usize = 25;
@@ -160,8 +161,9 @@ fn databases(program: &'static str, script: &'static str, is_there: bool) -> Tri
     Trial::test(name, test).with_ignored_flag(!is_there)
 }
 
-/// Creates a test that runs a script with the ports of three members, the leader's last. When the script has printed
-/// "ready", `stop` stops the leader. The script continues when its stdin ends.
+/// Creates a test that stops the leader in the middle of a script. The script's arguments are the ports of two
+/// followers and then the leader. The script prints "ready" and waits. The test then calls `stop` on the leader, and
+/// closes the script's stdin to let it continue.
 fn interrupted(
     program: &'static str,
     script: &'static str,

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use crate::cluster::{Cluster, wait_until};
 use crate::{path_of, runs};
 
-/// The number of jobs in a step of the scenario.
+/// The number of jobs that the test enqueues as one batch.
 const JOBS: usize = 10;
 
 /// A job queue library, and its expected behaviour when a worker loses its connection. Workers run one job at a time.
@@ -29,9 +29,9 @@ struct Library {
     example: &'static str,
     /// A Redis key that exists while an interrupted job is waiting to be retried.
     pending: &'static str,
-    /// The maximum number of acknowledged jobs that do not run.
+    /// The number of jobs that the library may lose after acknowledging them.
     max_lost: usize,
-    /// The maximum number of additional runs.
+    /// The number of duplicate job runs that the test tolerates.
     max_repeated: usize,
     restart: Restart,
 }
@@ -137,7 +137,7 @@ fn jobs_outlive_leaders(library: Library) {
         client.ask(&["TYPE", library.pending]).text() == "none"
     });
 
-    // Requeued jobs run before the jobs that are added now.
+    // Add a final batch. It runs after any requeued jobs, so its last job marks the end.
     let last = queue.add(JOBS);
     let jobs = queue.wait("the acknowledged jobs have run", |jobs| {
         jobs.runs.contains_key(&last) && jobs.missing().len() <= library.max_lost
@@ -152,8 +152,8 @@ impl Library {
         self.example.ends_with(".py")
     }
 
-    /// The directories for Python's imports. A library that needs other versions of packages than the rest is installed
-    /// in a subdirectory `for-NAME` of `PYTHONPATH`.
+    /// The `PYTHONPATH` for this library. For each inherited directory `DIR`, `DIR/for-PACKAGE` is searched first. A
+    /// library is installed there if its dependencies conflict with those of the other libraries.
     fn python_path(&self) -> OsString {
         let shared = env::var_os("PYTHONPATH").unwrap_or_default();
         let paths = env::split_paths(&shared)
@@ -178,7 +178,7 @@ impl Library {
     }
 }
 
-/// The reports of a producer and its workers.
+/// The outcome of each job, parsed from the output of the producer and the workers.
 #[derive(Debug, Default)]
 struct Jobs {
     added: BTreeSet<usize>,
@@ -214,7 +214,7 @@ impl Jobs {
     }
 }
 
-/// A process in a group of its own. Dropping it also kills the processes that it has forked.
+/// A child process in its own process group. Dropping this value kills the whole group.
 struct Process(Child);
 
 impl Process {
@@ -230,7 +230,7 @@ impl Drop for Process {
     }
 }
 
-/// The processes of an example.
+/// A running job queue: the producer and worker processes for one library.
 struct Queue {
     library: Library,
     command: Command,
@@ -303,7 +303,8 @@ impl Queue {
         })
     }
 
-    /// Waits for a condition. Meanwhile it restarts the worker like a supervisor, if the library needs one.
+    /// Waits until `holds` returns `true`. If the worker exits meanwhile and the library is known to do that, the
+    /// worker is restarted. Any other exit fails the test.
     fn wait(&mut self, what: &str, holds: impl Fn(&Jobs) -> bool) -> Jobs {
         wait_until(what, || {
             assert!(!self.producer.has_ended(), "the producer has ended");

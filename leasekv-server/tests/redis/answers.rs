@@ -20,13 +20,13 @@ use crate::server::{Redis, written};
 const SEQUENCES: u64 = 2000;
 const COMMANDS: usize = 40;
 
-/// The forms of the commands. A capital letter stands for a random word of one kind:
+/// Templates for random commands. Each capital letter is replaced by a random argument:
 ///
 /// - K is a key, V a value, N a number, F a decimal number, P a pattern and O an option.
 /// - S is a time to live in seconds, and M one in milliseconds.
 /// - A is an expiry time in seconds since 1970, and B one in milliseconds.
 ///
-/// No key expires during the test: all of these times are either far in the future or already over.
+/// Every expiry time is in the past or far in the future, so a key expires either at once or after the test.
 const FORMS: [&str; 82] = [
     "get K",
     "get K",
@@ -204,7 +204,7 @@ pub(crate) fn now_ms() -> u64 {
     now.expect("after 1970").as_millis() as u64
 }
 
-/// A connection to Redis, for comparison with this project's keyspace.
+/// Runs commands on both a real Redis and this project's keyspace, so that the replies can be compared.
 pub(crate) struct Both {
     redis: TcpStream,
     protocol: Protocol,
@@ -361,8 +361,8 @@ pub(crate) fn compare_transactions() {
     }
 }
 
-/// Compares two replies that may differ in times and in the order of keys. Returns the length of Redis' reply if they
-/// are equivalent.
+/// Compares our reply with Redis' reply, ignoring the order of keys and small differences in expiry times. If they
+/// match, returns the number of bytes consumed from `theirs`.
 fn same_but_for_time_and_order(
     command: &[Vec<u8>],
     ours: &[u8],
@@ -375,7 +375,7 @@ fn same_but_for_time_and_order(
     let (theirs, bytes) = decode(theirs).ok()??;
     let (ours, _) = decode(ours).ok()??;
     let is_same = match (name, ours, theirs) {
-        // Redis' clock has advanced since the beginning of the sequence, and the keyspace's time has not.
+        // Our clock stands still during the test while Redis' clock runs, so Redis' TTL may be up to `late_ms` lower.
         (Command::Pttl, OwnedFrame::Integer(ours), OwnedFrame::Integer(theirs)) => {
             ours > 0 && (0..=late_ms as i64).contains(&(ours - theirs))
         }
@@ -438,8 +438,8 @@ fn same(both: &mut Both, commands: &[Vec<Vec<u8>>]) {
     }
 }
 
-/// Compares the replies to `COMMAND INFO` and similar requests. Commands with subcommands are left out. So are SET
-/// and GETEX, because Redis adds notes to the description of their keys.
+/// Compares our replies to `COMMAND INFO` and similar requests with Redis' replies. Skips container commands such as
+/// `CLIENT`. Also skips `SET` and `GETEX`, because Redis adds notes to their key specifications.
 pub(crate) fn compare_the_table() {
     let redis = Redis::start();
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
@@ -521,13 +521,13 @@ fn decimal(chance: &mut Xoshiro256PlusPlus) -> String {
         3 => chance.random::<f64>().to_string(),
         4 => format!("{:e}", f64::from_bits(chance.random::<u64>() >> 1) / 4.0),
         5 => format!("{}e{}", digits(chance, 20), chance.random_range(-40..40)),
-        // Provoke rounding ties: results have 17 decimals, and the sum of two such numbers often lies exactly halfway.
+        // Provoke rounding ties. An odd multiple of 2^-18 has 18 decimals and ends in 5, and sums are rounded to 17.
         _ => (f64::from(chance.random::<u16>()) / f64::from(1 << 18)).to_string(),
     };
     format!("{sign}{text}")
 }
 
-/// Compares the limit for strings, which is 16 MiB here and in the settings of the tested Redis.
+/// Checks that we enforce the maximum string length as Redis does. Both are set to 16 MiB.
 pub(crate) fn compare_limits() {
     let redis = Redis::start();
     let mut both = Both::new(&redis, Protocol::Resp2);

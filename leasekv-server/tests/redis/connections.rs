@@ -6,8 +6,8 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use crate::cluster::Cluster;
 use crate::server::Redis;
 
-/// The requests to compare. Each line is sent on a new connection, and `|` separates requests. `INFO` never follows a
-/// write in the same line, because this project's server answers it without waiting for earlier writes.
+/// The requests to send to both servers. Each line uses a new connection, and `|` separates requests. Do not put `INFO`
+/// after a write on the same line: unlike Redis, our server answers `INFO` without waiting for the write.
 const STREAMS: &str = "
     PING | PING a | PING a b | ECHO | ECHO a | ECHO a b
     AUTH | AUTH a | AUTH a b | AUTH default b | AUTH default a b | PING

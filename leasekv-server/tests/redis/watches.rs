@@ -18,7 +18,7 @@ const SEQUENCES: u64 = 300;
 const PIPELINES: usize = 20;
 const CONNECTIONS: usize = 3;
 
-/// Transaction commands to send outside of `MULTI`; the next list has those for inside. K stands for a random key.
+/// The commands to choose from while no transaction is open. K stands for a random key.
 const OUTSIDE: [&str; 12] = [
     "watch K",
     "watch K K",
@@ -33,12 +33,13 @@ const OUTSIDE: [&str; 12] = [
     "select 0",
     "select 1",
 ];
+/// The commands to choose from after `MULTI`. K stands for a random key.
 const INSIDE: [&str; 9] = [
     "exec", "exec", "exec", "exec", "discard", "multi", "watch K", "unwatch", "select 1",
 ];
 const KEYS: [&str; 4] = ["a", "b", "c", "{a}d"];
 
-/// A connection to each of the two servers, and its state.
+/// Two connections that get identical requests: one to our server, and one to Redis.
 struct Pair {
     ours: Client,
     theirs: Client,
@@ -63,7 +64,7 @@ impl Pair {
                 self.is_in_transaction = false;
             }
             ("multi", _) => self.is_in_transaction = true,
-            // This is an error in this project's server only.
+            // Avoid `SELECT` in a transaction after `WATCH`: our server refuses it, but Redis does not.
             ("select 1", true) if self.is_watching => return key_command(chance),
             (form, false) if form.starts_with("watch") => self.is_watching = true,
             _ => {}
@@ -87,7 +88,8 @@ impl Pair {
     }
 }
 
-/// Returns a random command for keys whose reply depends neither on the time nor on the order of keys.
+/// Returns a random command that operates on keys. Excludes commands such as `TTL` and `KEYS`, whose replies depend on
+/// the time or on key order.
 fn key_command(chance: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
     loop {
         let command = command(chance);
@@ -163,7 +165,7 @@ pub(crate) fn compare() {
                 "seed {seed}, Redis on the right, after\n{log}"
             );
             if is_over {
-                // The key has expired for both servers before the next request.
+                // A key was just given a TTL of 1 ms. Let it expire on both servers before the next request.
                 std::thread::sleep(Duration::from_millis(3));
             }
         }

@@ -30,7 +30,8 @@ pub(crate) fn member(line: &str) -> Command {
 }
 
 impl Cluster {
-    /// Starts servers, and waits until each has the key that [`assert_works`](Self::assert_works) expects.
+    /// Starts a cluster, sets the key `first`, and waits until every server has it.
+    /// [`assert_works`](Self::assert_works) later checks that the key has survived.
     pub(crate) fn with_data(count: usize, words: &[&str]) -> Cluster {
         let cluster = Cluster::start(count, words);
         if !words.contains(&"--hold-version") {
@@ -86,7 +87,8 @@ impl Cluster {
         assert!(self.log(place).contains("was removed from its cluster"));
     }
 
-    /// Checks that the members are exactly the running servers, and that each is a voter with both old and new writes.
+    /// Checks that the cluster consists of exactly the running servers, all as voters. Each server must still have the
+    /// key `first`, and must receive a new write.
     pub(crate) fn assert_works(&self) {
         wait_until("the running servers are the voters", || {
             let list = self.member("list");

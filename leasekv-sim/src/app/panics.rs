@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
 thread_local! {
-    /// The message of this thread's last panic inside [`catch`]. `None` outside of it.
+    /// The slot in which the panic hook leaves the message for [`catch`]. `None` while this thread is not in `catch`.
     static SAID: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
@@ -49,7 +49,7 @@ mod tests {
             "{said}"
         );
         assert_eq!(catch(|| 7), Ok(7));
-        // Outside of [`catch`], and on other threads, a panic is handled as usual.
+        // `catch` affects only its own thread. A panic on another thread is handled as usual.
         let inside = catch(|| {
             let other = std::thread::spawn(|| panic!("elsewhere"));
             other.join().is_err()

@@ -32,7 +32,7 @@ pub struct Outcome {
     pub trouble: Vec<String>,
 }
 
-/// The common result of all planned runs, or the reason why they ended early.
+/// The overall result of the planned runs, or the reason why they ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// All tests have passed, and no linearizability violation was found.
@@ -170,8 +170,8 @@ fn perform(plan: Plan, stage: &mut Stage<'_>) -> Result<Outcome, String> {
         _ if complete == total && all_good => End::Passed,
         _ if complete == total => End::Failed,
         Some(signal) => End::Interrupted(signal),
-        // In virtual time, a run ends when a replica violates one of Raft's invariants or another guarantee. After
-        // that, no more runs are made.
+        // Runs were skipped although no signal arrived. In virtual time, that happens after a replica has violated a
+        // guarantee, such as one of Raft's invariants.
         None if !all_good => End::Failed,
         None => End::Unread,
     };
@@ -181,8 +181,8 @@ fn perform(plan: Plan, stage: &mut Stage<'_>) -> Result<Outcome, String> {
     })
 }
 
-/// Returns the heading above each run, if there is one. A single run has a heading of its own. In a suite, the first
-/// test of each group has one.
+/// Returns an optional heading for each planned run. A standalone run gets a heading. In a suite, only the first test
+/// of each group does. Repeated runs get none.
 fn headings(plan: &Plan) -> Vec<Option<Heading>> {
     let mut last_group = "";
     let heading = |task: &Task| match task.test {
@@ -257,7 +257,7 @@ impl Gathering<'_> {
         }
     }
 
-    /// Shows a run, and keeps the results that are needed.
+    /// Prints a finished run, and records its results for the summary and the output files.
     fn take(&mut self, made: Made, terminal: &mut Terminal) {
         let violation = made.violation();
         self.show(&made, terminal);

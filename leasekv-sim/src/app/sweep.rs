@@ -15,8 +15,8 @@ use crate::drivers::virtual_time::run::{Run, run};
 use crate::verdict::samples::Sample;
 use leasekv::replica::Options;
 
-/// Runs a config with every one of the seeds. `keep` extracts the results that are needed later from each run. It is
-/// called on several threads. No more runs begin once `is_over` returns `true`.
+/// Runs a config once per seed, in parallel. `keep` reduces each finished run to the `Sample` that is returned. Once
+/// `is_over` returns `true`, the remaining seeds are skipped.
 pub fn sweep(
     config: &Arc<Config>,
     seeds: &Seeds,

@@ -49,8 +49,8 @@ const SWEEP_SCRIPTS: [&str; 2] = [
     include_str!("assets/sweep.js"),
 ];
 
-/// Creates the page of a run. `term_key` is the key under which messages between replicas contain their term, if they
-/// do.
+/// Creates the HTML page for one run. `term_key` names the JSON field that holds the Raft term in the replicas'
+/// messages. The field may be absent.
 pub fn of_run(trace: &Trace, term_key: &str) -> String {
     let name = trace.start.config["name"].as_str().unwrap_or("a run");
     let title = format!("{name}, seed {}", trace.start.seed);

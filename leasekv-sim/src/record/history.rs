@@ -31,8 +31,8 @@ pub struct HistoryEvent {
     /// The key.
     #[serde(serialize_with = "text")]
     pub key: Arc<str>,
-    /// The value. For a put it is in the `invoke` event, for a get in the `ok` event. `Some(None)` is written as
-    /// `null`. It means that a get was answered with `ok`, but without a value or with a value that is not a string.
+    /// The value that was written or read. Only a put's `invoke` event and a get's `ok` event have one. `Some(None)`,
+    /// written as `null`, means that the value in the get's answer was missing or not a string.
     #[serde(
         skip_serializing_if = "Option::is_none",
         serialize_with = "perhaps_text"

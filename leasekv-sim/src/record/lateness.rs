@@ -7,7 +7,7 @@ use leasekv::id::Id;
 /// Delays that the machine caused. There are none in virtual time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lateness {
-    /// The number of the simulator's turns that began late or took long. A turn is a round of its main loop.
+    /// The number of times that a round of the simulator's main loop began late or took long.
     pub turns: u64,
     /// The longest stall of the simulator's main loop, from a round that began late or ran long.
     pub by: Duration,

@@ -24,8 +24,8 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Converts a journal. `peer` returns the datagram of a message between replicas, given its sender, receiver and
-    /// payload.
+    /// Builds a recording from a run's journal of messages. `peer(sender, receiver, payload)` must encode a message
+    /// between replicas as JSON.
     pub fn new<P>(
         journal: Journal<P>,
         states: Vec<State>,
@@ -45,8 +45,8 @@ impl Recording {
     }
 }
 
-/// Converts a datagram to a JSON value. Invalid JSON, for example with numbers that only Python accepts, becomes a
-/// string.
+/// Parses a datagram as JSON. If it is invalid, returns its text as a JSON string. For example, Python may write `NaN`,
+/// which is not valid JSON.
 pub fn raw(bytes: &[u8]) -> Box<RawValue> {
     let text = String::from_utf8_lossy(bytes);
     // Each record of a trace is one line, so a value with line breaks must become a string.

@@ -20,19 +20,19 @@ use crate::record::observed::Origin;
 use crate::record::stats::Counters;
 use leasekv::id::Id;
 
-/// Tracing a wrong value to its origin is slow, so it stops after this many errors.
+/// The number of errors after which wrong values are no longer traced to their origin. Tracing is slow.
 const MAX_EXPLAINED: u64 = 10;
 /// The longest quotation of a wrong value, in characters.
 const QUOTED_CHARACTERS: usize = 40;
 
-/// An attempt to make a user's request, ready to be sent.
+/// A client's request that is ready to be sent, either for the first time or as a retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dispatch {
     /// The index of the receiving replica. `None` if no replica is alive; the attempt then stays unanswered.
     pub to: Option<usize>,
     /// The request.
     pub request: ClientRequest,
-    /// The number of the user's request, which can take several attempts.
+    /// The request's sequence number in the run. Retries keep the number.
     pub number: u32,
 }
 
@@ -41,8 +41,7 @@ pub struct Dispatch {
 pub enum Reaction {
     /// The request is completed.
     Completed(Op),
-    /// The request is completed, but the value is wrong. Contains an explanation and, if there is a value, details
-    /// about it.
+    /// A get was answered with a wrong value or none. Contains an error message and, if known, the value's origin.
     Wrong(String, Option<WrongGet>),
     /// The client tries again.
     Retry(Dispatch),
@@ -65,12 +64,12 @@ impl Reaction {
     }
 }
 
-/// A get that returned a wrong value. Requests are given by their number.
+/// A get that returned a wrong value, and where that value came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WrongGet {
-    /// The number of the get.
+    /// The get's sequence number among the run's requests.
     pub request: u32,
-    /// The origin of the value.
+    /// The source of the wrong value, such as a refused put or a put to another key.
     pub origin: Origin,
     /// The number of the put whose value the get should have returned.
     pub current: u32,
@@ -83,8 +82,8 @@ pub struct Workload {
     pub mix: f64,
     /// The number of keys that all clients share. If it is 0, each client has keys of its own.
     pub shared_keys: usize,
-    /// Whether a get must return the client's own latest acknowledged put. That requires private keys, and no put that
-    /// takes effect unacknowledged.
+    /// Whether a client can expect each get to return the value that it last put successfully. It cannot if clients
+    /// share keys, or if a put's acknowledgement can be lost.
     pub own_values_are_current: bool,
 }
 
@@ -107,8 +106,8 @@ pub struct Clients {
     workload: Workload,
     clients: Vec<Client>,
     requests: Vec<Request>,
-    /// All attempts by their message IDs (MIDs). The IDs are random and drawn by this program, so replicas cannot
-    /// provoke hash collisions.
+    /// All attempts, by message ID (MID). A fast, weak hash function is safe here: the simulator chooses the IDs at
+    /// random, so replicas cannot provoke collisions.
     attempts: FxHashMap<Mid, Attempt>,
     mids: StreamRng,
     targets: StreamRng,
@@ -144,8 +143,8 @@ struct Attempt {
     client: usize,
     made: Duration,
     state: AttemptState,
-    /// Whether the request is unanswerable, because its replica was killed in the same loop round in which it received
-    /// the request.
+    /// Whether the replica had no chance to answer: the simulator delivered the request and killed the replica in the
+    /// same round of its main loop.
     doomed: bool,
 }
 
@@ -156,8 +155,7 @@ pub struct Unanswered {
     pub gets: u64,
     /// The number of unanswered puts.
     pub puts: u64,
-    /// The number of unanswered gets and puts that the replica could not answer, because it was killed directly after
-    /// it had received them.
+    /// The number of unanswered gets and puts that reached a replica just before it was killed.
     pub doomed: u64,
 }
 
@@ -167,7 +165,7 @@ struct Draft {
     client: usize,
     wants_get: bool,
     wants_new_key: bool,
-    /// The position of the chosen key in a list of keys, as a share of its length from 0 to 1.
+    /// The choice among the existing keys, as a fraction: 0 picks the first key, and 1 the last.
     which_key: f64,
     /// The generator for the letters of a new key.
     rng: StreamRng,
@@ -202,15 +200,15 @@ impl Clients {
         }
     }
 
-    /// Returns the number of gets among the first `requests` requests. A get becomes a put later if its client has no
-    /// key yet when the request is made.
+    /// Returns how many of the first `requests` requests are planned as gets. Fewer gets may be sent, because a client
+    /// that has no key to read yet sends a put instead.
     pub fn gets_drawn(&self, requests: u32) -> u32 {
         let gets = (0..requests).filter(|&number| self.draft(number).wants_get);
         u32::try_from(gets.count()).expect("no more than there are requests")
     }
 
     fn draft(&self, number: u32) -> Draft {
-        // Always draw all numbers, so that one decision does not change the random numbers of the next.
+        // Draw every random value, even those that the request will not use. Skipping one would shift the later ones.
         let mut rng = Stream::Workload(number).rng(self.seed);
         Draft {
             client: rng.random_range(0..self.clients.len()),

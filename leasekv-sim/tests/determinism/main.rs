@@ -15,20 +15,22 @@ use leasekv_sim::drivers::virtual_time::run::run;
 use leasekv_sim::world::random::md5hex;
 use rayon::prelude::*;
 
-/// The compared runs, each with its config and seed. `advanced-4` has losses, partitions and a crash. `extra/chaos` has
-/// latencies, duplicates, clock drift, pauses, lost requests and answers, and keys that clients share.
+/// The runs to compare, as (config, seed). Together they cover many kinds of faults:
+///
+/// - `advanced-4` has message loss, partitions and a crash.
+/// - `extra/chaos` has delays, duplicates, clock drift, pauses, lost requests and answers, and shared keys.
 const RUNS: [(&str, u64); 3] = [("advanced-4", 7), ("advanced-4", 8), ("extra/chaos", 7)];
 
-/// The test also makes the runs in another process. The variable `SHOW_SUMS` makes that process print its sums, on a
-/// line that begins with `SHOWN`.
+/// The prefix of the line on which the test's child process prints its MD5 sums.
 const SHOWN: &str = "sums of this process: ";
+/// The environment variable that tells the test that it is the child process, and should only print its MD5 sums.
 const SHOW_SUMS: &str = "LEASEKV_TEST_SHOW_SUMS";
 
 fn in_repository(path: &str) -> PathBuf {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join(path)
 }
 
-/// Returns the MD5 sum of a run's transcript. Only equal runs have the same sum.
+/// Runs a config with a seed, and returns the MD5 sum of the transcript as a fingerprint of the run.
 fn sum(name: &str, seed: u64) -> String {
     let file = in_repository("configs").join(format!("{name}.json"));
     let config = Config::load(&file).expect("a config of this repository");
@@ -50,7 +52,7 @@ fn a_run_is_the_same_on_any_number_of_threads_and_in_any_process() {
     }
     assert_ne!(expected[0], expected[1], "every seed has a run of its own");
 
-    // The runs are made at the same time, and in a different order for each number of threads.
+    // Repeat the runs on thread pools of several sizes, and vary the order in which they start.
     for threads in [1, 2, 7] {
         let pool = rayon::ThreadPoolBuilder::new()
             .num_threads(threads)
@@ -79,7 +81,8 @@ fn a_run_is_the_same_on_any_number_of_threads_and_in_any_process() {
     assert_eq!(shown, Some(Some(&*expected.join(" "))), "{text}");
 }
 
-/// Executes the command `trace CONFIG seed=N` of the golden file, which shows the MD5 sum of that run's transcript.
+/// The runner for the golden file. For each command `trace CONFIG seed=N`, it outputs the MD5 sum of the run's
+/// transcript.
 struct Traces;
 
 impl goldenscript::Runner for Traces {

@@ -5,8 +5,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-/// Runs a config of 5 s with 200 requests on two shared keys and the faults of `changes`. Returns the run's JSON and
-/// the terminal output.
+/// Runs the simulator for 5 s, with 200 requests on two shared keys. `changes` adds faults to the config. Returns the
+/// JSON results and the terminal output.
 fn run(changes: &Value) -> (Value, String) {
     let mut config = json!({
         "purpose": "shows real faults", "start_wait": 2, "lifetime": 5, "end_wait": 2,

@@ -33,8 +33,8 @@ impl Taken {
         self.0.remove(&(at.index, at.term))
     }
 
-    /// Removes and returns the committed puts that a snapshot covers. A put is dropped instead if it is so old that the
-    /// compacted log cannot tell whether it was committed.
+    /// Removes and returns the committed puts that a snapshot covers. For very old puts, the compacted log no longer
+    /// knows whether they were committed. Those are removed, but not returned.
     pub(super) fn take_covered(&mut self, log: &Log<Command>) -> Vec<Arc<Put>> {
         self.0.retain(|(index, _), _| !log.has_forgotten(*index));
         let base = log.base().index;
@@ -49,9 +49,10 @@ impl Taken {
     pub(super) fn take_overwritten(&mut self, log: &Log<Command>) -> Vec<Arc<Put>> {
         let commit = log.commit();
         let last = log.id_at(commit).expect("what is committed is in the log");
-        // A put that this log does not hold is lost in two cases. Either its index is committed, so another entry has
-        // taken its place. Or its term is lower than that of the last committed entry: every later leader has that
-        // entry, and terms never decrease after it.
+        // A put that is missing from this log can never be committed if:
+        // - another entry is committed at the put's index, or
+        // - the last committed entry has a higher term than the put. Every future leader has that entry, and the put
+        //   cannot follow it, because terms never decrease within a log.
         let decided = |&(index, term): &(Index, Term), _: &mut Arc<Put>| {
             (index <= commit || term < last.term) && !log.holds(LogId { term, index })
         };
@@ -65,8 +66,7 @@ impl Taken {
             .collect()
     }
 
-    /// Removes and returns all puts. Only tests use this, to make the deliberate mistake `RedirectInLimbo` that the
-    /// checks must find.
+    /// Removes and returns all puts. Used only by tests that inject the bug `RedirectInLimbo`.
     pub(super) fn take_all(&mut self) -> Vec<Arc<Put>> {
         std::mem::take(&mut self.0).into_values().collect()
     }

@@ -10,7 +10,7 @@ pub(super) type Chain = u64;
 /// All entries that any log has ever contained.
 #[derive(Clone, Debug)]
 pub(super) struct Entries<C> {
-    /// The entries at each index, one for each term; usually there is only one.
+    /// For each log index, all entries seen there. An index has several only if leaders of different terms wrote to it.
     seen: Vec<Vec<Seen<C>>>,
     chains: Chain,
 }
@@ -32,8 +32,10 @@ impl<C> Default for Entries<C> {
 }
 
 impl<C: Command> Entries<C> {
-    /// Extends the log prefix `before` by `entry` at `index`, and returns the ID of the new prefix. `None` if this
-    /// violates log matching: the same index and term were seen with another entry, or after another prefix.
+    /// Appends `entry` at `index` to the log prefix with the ID `before`, and returns the longer prefix's ID.
+    ///
+    /// Returns `None` if Raft's Log Matching property is violated: an entry with this index and term was seen before,
+    /// but with different content or different predecessors.
     fn chain(&mut self, index: Index, before: Chain, entry: &Entry<C>) -> Option<Chain> {
         let place = index.0 as usize - 1;
         if self.seen.len() <= place {
@@ -53,7 +55,7 @@ impl<C: Command> Entries<C> {
         Some(self.chains)
     }
 
-    /// The last entry of the log prefix that has the ID `chain` and ends at `index`.
+    /// Looks up the entry at `index`. Logs may differ there, so `chain` identifies the log prefix through that entry.
     pub(super) fn find(&self, index: Index, chain: Chain) -> Option<&Entry<C>> {
         let here = self.seen.get(index.0 as usize - 1)?;
         let seen = here.iter().find(|seen| seen.chain == chain)?;
@@ -78,20 +80,20 @@ impl Mirror {
         self.0.get(place as usize).copied()
     }
 
-    /// Whether this copy of the log contains the base of `log`, which is its last compacted entry.
+    /// Whether this copy contains the last entry that `log` has compacted away. `true` if nothing is compacted.
     pub(super) fn holds_base<C: Command>(&self, log: &Log<C>) -> bool {
         let base = log.base();
         let own = self.at(base.index).map(|(term, _)| term);
         base.index == Index::ZERO || own == Some(base.term)
     }
 
-    /// Replaces the content after a snapshot was installed. `covered` are the committed entries that the snapshot
-    /// covers.
+    /// Resets this copy of the log after the replica has installed a snapshot. The copy then holds only `covered`, the
+    /// committed entries that the snapshot replaces.
     pub(super) fn install(&mut self, covered: &[(Term, Chain)]) {
         self.0 = covered.to_vec();
     }
 
-    /// Updates the mirror to the log's current content.
+    /// Brings this copy up to date with the replica's real `log`.
     ///
     /// # Errors
     ///
@@ -161,7 +163,7 @@ mod tests {
         assert_ne!(first, second);
         assert_eq!(entries.chain(Index(1), 0, &noop(1)), Some(first));
         assert_eq!(entries.chain(Index(2), first, &put(2, "v")), Some(second));
-        // An entry of another leader at the same index makes another prefix.
+        // An entry with the same index but a different term gets a different prefix ID.
         let other = entries.chain(Index(1), 0, &noop(2)).unwrap();
         assert!(![first, second].contains(&other));
     }

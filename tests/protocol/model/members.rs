@@ -20,9 +20,11 @@ use super::options::{TICK, batched, stable};
 
 const FOUNDERS: [Id; 3] = [Id(0), Id(1), Id(2)];
 const NEW: Id = Id(3);
-/// The time that [`Step::Wait`] takes. All other steps together take far less than a short lease.
+/// The time that [`Step::Wait`] takes. The time of all other steps is negligible, even compared with a `SHORT` lease.
 const WAIT: Duration = Duration::from_secs(600);
+/// A lease duration that runs out during one `Step::Wait`.
 const SHORT: Duration = Duration::from_secs(300);
+/// A lease duration that outlasts one `Step::Wait`, but not two.
 const LONG: Duration = Duration::from_secs(900);
 
 const ONE_LEADER: &str = "one leader in a term";
@@ -181,7 +183,7 @@ impl Cluster {
 
     fn campaign(&mut self, id: Id, voters: &[Id]) {
         self.replica(id).consensus.step_down();
-        // Try twice: in the first attempt, the candidate may only learn of a later term.
+        // Try twice. If the candidate's term is out of date, the first attempt fails and only updates that term.
         for _ in 0..2 {
             self.exchange(id, |it| {
                 !matches!(it.message.body, Body::Append(_))

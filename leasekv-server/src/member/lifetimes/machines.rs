@@ -147,8 +147,8 @@ impl Machines {
         }
     }
 
-    /// Runs each member once. Messages arrive, and writes become durable, without delay. Returns whether there were any
-    /// messages or writes.
+    /// Runs each member once. The network and the disks have no delay. Returns whether any member sent a message or
+    /// wrote to its disk.
     fn step(&mut self, replies: &mut Vec<(Connection, String)>) -> bool {
         let mut is_busy = false;
         let mut messages = Vec::new();

@@ -40,7 +40,7 @@ impl Options {
         text.into_bytes()
     }
 
-    /// Pads a text, which may be shortened to the precision.
+    /// Writes a string, as `%s` does: truncated to the precision, then padded to the width.
     pub(super) fn text(self, text: &[u8]) -> Vec<u8> {
         let text = &text[..text.len().min(self.precision.unwrap_or(usize::MAX))];
         let padding = vec![b' '; self.width.saturating_sub(text.len())];
@@ -100,7 +100,7 @@ impl Options {
                 (false, false) => "inf",
                 (false, true) => "INF",
             };
-            // The sign of NaN depends on the processor. It is negative on x86 processors.
+            // The sign of a NaN depends on the processor. Always write a minus sign, which matches x86.
             return self.pad(number.is_nan() || number < 0.0, "", name, false);
         }
         let size = number.abs();
@@ -197,7 +197,7 @@ fn without_zeros(text: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Random formats are compared with a real Redis in `tests/redis`.
+    /// Checks a few fixed examples. `tests/redis` also tries random formats, and compares the output with Redis'.
     #[test]
     fn numbers_are_written_as_in_c() {
         let text = |number, precision| String::from_utf8(general(number, precision)).expect("text");

@@ -21,9 +21,9 @@ use super::{json, msgpack, strings, structs, tables};
 use crate::redis::keyspace::clock::TYPES_VERSION;
 use crate::redis::reply::Protocol;
 
-/// The part of the library that is written in Lua.
+/// The source of our helper code in Lua.
 const TEXT: &str = include_str!("library.lua");
-/// The functions of Lua itself that scripts can use.
+/// The built-in Lua globals that scripts can use unchanged.
 const NATIVE: [&str; 10] = [
     "_VERSION",
     "assert",
@@ -50,21 +50,20 @@ const SHARED: [&str; 11] = [
     "unpack",
     "xpcall",
 ];
-/// A Lua state is not reused after a script that ran more instructions than this.
+/// The instruction limit for reusing a Lua state. If a script runs more instructions, the state is discarded.
 const MAX_KEPT_INSTRUCTIONS: u32 = 10_000;
-/// The maximum memory of a Lua state that is reused, in bytes. The memory grows with each script, because garbage is
-/// not collected.
+/// The memory limit for reusing a Lua state, in bytes. Garbage collection is off, so a state grows with each script.
 const MAX_KEPT_BYTES: usize = 4 << 20;
-/// The key of the present script's global variables in Lua's registry.
+/// The name under which Lua's registry stores the running script's table of globals.
 const ENVIRONMENT: &str = "environment";
 
-/// A function of the library.
+/// A Rust function that Lua code can call.
 pub(super) type Function = fn(&Arguments<'_>, &Host) -> Result<MultiValue>;
 
-/// The state that the functions of the library share.
+/// The state shared by all Rust functions that Lua code can call.
 #[derive(Default)]
 pub(super) struct Host {
-    /// The version of the log format.
+    /// The version of the Raft log's format. It determines how much of a script's budget a command uses.
     pub(super) version: u32,
     pub(super) budget: Budget,
     pub(super) random: Random,
@@ -72,7 +71,8 @@ pub(super) struct Host {
     pub(super) protocol: Cell<Protocol>,
     /// The settings of `cjson`.
     pub(super) json: Cell<json::Settings>,
-    /// `..` and `^` are evaluated by two metamethod calls (see `operands`). This keeps the right operand between them.
+    /// The right operand of an unfinished `..` or `^`. These operators take two metamethod calls, and the first call
+    /// saves the operand here for the second. See `operands`.
     operand: Cell<Option<Value>>,
     /// The error that has ended the script.
     failure: RefCell<Option<Failure>>,
@@ -86,7 +86,7 @@ pub(super) struct Failure {
     pub(super) line: Option<usize>,
 }
 
-/// A Lua state with the library.
+/// A Lua interpreter, loaded with the functions that scripts can use.
 pub(super) struct Machine {
     lua: Lua,
     host: Rc<Host>,
@@ -94,14 +94,14 @@ pub(super) struct Machine {
     library: Table,
     /// The global variables that all scripts share, such as `string`.
     globals: Table,
-    /// The functions of `redis`.
+    /// The Lua table `redis`, which holds functions such as `redis.call`.
     redis: Table,
-    /// The cache of compiled scripts, by source text. They are stored in Lua's registry, because Rust can hold only
-    /// about 8,000 direct references to Lua values, and running scripts need those.
+    /// The cache of compiled scripts, by source text. It holds registry keys instead of direct references to Lua
+    /// values. Rust can have only about 8,000 direct references, and they are needed for running scripts.
     scripts: RefCell<HashMap<Vec<u8>, RegistryKey>>,
 }
 
-/// The functions that `library.lua` calls.
+/// Helpers written in Rust for `library.lua` to call.
 const PARTS: &[(&str, Function)] = &[
     ("count", |args, host| {
         let count = usize::try_from(args.integer(1)?).unwrap_or(0);
@@ -142,9 +142,13 @@ const PARTS: &[(&str, Function)] = &[
     }),
 ];
 
-/// Returns both operands of `..` or `^`, or `None` if only the right one is known yet. The module `operators` has
-/// rewritten `a .. b` as `a ..joint.. b`. So Lua first calls the metamethod for `joint .. b`, which must return
-/// `joint`, and then for `a .. joint`.
+/// Collects the operands of `..` or `^` over two metamethod calls.
+///
+/// The module `operators` rewrites `a .. b` as `a .. joint .. b`, where `joint` is a helper value with our metamethods.
+/// Lua evaluates that from the right:
+///
+/// 1. For `joint .. b`, this function saves `b` and returns `None`. The metamethod must then return `joint`.
+/// 2. For `a .. joint`, this function returns `(a, b)`.
 fn operands(args: &Arguments, host: &Host) -> Option<(Value, Value)> {
     let (left, right) = (args.get(1).clone(), host.operand.take());
     if right.is_none() {
@@ -202,7 +206,7 @@ fn uncaught(problem: &Value) -> Thrown {
     }
 }
 
-/// Compiles a text. Returns the function, or `nil` and the error.
+/// Implements Lua's `loadstring`. Returns the compiled function, or `nil` and an error message.
 fn loadstring(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let text = args.text(1)?;
     host.budget.make(text.len() * 8)?;
@@ -273,8 +277,8 @@ fn copy(names: &[&str], from: &Table, to: &Table) -> Result<()> {
 }
 
 impl Machine {
-    /// Creates a state. It never collects garbage, because members might do so at different times, and scripts could
-    /// notice that.
+    /// Creates a Lua state with garbage collection turned off. Cluster members might collect at different times, and a
+    /// script could observe the difference.
     pub(super) fn new(version: u32) -> Result<Machine> {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
@@ -287,7 +291,8 @@ impl Machine {
 
         let parts = functions(&lua, &host, PARTS)?;
         let failing = Rc::clone(&host);
-        // A call of this function costs no steps, because it must also work when the budget is spent.
+        // This is the scripts' error handler. It must work even after a script has used up its execution budget, so
+        // calling it is free.
         let failed = lua.create_function(move |lua, problem: Value| {
             let error = thrown(&problem).unwrap_or_else(|| uncaught(&problem));
             let line = script_line(lua);
@@ -374,7 +379,7 @@ impl Machine {
         host.operand.take();
         host.failure.replace(None);
         let run = || {
-            // Setting the hook also resets Lua's own count of instructions.
+            // Set the hook again for each script, because that resets Lua's internal instruction counter.
             let counting = Rc::clone(host);
             let every = HookTriggers::new().every_nth_instruction(COUNTED_TOGETHER);
             self.lua.set_hook(every, move |_, _| {
@@ -382,8 +387,8 @@ impl Machine {
                 Ok(VmState::Continue)
             })?;
             let words = |words: &[&[u8]]| {
-                // Grow the table element by element, as Redis does. If a script sets an element to `nil`, `#ARGV`
-                // depends on the table's internal capacity.
+                // Grow the table element by element, so that it gets the same capacity as in Redis. Scripts can observe
+                // the capacity: it affects `#ARGV` once an element is set to `nil`.
                 let table = self.lua.create_table()?;
                 for (place, word) in (1..).zip(words) {
                     host.budget.make(word.len())?;
@@ -425,7 +430,7 @@ impl Machine {
         }
     }
 
-    /// Returns a script as a function, which has no global variables yet.
+    /// Compiles a script, or takes it from the cache. The caller must set the function's environment before running it.
     ///
     /// # Errors
     /// Lua's description of the problem if the script cannot be compiled.
@@ -447,11 +452,11 @@ impl Machine {
         Ok(script)
     }
 
-    /// Whether this Lua state can be reused: the next script must not be able to distinguish it from a new state.
-    /// Creating a state takes longer than running a short script.
+    /// Whether this Lua state can be reused, which saves time: creating a state takes longer than a short script.
     ///
-    /// Scripts cannot change the library, but deep recursion permanently raises the state's maximum call depth. That
-    /// takes many instructions, so a state is discarded after any long script.
+    /// To the next script, a reused state must look exactly like a new one. Scripts cannot change the library, but deep
+    /// recursion permanently raises the state's maximum call depth. Deep recursion takes many instructions, so the
+    /// state is discarded after any long script.
     pub(super) fn is_like_new(&self) -> bool {
         self.host.budget.instructions() <= MAX_KEPT_INSTRUCTIONS
             && self.lua.used_memory() <= MAX_KEPT_BYTES

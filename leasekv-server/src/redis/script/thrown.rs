@@ -6,11 +6,11 @@ use mlua::{Error, Lua, Value};
 
 use super::budget::MAX_STEPS;
 
-/// The name of a script in errors. It begins with `@` because it stands for a file.
+/// The name of the user's script in error messages. The `@` makes Lua print it like a file name.
 pub(super) const SCRIPT: &str = "@user_script";
-/// The chunk name of our helper code in Lua. It is removed from error messages.
+/// The name that Lua gives `library.lua` in error messages. It is only a marker, which we strip from the messages.
 pub(super) const LIBRARY: &str = "@\x01";
-/// The maximum number of stack levels that are searched for the script's line.
+/// The maximum number of Lua stack frames to search when looking for the script's current line number.
 const MAX_LEVELS: usize = 30;
 
 /// An error of a library function.
@@ -18,14 +18,14 @@ const MAX_LEVELS: usize = 30;
 pub(super) enum Thrown {
     /// A text, like Lua's own errors.
     Text(Vec<u8>),
-    /// The error of a command, which scripts see as a table with the field `err`.
+    /// An error reply from a Redis command. Scripts see it as the table `{err = message}`.
     Reply(Vec<u8>),
-    /// The budget is exhausted. Scripts cannot catch this error.
+    /// The script has used up its execution budget. Scripts cannot catch this error.
     Spent,
 }
 
 impl Thrown {
-    /// Creates an error with the position of the script's present line before the text, as Lua does.
+    /// Creates an error that begins with the script's current line, like Lua's own errors: `user_script:3: text`.
     pub(super) fn here(lua: &Lua, text: &str) -> Thrown {
         Thrown::Text(format!("{}{text}", position(lua)).into_bytes())
     }
@@ -57,7 +57,8 @@ impl From<Thrown> for Error {
     }
 }
 
-/// Converts a Lua error value. Returns `None` unless it is a string or was raised by a library function.
+/// Converts a value that was raised in Lua to a `Thrown`. Handles strings and errors from our Rust functions, and
+/// returns `None` for anything else.
 pub(super) fn thrown(problem: &Value) -> Option<Thrown> {
     match problem {
         Value::Error(error) => Some(of_error(error)),
@@ -70,7 +71,7 @@ pub(super) fn thrown(problem: &Value) -> Option<Thrown> {
     }
 }
 
-/// Converts an error that a function of `mlua` has returned.
+/// Extracts the `Thrown` from an `mlua` error. If there is none, uses the message of the error's root cause.
 pub(super) fn of_error(error: &Error) -> Thrown {
     match error.downcast_ref::<Thrown>() {
         Some(thrown) => thrown.clone(),
@@ -82,7 +83,7 @@ pub(super) fn of_error(error: &Error) -> Thrown {
     }
 }
 
-/// Removes a position in the library, such as `\x01:12: `, from the beginning of a text.
+/// Strips the location prefix from an error message if it points into `library.lua`: `\x01:12: oops` becomes `oops`.
 fn without_library(text: &[u8]) -> &[u8] {
     let rest = text.strip_prefix(&LIBRARY.as_bytes()[1..]);
     let rest = rest.and_then(|rest| rest.strip_prefix(b":"));
@@ -110,7 +111,7 @@ fn position(lua: &Lua) -> String {
     String::new()
 }
 
-/// The present line of the script, for the end of an error reply.
+/// The number of the line that the script is executing. Error replies end with this number.
 pub(super) fn script_line(lua: &Lua) -> Option<usize> {
     for level in 1..MAX_LEVELS {
         let line = lua.inspect_stack(level, |frame| {

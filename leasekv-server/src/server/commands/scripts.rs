@@ -1,8 +1,8 @@
-//! `SCRIPT`, and the texts of scripts for `EVALSHA`.
+//! `SCRIPT`, and the lookup of scripts for `EVALSHA`.
 //!
-//! The log has only the texts of scripts, because a SHA-1 has no meaning for a member that has not seen its text. So a
-//! member replaces `EVALSHA` by `EVAL` before a request enters the log or a transaction. An unknown SHA-1 stays, and is
-//! answered with an error when the request is run.
+//! The log must contain a script's source, because other members may not know the script by its SHA-1. So a member
+//! rewrites `EVALSHA` as `EVAL` before the request enters the log or a transaction. If the member does not know the
+//! SHA-1 either, the request stays unchanged and fails when it is run.
 
 use std::sync::Arc;
 
@@ -18,8 +18,7 @@ fn name_place(args: &[&[u8]]) -> usize {
     }
 }
 
-/// Returns the text of the script that an `EVALSHA` names, if it is known. Stores the text of an `EVAL`, so that later
-/// requests can name it.
+/// For an `EVALSHA`, returns the script's source if it is cached. For an `EVAL`, caches the source and returns `None`.
 pub fn text_of(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<Arc<[u8]>> {
     // Fast path for commands that cannot be `EVAL`, `EVALSHA` or `ONCE`.
     if !matches!(args[0].first(), Some(b'e' | b'E' | b'o' | b'O')) || args.len() < 3 {

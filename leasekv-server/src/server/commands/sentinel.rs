@@ -12,7 +12,7 @@ use crate::redis::{Error, Reply};
 use crate::server::Shared;
 use leasekv::id::Id;
 
-/// The name of the master. It is the name in the documentation of Redis and of most clients.
+/// The name by which Sentinel clients ask for the master. Redis and most clients use this name in their documentation.
 const NAME: &str = "mymaster";
 
 /// Checks the name of the master in a request.
@@ -73,8 +73,8 @@ pub(super) fn sentinels(shared: &Shared, reply: &mut Reply<'_>) {
     }
 }
 
-/// Returns the messages that a Redis Sentinel sends when another master replaces `before`, each with its channel. Some
-/// clients subscribe to only one of the two channels.
+/// Returns the two Pub/Sub messages that announce a failover, as (channel, payload). `before` is the old master. Both
+/// messages are needed, because some clients subscribe to only one of the channels.
 pub(super) fn messages(before: Id, shared: &Shared) -> [(&'static str, String); 2] {
     let [old, new] = [before, shared.node.leader()].map(|id| cluster::seen(&shared.node, id));
     let (old_host, old_port) = (&old.host, old.port);

@@ -17,13 +17,13 @@ use crate::server::client::Client;
 use crate::server::serving;
 use leasekv::consensus::Time;
 
-/// The maximum length of all queued commands of a client, in bytes. It equals the limit for a single value, so
-/// transactions need no larger messages than other writes.
+/// The maximum total size of a transaction's commands, in bytes. It equals the maximum size of one value, so a
+/// transaction fits into a message just as any other write does.
 const MAX_BYTES: usize = MAX_VALUE_BYTES;
 /// The maximum number of queued commands of a client. They are run in one step, during which other clients wait.
 const MAX_COMMANDS: usize = 100_000;
-/// The maximum total length of a client's watched keys, in bytes. It also keeps a single client below the global limit
-/// on the number of watched keys.
+/// The maximum total length of a client's watched keys, in bytes. A database also limits its number of watched keys.
+/// This value is low enough that one client alone cannot reach that limit.
 const MAX_WATCHED_BYTES: usize = 65_536;
 
 /// The reply to `EXEC` after a command could not be queued. Some clients compare the whole text.
@@ -32,21 +32,21 @@ const ABORTED: Error =
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
 const NESTED: Error = Error::constant("ERR MULTI calls can not be nested");
 const NO_WATCH_INSIDE: Error = Error::constant("ERR WATCH inside MULTI is not allowed");
-/// The error for `SELECT` in a transaction after `WATCH`. Such a transaction may be aborted, so the database of the
-/// next pipelined request would be unknown.
+/// The error for `SELECT` in a transaction after `WATCH`. The `SELECT` would not run if a watched key changed. So the
+/// server could not tell which database the next pipelined request is for.
 const NO_SELECT_AFTER_WATCH: Error =
     Error::constant("ERR SELECT is not allowed in a transaction after WATCH");
 
 /// The commands that a client has sent since `MULTI`.
 #[derive(Debug, Default)]
 pub struct Transaction {
-    /// The commands, packed with the prefixes of their databases.
+    /// The queued commands, encoded one after another. Each has a prefix that identifies its database.
     packed: Vec<u8>,
     count: usize,
-    /// The number of the database that is selected after the queued commands.
+    /// The database that will be selected once the queued commands have run.
     database: usize,
-    /// Whether `EXEC` must go through the log. That is the case for a write, and also for a `SELECT`, because a local
-    /// read checks only one database for expired keys.
+    /// Whether `EXEC` must go through the log, because a write or a `SELECT` is queued. With `SELECT`, a transaction
+    /// can read several databases, but a read that bypasses the log checks only one for expired keys.
     needs_entry: bool,
     /// Whether any command could not be queued. `EXEC` then runs nothing.
     is_aborted: bool,
@@ -68,8 +68,8 @@ impl Transaction {
         self.database
     }
 
-    /// Returns the request that runs all commands, unless one of the watched keys has changed. `watches` is
-    /// [`Client::watches`].
+    /// Builds a single request from all queued commands. The request will do nothing if a watched key has changed. Pass
+    /// [`Client::watches`] as `watches`.
     ///
     /// # Errors
     ///
@@ -171,7 +171,7 @@ pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<b
     if client.transaction.is_some() {
         return Err(NO_WATCH_INSIDE);
     }
-    // In version 1 of the log format, `WATCH` always fails.
+    // A redundant `WATCH` can be skipped, but not in version 1 of the log format, where every `WATCH` must fail.
     if shared.node.member.has_switched() && watches_all(client, &args[1..]) {
         return Ok(false);
     }
@@ -197,8 +197,8 @@ fn watches_all(client: &Client, keys: &[&[u8]]) -> bool {
     keys.iter().all(|key| watched.contains(key))
 }
 
-/// Cancels a client's watches when no `EXEC` follows, so that all members can forget them. `watches` is
-/// [`Client::watches`].
+/// Tells all members to forget a client's watched keys, by submitting an empty transaction. Needed when the client
+/// stops watching without an `EXEC`. Pass [`Client::watches`] as `watches`.
 pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
     if watches.is_empty() {
         return;
@@ -290,22 +290,22 @@ pub fn abort(
     error
 }
 
-/// The reply to `EXEC` if it is refused because of `error`.
+/// Wraps `error` in the `EXECABORT` reply for a refused `EXEC`.
 pub fn discarded(error: &Error) -> Error {
     let reason = error.text();
     let reason = reason.strip_prefix(b"ERR ").unwrap_or(reason);
     Error::new([b"EXECABORT Transaction discarded because of: ", reason].concat())
 }
 
-/// Handles a request that was refused because the client does not read its replies. If it was a `WATCH` or part of a
-/// transaction, the next `EXEC` must abort.
+/// Updates a client's transaction state after a refused request. The server refuses requests when a client leaves too
+/// many replies unread. If the request was a `WATCH` or part of a transaction, the next `EXEC` must abort.
 pub fn note_refusal(client: &mut Client, name: &[u8]) {
     let ends = name.eq_ignore_ascii_case(b"exec") || name.eq_ignore_ascii_case(b"discard");
     match &mut client.transaction {
         Some(_) if ends => client.transaction = None,
         Some(transaction) => transaction.abort(),
         None if name.eq_ignore_ascii_case(b"watch") => {
-            // Record a watch with the ID 0, which the log never contains, so that the next `EXEC` aborts.
+            // Make the next `EXEC` abort by adding a fake watch. Its ID is 0, which matches no watch in the log.
             let mut unknown = Vec::new();
             pack(&[b"watch", b"", &[0; 8]], &mut unknown);
             if !client.watches.ends_with(&unknown) {

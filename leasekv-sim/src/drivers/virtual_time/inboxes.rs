@@ -23,7 +23,8 @@ impl<T> Inboxes<T> {
         }
     }
 
-    /// Adds a replica's message that arrives at `at`, but not before the replica's earlier messages.
+    /// Queues a message from a replica. It arrives at time `at`, or later if it would otherwise overtake an earlier
+    /// message from that replica.
     pub(in crate::drivers) fn put(&mut self, replica: usize, at: Duration, what: T) {
         let socket = &mut self.sockets[replica];
         let at = socket.back().map_or(at, |(last, _)| at.max(*last));

@@ -1,17 +1,20 @@
-//! Rules that explain failed runs by the replicas' answers: wrong and early ones, and repeated redirects.
+//! Rules that diagnose a failed run from the answers that clients got. They find wrong values, premature
+//! acknowledgements and repeated redirects.
 
 use super::cause::{Cause, Evidence, Seen, list, plural, replicas, seconds};
 use crate::record::observed::{KNOWN_DEAD, Origin, WrongValue};
 use crate::verdict::history_check::Linearizability;
 use leasekv::id::Id;
 
-/// Thresholds for reporting redirects to a long-dead replica. This one applies to failed runs, the next one to passed
-/// runs.
+/// In a failed run, redirects to long-dead replicas are reported if there are at least this many.
 const TOO_MANY_TO_THE_DEAD: u64 = 10;
+/// In a passed run, redirects to long-dead replicas are reported if there are at least this many.
 const MANY_TO_THE_DEAD: u64 = 1_000;
-/// Thresholds for reporting that one request was redirected too often. This one applies to failed runs, the next one to
-/// passed runs. An election causes only a few redirects, a partition some dozens.
+/// In a failed run, a request is reported if it was redirected at least this often. An election causes only a few
+/// redirects.
 const GOES_ROUND: u64 = 20;
+/// In a passed run, a request is reported if it was redirected at least this often. A partition causes a few dozen
+/// redirects.
 const GOES_ROUND_OFTEN: u64 = 100;
 
 /// Finds puts that were acknowledged to the client before a quorum could have confirmed them. This is always a bug, but
@@ -45,7 +48,8 @@ pub(super) fn early(seen: &Seen<'_>) -> Option<Cause> {
         Evidence::at(it.time, Some(it.by), Some(it.request), text)
     });
     let cause = Cause::new("early_answer", text).shown_by(evidence, count);
-    // A wrong get is explained only if the put that it missed was itself acknowledged without a quorum.
+    // Decide whether the premature acknowledgements explain the failure. If a get missed a put, they do so only if that
+    // very put was acknowledged prematurely.
     let explains = match &seen.observed.wrong_value {
         Some(wrong) => early.first.iter().any(|it| it.request == wrong.current),
         None => seen.linearizability.known() == Some(false) || seen.has_few_messages(),
@@ -96,7 +100,7 @@ pub(super) fn wrong_value(seen: &Seen<'_>) -> Option<Cause> {
     Some(Cause::new("incorrect", text).shown_by(put.into_iter().chain([get]), count))
 }
 
-/// Names the mistake that usually leads to such a wrong value.
+/// Guesses which bug made a get return a wrong value, and returns advice for the replica's author.
 fn advice(seen: &Seen<'_>, wrong: &WrongValue) -> String {
     let by = wrong.by;
     let (since, acknowledged_by) = wrong.acknowledged.unzip();
@@ -145,7 +149,7 @@ pub(super) fn not_linearizable(seen: &Seen<'_>) -> Option<Cause> {
     let back = seen.observed.replicas.iter();
     let back = back.filter(|it| !it.started.is_zero());
     let back: Vec<Id> = back.map(|it| it.id).collect();
-    // Mention the restarted replicas. The usual reason for such a history is that one of them has lost its state.
+    // Name any replicas that restarted, because losing state in a restart is the usual cause of a violation.
     let perhaps = match back.is_empty() {
         true => String::new(),
         false => format!(
@@ -234,7 +238,8 @@ pub(super) fn redirects_in_a_circle(seen: &Seen<'_>) -> Option<Cause> {
         dead.any(|it| it.id == id)
     };
     let to_the_living = most.hops.iter().filter(|(_, to)| !dead(*to)).count();
-    // Redirects to dead replicas are reported by another rule.
+    // Ignore the request if it had few redirects, or if most led to dead replicas. `redirects_to_the_dead` reports the
+    // latter.
     let least = match seen.failed() {
         true => GOES_ROUND,
         false => GOES_ROUND_OFTEN,
@@ -272,7 +277,7 @@ pub(super) fn redirects_in_a_circle(seen: &Seen<'_>) -> Option<Cause> {
         Evidence::at(time, None, Some(most.request), text)
     });
     let cause = Cause::new("redirects_in_a_circle", text).shown_by(evidence.into_iter(), 0);
-    // The redirects are only a hint if the run has not failed, because then they did no serious harm.
+    // If the run passed, the redirects did no serious harm, so report them only as a hint.
     Some(Cause {
         hint: !seen.failed(),
         ..cause

@@ -1,4 +1,5 @@
-//! The causes of failed runs with their evidence, and the data and text functions for the rules that find them.
+//! `Cause`, which explains a failed run and lists the evidence. This module also has what all diagnostic rules share:
+//! their input `Seen`, and helpers for formatting text.
 
 use std::time::Duration;
 
@@ -68,7 +69,8 @@ impl Cause {
         }
     }
 
-    /// Adds evidence. `count` is the total number of pieces, including those that are not kept.
+    /// Attaches up to `MAX_EVIDENCE` pieces of evidence. `count` is how many exist in total, so that the report can say
+    /// how many were left out.
     pub(super) fn shown_by(
         mut self,
         evidence: impl Iterator<Item = Evidence>,
@@ -110,18 +112,18 @@ impl Evidence {
     }
 }
 
-/// The data of a run from which the rules find out what went wrong.
+/// The input of the diagnostic rules: a finished run's config, records and verdict.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
     /// The run's config.
     pub config: &'a Config,
     /// The run's duration.
     pub lasted: Duration,
-    /// Counts and latencies.
+    /// The run's statistics, such as message counts and latencies.
     pub counters: &'a Counters,
-    /// The findings on which the verdict depends, in addition to the counters.
+    /// The facts that the verdict uses besides `counters`, such as the number of unanswered requests.
     pub found: &'a Found,
-    /// Observations that help to explain the result.
+    /// Details for diagnosing the run, such as which replica redirected clients where.
     pub observed: &'a Observed,
     /// The verdict by the university course's rules.
     pub verdict: &'a Verdict,
@@ -130,7 +132,7 @@ pub struct Seen<'a> {
 }
 
 impl Seen<'_> {
-    /// Whether the run failed for a reason that can be a replica's fault.
+    /// Whether the run has a failing verdict, or a history that is not linearizable.
     pub(super) fn failed(&self) -> bool {
         !self.verdict.passed() || self.linearizability.known() == Some(false)
     }
@@ -147,7 +149,7 @@ impl Seen<'_> {
             || beyond(found.unanswered_put, drawn.generated_put, puts)
     }
 
-    /// Whether there were fewer messages between replicas than replication takes.
+    /// Whether the replicas acknowledged puts, but exchanged too few messages to have replicated them.
     pub(super) fn has_few_messages(&self) -> bool {
         self.found.stored && (self.counters.total_msgs as f64) < least_msgs(self.config)
     }

@@ -7,8 +7,8 @@ use leasekv::replica::Options;
 
 use crate::model::state::State;
 
-/// Replica 0 leads term 1. All replicas have heard from each other, and know that the first entry is committed. The
-/// next route is 0 → 1 → 2.
+/// Returns a state in which replica 0 leads term 1. All replicas have heard from each other, and know that the first
+/// entry is committed. The next append will be forwarded along the chain 0 → 1 → 2.
 pub(crate) fn led(options: &Options) -> State {
     let mut state = State::new(5, options, false);
     state = state.elect(0, &[1, 2, 3, 4]).exchange();
@@ -22,15 +22,15 @@ pub(crate) fn led(options: &Options) -> State {
     state.begin()
 }
 
-/// The last replica on the route 0 → 1 → 2 that receives an append. All later messages of the exchange are lost.
+/// How far an append gets along its chain of two followers: to the first or to the last. All later messages are lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reached {
     First,
     Last,
 }
 
-/// Replica 0 has a put, which replica 2 has to answer. The append has reached replica 1, or both 1 and 2, as `reached`
-/// says. Replica 0 receives no response.
+/// Returns a state in which leader 0 has sent a put along the chain 0 → 1 → 2, and has heard nothing back. `reached`
+/// says how far the put got. Replica 2 is responsible for answering the client, as the last in the chain.
 fn put_on_route(options: &Options, reached: Reached) -> State {
     let state = led(options).put(0).deliver_to(1);
     let state = match reached {
@@ -42,9 +42,11 @@ fn put_on_route(options: &Options, reached: Reached) -> State {
     state.lose_all()
 }
 
-/// After [`put_on_route`], replicas 0 and 2 fail, and replicas 3 and 4 elect replica 1. These three know that the first
-/// entry of the new term is committed, and therefore the put, too. Replica 2, which has to answer the put, does not
-/// respond. In its next step, replica 1 will log a take-over, in order to answer the put itself.
+/// Returns a state in which a put is committed, but the replica that should answer the client is down.
+///
+/// After [`put_on_route`], leader 0 fails, and so does replica 2, which should answer. Replica 1 is elected, and
+/// commits the put along with its own first entry. Replicas 3 and 4 know of the commit. Replica 1 is about to append a
+/// `TakeOver` entry, which lets it answer in place of replica 2.
 pub(crate) fn answerer_absent(options: &Options, reached: Reached) -> State {
     let state = put_on_route(options, reached);
     let state = state.gone(0).gone(2);
@@ -69,9 +71,11 @@ pub(crate) fn answerer_absent(options: &Options, reached: Reached) -> State {
     state.begin()
 }
 
-/// After [`answerer_absent`], replica 1 receives another put, which replica 4 has to answer. The append has reached
-/// replica 3, or both 3 and 4, as `second` says. Then replica 4 fails, too, and 0 returns. In its next step, replica 1
-/// can log take-overs, in order to answer both puts itself.
+/// Returns a state with two puts, where both replicas that should answer the clients are down.
+///
+/// After [`answerer_absent`], replica 0 returns, and leader 1 sends a second put along the chain 1 → 3 → 4. `second`
+/// says how far that put gets. Then replica 4, which should answer it, fails. Next, the leader can append `TakeOver`
+/// entries, which let it answer both puts itself.
 pub(crate) fn two_answerers_absent(options: &Options, first: Reached, second: Reached) -> State {
     let state = answerer_absent(options, first);
     let state = state.returned(0).put(1).deliver_to(3);
@@ -82,8 +86,8 @@ pub(crate) fn two_answerers_absent(options: &Options, first: Reached, second: Re
     state.lose_all().gone(4).begin()
 }
 
-/// After [`answerer_absent`], replica 0 returns. Replica 1 has logged a take-over, in order to answer the put itself.
-/// The append with this entry has reached the first `hops` followers on its route.
+/// Returns a state in which leader 1 is replicating a `TakeOver` entry, so that it can answer a put in place of a
+/// failed replica. The entry has reached `hops` followers. Continues from [`answerer_absent`], with replica 0 back up.
 pub(crate) fn taking_over(options: &Options, reached: Reached, hops: usize) -> State {
     let state = answerer_absent(options, reached).returned(0);
     let mut state = state.wake_at_deadline(1);
@@ -93,13 +97,15 @@ pub(crate) fn taking_over(options: &Options, reached: Reached, hops: usize) -> S
     state.begin()
 }
 
-/// Raft's Figure 8 (c). Replicas 0 and 1 have a put of term 1. Replica 4 was elected without it in term 2, and only it
-/// has the first entry of that term. Replica 0 was elected again in term 3, which replica 4 knows. The first appends of
-/// that term are on their way.
+/// Returns the state of Figure 8 (c) in the Raft paper:
+///
+/// - Term 1: leader 0 replicated a put to replica 1 only.
+/// - Term 2: replica 4 was elected without the put. Its first entry reached no other replica.
+/// - Term 3: replica 0 was elected again, and its first appends are in flight. Replica 4 knows of this term.
 pub(crate) fn contested(options: &Options) -> State {
     let state = led(options).put(0).deliver_to(1).lose_all();
     let state = state.elect(4, &[2, 3]).lose_all();
-    // Replicas 0 and 4 each receive the other one's term from a follower.
+    // Replica 0 learns of term 2 from replica 3, and wins term 3. Then replica 4 learns of term 3 from replica 2.
     let state = state.wake_at_deadline(0).deliver_to(3).deliver_to(0);
     let state = state.lose_all().elect(0, &[1, 2]);
     let opening: Vec<_> = state.post().cloned().collect();

@@ -173,7 +173,8 @@ pub(crate) fn stream(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcom
     })
 }
 
-/// Writes a group with its consumers, and up to `count` pending entries of each.
+/// Describes a consumer group for `XINFO STREAM FULL`. Lists up to `count` pending entries for the group, and up to
+/// `count` for each consumer.
 fn write_group(
     items: &Items,
     stream: &Stream,

@@ -1,4 +1,4 @@
-//! Tests of how runs end: in time, early, and with dead replicas.
+//! Tests of how a run ends: on schedule, early because of a flood of messages, or after a replica has died.
 
 use super::*;
 

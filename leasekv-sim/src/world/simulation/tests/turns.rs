@@ -1,10 +1,10 @@
-//! Tests of the rounds of the simulator's main loop: the timing of requests and events, requests that are lost with a
-//! killed replica, and messages that get a replica marked as dead.
+//! Tests of the simulator's main loop. They check when requests and events fire, which requests are lost when a replica
+//! is killed, and which messages make the simulator consider a replica dead.
 
 use super::*;
 
-/// Creates a run that proceeds in turns (rounds of a main loop), like in the simulator of the university course. From
-/// second 1 on, there is a request every 0.1 s.
+/// Creates a run in which requests and events wait for the next round of the main loop, as in the university course's
+/// simulator. A request is due every 0.1 s, starting at 1 s.
 fn in_turns(changes: Value) -> Stage {
     let mut all = json!({"requests": 50, "punctual": false});
     let changes = changes.as_object().expect("an object").clone();
@@ -15,8 +15,8 @@ fn in_turns(changes: Value) -> Stage {
 }
 
 impl Stage {
-    /// Executes a turn (a round of the main loop) that begins with a message of replica 0. The message changes nothing.
-    /// Returns the actions except for deliveries of messages.
+    /// Runs one round of the main loop at time `seconds`, triggered by a dummy message from replica 0. Returns the
+    /// resulting actions, without message deliveries.
     fn turn(&mut self, seconds: f64) -> Vec<Action<u32>> {
         self.now = Duration::from_secs_f64(seconds);
         let mut actions = self.send(0, self.simulation.leader, Body::Unicast(0, 0));
@@ -108,7 +108,7 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
     let mut stage = in_turns(json!({"events": [{"type": "kill_leader", "time": 0.2}]}));
     stage.elect(Id(3));
     stage.fire();
-    // Collect requests until every client knows the leader.
+    // Send and retry one request in the round before the kill. That request must not count as `doomed`.
     let mut clients = std::collections::HashSet::new();
     let (to, early) = requests(&stage.turn(1.0)).remove(0);
     clients.insert(early.client);
@@ -127,7 +127,7 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
         leader_had_one_of_before,
         "that of the turn before might have been answered"
     );
-    // Attempts that another replica answers do not count as `doomed` (impossible to answer).
+    // A request to the killed leader stops counting as `doomed` if another replica answers it.
     for (_, request) in &fired {
         stage.answer(0, request, AnswerKind::Ok);
     }
@@ -276,8 +276,8 @@ fn of_a_message_that_goes_nowhere_the_leader_is_noted_all_the_same() {
     assert_eq!(known, None);
 }
 
-/// An answer is accepted if it has a MID and a valid type, is no duplicate, and belongs to a known request. The checks
-/// run in this order. An accepted answer counts even if its value is wrong.
+/// The simulator checks an answer in this order: it has a message ID and a valid type, it is not a duplicate, and it
+/// belongs to a known request. An answer that passes is counted, even if its value is wrong.
 #[test]
 fn the_checks_of_an_answer_come_in_the_contracts_order_after_its_leader_is_noted() {
     let mut stage = stage(json!({})).ready();
