@@ -294,6 +294,13 @@ impl<C: Command> Core<C> {
         self.log.append(self.now, Entry { term, payload })
     }
 
+    /// Raises the commit index to `index`, unless it is higher already.
+    pub(super) fn commit_at_least(&mut self, index: Index) {
+        if index > self.log.commit() {
+            self.log.commit_through(index);
+        }
+    }
+
     /// Whether the entry at `index` is from the current term.
     pub(super) fn is_of_this_term(&self, index: Index) -> bool {
         self.log.id_at(index).map(|id| id.term) == Some(self.term)
@@ -308,7 +315,7 @@ impl<C: Command> Core<C> {
         };
         let envelope = Envelope { to, message };
         // A vote must be durable before it is sent. So must a candidate's vote for itself before it asks for votes. The
-        // receipts for appended entries are held back in `storing.rs`. No other message depends on stored state.
+        // receipts for appended entries are held back in `receipts.rs`. No other message depends on stored state.
         let is_promise = matches!(envelope.message.body, Body::Vote(_) | Body::VoteResponse(_))
             && !self.options.makes(Mistake::VoteBeforeSync);
         let awaited = match is_promise || !self.port.has_identity() {

@@ -238,11 +238,9 @@ pub(super) struct News {
     pub first: Index,
 }
 
-/// An acknowledgement of an append or a snapshot that is postponed until the data is durable.
+/// An acknowledgement of an append or a snapshot. It may be sent only when the data is durable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct OwedReceipt {
-    /// The number of the write that must be durable first.
-    pub after: u64,
     /// The only term in which the receipt may be sent.
     pub term: Term,
     /// The leader to which the receipt is sent.
@@ -258,6 +256,21 @@ pub(super) struct OwedReceipt {
     pub response_wanted: bool,
     /// The time on the leader's clock at which it sent the append, or the last part of the snapshot.
     pub sent_at: Time,
+}
+
+impl OwedReceipt {
+    /// Creates a plain Raft acknowledgement of all entries through `matched`.
+    pub(super) fn new(term: Term, leader: Id, matched: Index, sent_at: Time) -> OwedReceipt {
+        OwedReceipt {
+            term,
+            leader,
+            matched,
+            receipts: Vec::new(),
+            counts: false,
+            response_wanted: true,
+            sent_at,
+        }
+    }
 }
 
 /// The maximum number of acknowledgements that wait for a sync. Further ones are dropped; consensus tolerates lost
@@ -279,7 +292,8 @@ pub(super) struct Port {
     timed: Option<(u64, Time)>,
     /// The duration of the last measured write.
     sync_time: Duration,
-    owed: VecDeque<OwedReceipt>,
+    /// The postponed acknowledgements in order, each with the number of the disk write that it waits for.
+    owed: VecDeque<(u64, OwedReceipt)>,
 }
 
 /// The values that show whether the hard state has changed: term, vote, `is_newcomer`, and the number of known peers'
@@ -351,16 +365,17 @@ impl Port {
         number.saturating_sub(self.durable)
     }
 
-    pub(super) fn owe(&mut self, receipt: OwedReceipt) {
+    pub(super) fn owe(&mut self, write: u64, receipt: OwedReceipt) {
         if self.owed.len() < MAX_OWED {
-            self.owed.push_back(receipt);
+            self.owed.push_back((write, receipt));
         }
     }
 
     /// Removes and returns the next postponed acknowledgement whose data is now durable.
     pub(super) fn take_sendable(&mut self) -> Option<OwedReceipt> {
         let durable = self.durable;
-        self.owed.pop_front_if(|owed| owed.after <= durable)
+        let (_, owed) = self.owed.pop_front_if(|(write, _)| *write <= durable)?;
+        Some(owed)
     }
 
     /// Hashes the state of the writes for the model checker. Writes are numbered relative to the last durable one.
@@ -379,9 +394,8 @@ impl Port {
         (timed, sync_time).hash(hasher);
         let has_identity = *was_here || *durable > 0;
         (handed - durable, has_identity, written, owed.len()).hash(hasher);
-        for owed in owed {
+        for (after, owed) in owed {
             let OwedReceipt {
-                after,
                 term,
                 leader,
                 matched,

@@ -13,7 +13,7 @@ use super::members::Members;
 use super::message::{Append, AppendResponse, Body, Message, SnapshotPart, VoteRequest};
 use super::mistakes::Mistake;
 use super::options::Options;
-use super::replication::{installing, storing};
+use super::replication::{installing, receipts, storing};
 use super::role::candidate::{Candidate, PreCandidate};
 use super::role::follower::Follower;
 use super::role::leader::Leader;
@@ -144,7 +144,7 @@ impl<C: Command> Consensus<C> {
     pub fn durable(&mut self, now: Time, number: u64) {
         self.core.set_clock(now);
         let has_stored_vote = self.core.note_durable(number);
-        storing::give_receipts(&mut self.core);
+        receipts::on_durable(&mut self.core);
         if has_stored_vote {
             self.on_vote_stored();
         }

@@ -109,7 +109,7 @@ impl<C: Command> Consensus<C> {
     /// Whether this replica leads, and a follower's response has been due for at least `patience`.
     pub fn is_silent(&self, follower: Id, patience: Duration) -> bool {
         let progress = self.replicator().and_then(|it| it.find(follower));
-        progress.is_some_and(|it| it.is_silent(self.core.now, patience))
+        progress.is_some_and(|it| it.contact.is_silent(self.core.now, patience))
     }
 
     /// The time at which this leader will suspect that it has lost its quorum; `None` if a quorum is responding, or

@@ -11,7 +11,7 @@ type Rank = (bool, bool, Reverse<Time>, Time);
 
 /// Whether a follower seems to have failed: it has been silent for longer than message loss is likely to explain.
 pub(super) fn seems_gone(progress: &Progress, delivery: Delivery) -> bool {
-    progress.missing || delivery.is_death(progress.unanswered)
+    progress.contact.missing || delivery.is_death(progress.contact.unanswered)
 }
 
 /// Chooses a route: a chain of `count` followers that forward an append to each other. If `end` is given, the route
@@ -39,10 +39,14 @@ fn rank(progress: &Progress, now: Time, delivery: Delivery) -> Rank {
     let gone = seems_gone(progress, delivery) || progress.transfer().is_some();
     let trusted = has_acknowledged(progress) && !gone;
     // All followers that seem to be alive rank equally here. The others are ordered by their last message.
-    let heard_at = if trusted { now } else { progress.heard_at };
+    let heard_at = if trusted {
+        now
+    } else {
+        progress.contact.heard_at
+    };
     // Prefer followers that were not yet contacted in this step, so that simultaneous appends reach different ones.
-    let is_served = progress.sent_at == now;
-    (gone, is_served, Reverse(heard_at), progress.sent_at)
+    let is_served = progress.contact.sent_at == now;
+    (gone, is_served, Reverse(heard_at), progress.contact.sent_at)
 }
 
 /// Whether a follower has acknowledged an append of this term.
@@ -57,7 +61,7 @@ pub(super) fn next_in_turn<'a>(
 ) -> Option<Id> {
     let order = followers.map(|(id, progress)| {
         let doubtful = seems_gone(progress, delivery) || !has_acknowledged(progress);
-        (doubtful, progress.sent_at, id)
+        (doubtful, progress.contact.sent_at, id)
     });
     order.min().map(|(.., id)| id)
 }

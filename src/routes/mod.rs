@@ -261,16 +261,16 @@ impl Routes {
     pub fn silence<C: Command>(&self, consensus: &Consensus<C>, follower: Id) -> Option<Silence> {
         let progress = consensus.replicator()?.find(follower)?;
         Some(Silence {
-            since: progress.awaiting,
-            is_no_chance: self.delivery.is_no_chance(progress.unanswered),
-            is_missing: progress.missing,
+            since: progress.contact.awaiting,
+            is_no_chance: self.delivery.is_no_chance(progress.contact.unanswered),
+            is_missing: progress.contact.missing,
             may_have_heard: self.was_lossy(follower, progress),
         })
     }
 
     /// Whether many messages were being lost when the follower's current silence began.
     fn was_lossy(&self, id: Id, progress: &Progress) -> bool {
-        let is_it = |it: &&(Id, Time, bool)| it.0 == id && Some(it.1) == progress.awaiting;
+        let is_it = |it: &&(Id, Time, bool)| it.0 == id && Some(it.1) == progress.contact.awaiting;
         self.silent.iter().find(is_it).is_some_and(|it| it.2)
     }
 
@@ -280,7 +280,7 @@ impl Routes {
             return;
         };
         let silent = replicator.followers().filter_map(|(id, progress)| {
-            let since = progress.awaiting?;
+            let since = progress.contact.awaiting?;
             let before = self.silent.iter().find(|it| (it.0, it.1) == (id, since));
             Some(*before.unwrap_or(&(id, since, self.delivery.loses_much())))
         });
@@ -313,9 +313,9 @@ impl Routes {
     /// follower has probably failed. Otherwise it stops once message loss is ruled out, which takes at most one more
     /// message. After that, another replica may answer the clients that were assigned to the follower.
     fn is_worth_asking(&self, id: Id, progress: &Progress) -> bool {
-        match progress.missing || self.was_lossy(id, progress) {
+        match progress.contact.missing || self.was_lossy(id, progress) {
             true => !choice::seems_gone(progress, self.delivery),
-            false => !self.delivery.is_no_chance(progress.unanswered),
+            false => !self.delivery.is_no_chance(progress.contact.unanswered),
         }
     }
 
@@ -365,7 +365,7 @@ impl Routes {
             State::Probe { is_refused } => {
                 is_refused && (lacks_quorum || consensus.is_far_behind(progress))
             }
-            State::Replicate => progress.backlog && progress.awaiting.is_none(),
+            State::Replicate => progress.backlog && progress.contact.awaiting.is_none(),
             State::Snapshot(_) => false,
         };
         let due = replicator.followers().filter(|(_, it)| is_due(it));
@@ -440,7 +440,7 @@ impl Routes {
                 return;
             };
             let others = replicator.followers();
-            let others = others.filter(|(_, progress)| progress.awaiting != Some(now));
+            let others = others.filter(|(_, progress)| progress.contact.awaiting != Some(now));
             let others: Vec<Id> = others.map(|(id, _)| id).collect();
             for id in others {
                 self.send(consensus, &[id], false);
@@ -451,7 +451,8 @@ impl Routes {
     /// Whether a follower that seems to be alive has been sent nothing in this step.
     fn has_unserved<C: Command>(&self, consensus: &Consensus<C>) -> bool {
         let is_unserved = |progress: &Progress| {
-            progress.sent_at != consensus.now() && !choice::seems_gone(progress, self.delivery)
+            progress.contact.sent_at != consensus.now()
+                && !choice::seems_gone(progress, self.delivery)
         };
         let replicator = consensus.replicator();
         replicator.is_some_and(|it| it.followers().any(|(_, progress)| is_unserved(progress)))
@@ -611,8 +612,14 @@ impl Routes {
         // The choice of followers for an append depends on which were contacted and heard from most recently. So hash
         // both orders, however old the timestamps are.
         let followers = replicator.followers();
-        hash_order(followers.clone().map(|(_, it)| it.sent_at).zip(0..), hasher);
-        hash_order(followers.map(|(_, it)| it.heard_at).zip(0..), hasher);
+        hash_order(
+            followers.clone().map(|(_, it)| it.contact.sent_at).zip(0..),
+            hasher,
+        );
+        hash_order(
+            followers.map(|(_, it)| it.contact.heard_at).zip(0..),
+            hasher,
+        );
     }
 }
 

@@ -9,13 +9,10 @@ use ::log::{error, info};
 use crate::consensus::core::Core;
 use crate::consensus::durable::OwedReceipt;
 use crate::consensus::entry::Command;
-use crate::consensus::message::{
-    AppendOutcome, AppendResponse, Body, Receipt, SnapshotPart, SnapshotResponse,
-};
+use crate::consensus::message::{Body, SnapshotPart, SnapshotResponse};
 use crate::consensus::mistakes::Mistake;
-use crate::consensus::replication::storing;
+use crate::consensus::replication::receipts;
 use crate::consensus::snapshot::{Incoming, Snapshot, State};
-use crate::consensus::time::Time;
 use crate::consensus::types::{Index, LogId};
 use crate::id::Id;
 use std::sync::Arc;
@@ -28,10 +25,9 @@ pub(crate) fn take_part<C: Command>(core: &mut Core<C>, leader: Id, part: &Snaps
     }
     if !is_needed(core, last) {
         core.incoming.take_if(|incoming| incoming.last() == last);
-        if core.awaited_write().is_some() {
-            storing::answer_early(core, leader, part.sent_at);
-        }
-        return answer_matched(core, leader, last.index, part.sent_at);
+        receipts::report_if_syncing(core, leader, part.sent_at);
+        let owed = OwedReceipt::new(core.term, leader, last.index, part.sent_at);
+        return receipts::acknowledge(core, owed);
     }
     let term = core.term;
     core.incoming
@@ -96,37 +92,9 @@ pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn State>) -> 
         && leader != core.own()
         && incoming.term() == core.term
     {
-        answer_matched(core, leader, last.index, incoming.sent_at());
+        // The snapshot's entries are committed, so they match the leader's.
+        let owed = OwedReceipt::new(core.term, leader, last.index, incoming.sent_at());
+        receipts::acknowledge(core, owed);
     }
     is_needed
-}
-
-/// Acknowledges all entries through `index` to the leader, once they are durable. They are committed, so they match the
-/// leader's.
-fn answer_matched<C: Command>(core: &mut Core<C>, leader: Id, index: Index, sent_at: Time) {
-    if let Some(after) = core.awaited_write()
-        && !core.options.makes(Mistake::ReceiptBeforeSync)
-    {
-        return core.port.owe(OwedReceipt {
-            after,
-            term: core.term,
-            leader,
-            matched: index,
-            receipts: Vec::new(),
-            counts: false,
-            response_wanted: true,
-            sent_at,
-        });
-    }
-    let receipt = Receipt {
-        follower: core.own(),
-        incarnation: core.incarnation(),
-        outcome: AppendOutcome::Matched(index),
-    };
-    let response = AppendResponse {
-        receipts: vec![receipt],
-        commit: core.log.commit(),
-        sent_at,
-    };
-    core.send(leader, Body::AppendResponse(response));
 }

@@ -9,15 +9,21 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | [`storing`] | follower: storing and forwarding appends, and committing what the receipts prove |
+//! | [`storing`] | follower: storing the entries of an append |
+//! | [`receipts`] | follower: responding to the leader, once the entries are durable |
+//! | [`forwarding`] | follower: passing an append along its route; not used by the server |
 //! | [`installing`] | follower: receiving a snapshot |
 //! | [`replicator`] | leader: sending to all followers, and handling their responses |
 //! | [`progress`] | leader: the state of one follower, and when to send something to it |
+//! | [`contact`] | leader: whether one follower responds |
 //! | [`transfer`] | leader: a snapshot that is being sent to one follower |
 //! | [`round_trips`] | leader: measured round-trip times |
 
+mod contact;
+mod forwarding;
 pub(super) mod installing;
 pub(super) mod progress;
+pub(super) mod receipts;
 pub(super) mod replicator;
 pub(super) mod round_trips;
 pub(super) mod storing;

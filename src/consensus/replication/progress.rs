@@ -3,6 +3,7 @@
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use super::contact::Contact;
 use super::transfer::Transfer;
 use crate::consensus::fingerprint::Measure;
 use crate::consensus::log::Log;
@@ -41,24 +42,13 @@ pub(crate) struct Progress {
     pub told: Index,
     /// Whether the last append had no room for all entries that the follower lacks.
     pub backlog: bool,
-    /// Whether the follower has started a campaign. The leader then sends it an append at once, to show that it is
-    /// alive.
-    pub seeks_leader: bool,
-    /// Whether the follower has not responded at all since before this leader's election.
-    pub missing: bool,
-    /// The time at which anything was last sent to the follower.
-    pub sent_at: Time,
-    /// The time of the oldest append without a response; `None` if no response is due.
-    pub awaiting: Option<Time>,
-    /// The number of unanswered appends since the follower's last message.
-    pub unanswered: u32,
-    /// The time of the follower's last message.
-    pub heard_at: Time,
+    /// The times of the latest messages to and from the follower.
+    pub contact: Contact,
 }
 
 impl Progress {
     /// The initial state of a follower whose log is assumed to match through `last`.
-    pub(crate) fn new(now: Time, last: Index, missing: bool, heard_at: Time) -> Progress {
+    pub(crate) fn new(last: Index, contact: Contact) -> Progress {
         Progress {
             state: State::Probe { is_refused: false },
             matched: Index::ZERO,
@@ -66,12 +56,7 @@ impl Progress {
             sent_through: Index::ZERO,
             told: Index::ZERO,
             backlog: false,
-            seeks_leader: false,
-            missing,
-            sent_at: now,
-            awaiting: None,
-            unanswered: 0,
-            heard_at,
+            contact,
         }
     }
 
@@ -88,26 +73,22 @@ impl Progress {
         matches!(self.state, State::Replicate)
     }
 
-    /// Whether a response has been due for at least `patience`.
-    pub(crate) fn is_silent(&self, now: Time, patience: Duration) -> bool {
-        self.awaiting
-            .is_some_and(|since| now.since(since) >= patience)
-    }
-
     /// Whether to send entries now instead of with the next heartbeat. `last` is the leader's last index.
     pub(crate) fn wants_entries(&self, now: Time, last: Index, patience: Duration) -> bool {
         match self.state {
-            State::Probe { .. } => self.awaiting.is_none(),
-            State::Replicate if self.backlog => self.awaiting.is_none(),
-            State::Replicate => self.next <= last && !self.is_silent(now, patience),
+            State::Probe { .. } => self.contact.awaiting.is_none(),
+            State::Replicate if self.backlog => self.contact.awaiting.is_none(),
+            State::Replicate => self.next <= last && !self.contact.is_silent(now, patience),
             // `heartbeat_at` determines when the next part of the snapshot is sent.
             State::Snapshot(_) => false,
         }
     }
 
-    /// The time of the next heartbeat or the next part of a snapshot, unless something else is sent before. With
-    /// `resends`, or while the follower is far behind, entries are sent again as soon as their response is late. The
-    /// timeout starts at twice `patience` and doubles with each attempt, up to `interval`.
+    /// The time at which the leader must send the follower another message. Usually that is a heartbeat, `interval`
+    /// after the last message.
+    ///
+    /// Unacknowledged entries are retransmitted sooner if `resends` is set or the follower is far behind. That timeout
+    /// starts at twice `patience`, and doubles with each attempt. Snapshots have their own schedule.
     pub(crate) fn heartbeat_at(
         &self,
         interval: Duration,
@@ -117,25 +98,28 @@ impl Progress {
         if let State::Snapshot(transfer) = &self.state {
             return transfer.due(patience, interval);
         }
-        if self.seeks_leader {
+        if self.contact.seeks_leader {
             return Time::ZERO;
         }
         let has_entries = self.backlog || resends && self.sent_through > self.matched;
-        if has_entries && self.awaiting.is_some() && !self.missing {
-            let late = patience() * 2u32.saturating_pow(self.unanswered.min(20));
-            return self.sent_at + late.min(interval);
+        if has_entries && self.contact.awaiting.is_some() && !self.contact.missing {
+            let late = patience() * 2u32.saturating_pow(self.contact.unanswered.min(20));
+            return self.contact.sent_at + late.min(interval);
         }
-        self.sent_at + interval
+        self.contact.sent_at + interval
     }
 
     /// Whether the next message to the follower should require a response, even if it is a heartbeat.
     pub(crate) fn owes_response(&self) -> bool {
-        self.awaiting.is_some() || self.backlog || self.seeks_leader || !self.replicates()
+        self.contact.awaiting.is_some()
+            || self.backlog
+            || self.contact.seeks_leader
+            || !self.replicates()
     }
 
     /// The index of the first entry that the follower should be sent now.
     pub(crate) fn start(&mut self, now: Time, patience: Duration) -> Index {
-        if self.is_silent(now, patience) && self.replicates() {
+        if self.contact.is_silent(now, patience) && self.replicates() {
             // Entries that were sent and not acknowledged are regarded as lost.
             self.next = self.matched.next();
         }
@@ -162,22 +146,13 @@ impl Progress {
         if response_wanted {
             self.told = self.told.max(commit);
         }
-        self.note_sent_at(now, response_wanted);
+        self.contact.note_sent(now, response_wanted);
     }
 
     /// Records that a part of a snapshot was sent.
     pub(crate) fn note_part_sent(&mut self, now: Time) {
         self.backlog = true;
-        self.note_sent_at(now, true);
-    }
-
-    fn note_sent_at(&mut self, now: Time, response_wanted: bool) {
-        self.sent_at = now;
-        self.seeks_leader = false;
-        if response_wanted {
-            self.awaiting.get_or_insert(now);
-            self.unanswered = self.unanswered.saturating_add(1);
-        }
+        self.contact.note_sent(now, true);
     }
 
     /// The last index that the follower already has, or will get from the snapshot that is being sent.
@@ -186,14 +161,6 @@ impl Progress {
             .transfer()
             .map_or(Index::ZERO, |transfer| transfer.last().index);
         self.matched.max(through)
-    }
-
-    /// Records a message from the follower.
-    pub(crate) fn note_heard(&mut self, now: Time) {
-        self.awaiting = None;
-        self.unanswered = 0;
-        self.missing = false;
-        self.heard_at = now;
     }
 
     /// Records that the follower's log equals the leader's through `index`.
@@ -235,16 +202,9 @@ impl Progress {
             sent_through,
             told,
             backlog,
-            seeks_leader,
-            missing,
-            sent_at,
-            awaiting,
-            unanswered,
-            // Left out: only the order of the followers' `heard_at` times matters, and `Routes` hashes that order.
-            heard_at: _,
+            contact,
         } = self;
-        (matched, next, sent_through, told).hash(hasher);
-        (backlog, seeks_leader, missing, unanswered).hash(hasher);
+        (matched, next, sent_through, told, backlog).hash(hasher);
         let interval = timing.heartbeat_interval;
         std::mem::discriminant(state).hash(hasher);
         match state {
@@ -252,9 +212,6 @@ impl Progress {
             State::Replicate => {}
             State::Snapshot(transfer) => transfer.fingerprint(measure, interval, hasher),
         }
-        // All ages above these limits have the same effect.
-        let longest = measure.horizon().max(4 * interval).max(timing.retry_max);
-        let awaiting = awaiting.map(|at| measure.age(at, longest));
-        (measure.age(*sent_at, interval), awaiting).hash(hasher);
+        contact.fingerprint(measure, timing, hasher);
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ::log::{debug, error, info};
 
+use super::contact::Contact;
 use super::progress::{Progress, State};
 use super::round_trips::RoundTrips;
 use super::transfer::Transfer;
@@ -48,7 +49,8 @@ impl Replicator {
                 .get(&peer)
                 .map_or(inherited, |last| last.index.min(inherited));
             let missing = !known.contains_key(&peer);
-            (peer, Progress::new(core.now, last, missing, heard_at))
+            let contact = Contact::new(core.now, missing, heard_at);
+            (peer, Progress::new(last, contact))
         };
         Replicator {
             followers: core.members.peers().iter().map(progress).collect(),
@@ -62,7 +64,8 @@ impl Replicator {
         self.followers.retain(|(id, _)| core.members.is_peer(*id));
         for (place, &peer) in core.members.peers().iter().enumerate() {
             if self.find(peer).is_none() {
-                let progress = Progress::new(core.now, core.log.last_index(), true, Time::ZERO);
+                let contact = Contact::new(core.now, true, Time::ZERO);
+                let progress = Progress::new(core.log.last_index(), contact);
                 self.followers.insert(place, (peer, progress));
             }
         }
@@ -128,7 +131,7 @@ impl Replicator {
     pub(crate) fn needed_by_none(&self, now: Time, timing: &Timing) -> Index {
         let living = self
             .followers()
-            .filter(|(_, progress)| !progress.is_silent(now, timing.election_timeout));
+            .filter(|(_, progress)| !progress.contact.is_silent(now, timing.election_timeout));
         let has = living.map(|(_, progress)| progress.has_through());
         has.min().unwrap_or(Index(u64::MAX))
     }
@@ -143,7 +146,7 @@ impl Replicator {
     /// wait for responses that a quorum depends on. `None` if it waits for no such response.
     pub(in crate::consensus) fn doubts_from<C: Command>(&self, core: &Core<C>) -> Option<Time> {
         let due = self.voters(core);
-        let due = due.map(|progress| progress.awaiting.unwrap_or(Time::NEVER));
+        let due = due.map(|progress| progress.contact.awaiting.unwrap_or(Time::NEVER));
         let since = reached_by(core.members.quorum() - 1, due);
         if since == Time::NEVER || core.members.votes_alone() {
             return None;
@@ -306,14 +309,14 @@ impl Replicator {
             }
             match receipt.outcome {
                 AppendOutcome::Matched(index) if index <= last => {
-                    progress.note_heard(now);
+                    progress.contact.note_heard(now);
                     progress.note_matched(index, last);
                 }
                 AppendOutcome::Matched(index) => error!(
                     "ignoring {follower}, which claims to hold {index}, beyond our last {last}"
                 ),
                 AppendOutcome::Refused { previous, hint } => {
-                    progress.note_heard(now);
+                    progress.contact.note_heard(now);
                     progress.back_off(previous, hint, &core.log);
                     self.begin_transfer(core, follower);
                 }
@@ -348,7 +351,7 @@ impl Replicator {
         let Some(progress) = self.find_mut(from) else {
             return error!("ignoring {from}, which is no follower");
         };
-        progress.note_heard(core.now);
+        progress.contact.note_heard(core.now);
         if let State::Snapshot(transfer) = &mut progress.state {
             transfer.answered(response);
         }
@@ -359,7 +362,7 @@ impl Replicator {
     /// longer regarded as missing.
     pub(crate) fn note_present(&mut self, id: Id) {
         if let Some(progress) = self.find_mut(id) {
-            progress.missing = false;
+            progress.contact.missing = false;
         }
     }
 
@@ -367,7 +370,7 @@ impl Replicator {
     /// the leader and carries the missing entries.
     pub(crate) fn note_seeks_leader(&mut self, id: Id) {
         if let Some(progress) = self.find_mut(id) {
-            progress.seeks_leader = true;
+            progress.contact.seeks_leader = true;
         }
     }
 

@@ -152,7 +152,7 @@ impl Leader {
         let followers = self.replicator.followers();
         let up_to_date = followers
             .filter(|(id, progress)| core.members.is_voter(*id) && progress.matched == last);
-        let heir = up_to_date.max_by_key(|(_, progress)| progress.heard_at);
+        let heir = up_to_date.max_by_key(|(_, progress)| progress.contact.heard_at);
         let Some((heir, _)) = heir else {
             return false;
         };

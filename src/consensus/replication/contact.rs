@@ -1,0 +1,82 @@
+//! The leader's record of whether a follower responds. It does not depend on the follower's log.
+
+use std::hash::{Hash, Hasher};
+use std::time::Duration;
+
+use crate::consensus::fingerprint::Measure;
+use crate::consensus::options::Timing;
+use crate::consensus::time::Time;
+
+/// The times of the leader's latest messages to and from one follower.
+#[derive(Clone, Debug)]
+pub(crate) struct Contact {
+    /// Whether the follower has started a campaign. The leader then sends it an append at once, to show that it is
+    /// alive.
+    pub seeks_leader: bool,
+    /// Whether the follower has not responded at all since before this leader's election.
+    pub missing: bool,
+    /// The time at which anything was last sent to the follower.
+    pub sent_at: Time,
+    /// The time of the oldest append without a response; `None` if no response is due.
+    pub awaiting: Option<Time>,
+    /// The number of unanswered appends since the follower's last message.
+    pub unanswered: u32,
+    /// The time of the follower's last message.
+    pub heard_at: Time,
+}
+
+impl Contact {
+    pub(crate) fn new(now: Time, missing: bool, heard_at: Time) -> Contact {
+        Contact {
+            seeks_leader: false,
+            missing,
+            sent_at: now,
+            awaiting: None,
+            unanswered: 0,
+            heard_at,
+        }
+    }
+
+    /// Whether a response has been due for at least `patience`.
+    pub(crate) fn is_silent(&self, now: Time, patience: Duration) -> bool {
+        self.awaiting
+            .is_some_and(|since| now.since(since) >= patience)
+    }
+
+    /// Records a message to the follower.
+    pub(crate) fn note_sent(&mut self, now: Time, response_wanted: bool) {
+        self.sent_at = now;
+        self.seeks_leader = false;
+        if response_wanted {
+            self.awaiting.get_or_insert(now);
+            self.unanswered = self.unanswered.saturating_add(1);
+        }
+    }
+
+    /// Records a message from the follower.
+    pub(crate) fn note_heard(&mut self, now: Time) {
+        self.awaiting = None;
+        self.unanswered = 0;
+        self.missing = false;
+        self.heard_at = now;
+    }
+
+    /// Hashes this state for the model checker.
+    pub(crate) fn fingerprint(&self, measure: Measure, timing: &Timing, hasher: &mut impl Hasher) {
+        let Contact {
+            seeks_leader,
+            missing,
+            sent_at,
+            awaiting,
+            unanswered,
+            // Left out: only the order of the followers' `heard_at` times matters, and `Routes` hashes that order.
+            heard_at: _,
+        } = self;
+        (seeks_leader, missing, unanswered).hash(hasher);
+        let interval = timing.heartbeat_interval;
+        // All ages above these limits have the same effect.
+        let longest = measure.horizon().max(4 * interval).max(timing.retry_max);
+        let awaiting = awaiting.map(|at| measure.age(at, longest));
+        (measure.age(*sent_at, interval), awaiting).hash(hasher);
+    }
+}

@@ -1,0 +1,86 @@
+//! Appends that travel from follower to follower, along a *route*. This extension of Raft saves messages. Only the
+//! course's replica uses it; the server's leader sends to every follower directly.
+//!
+//! Each follower adds its acknowledgement to the append. A follower that sees acknowledgements from a quorum commits
+//! the entries itself. It then applies the leader's rules: only entries of the current term count, each replica counts
+//! once, and nothing is committed while an old lease may be valid.
+
+use ::log::error;
+
+use super::receipts;
+use crate::consensus::core::Core;
+use crate::consensus::durable::OwedReceipt;
+use crate::consensus::entry::Command;
+use crate::consensus::members::reached_by;
+use crate::consensus::message::{Append, AppendOutcome, Body, Receipt};
+use crate::consensus::mistakes::Mistake;
+use crate::consensus::options::Storage;
+use crate::consensus::types::Index;
+use crate::id::Id;
+
+/// Forwards an append to the next follower. A rejected append is forwarded, too, because it may match other logs.
+pub(super) fn pass_on<C: Command>(
+    core: &mut Core<C>,
+    leader: Id,
+    outcome: AppendOutcome,
+    mut append: Append<C>,
+) {
+    match outcome {
+        // The append does not wait for the disk. The acknowledgement goes directly to the leader after the sync.
+        AppendOutcome::Matched(matched) if receipts::awaited_write(core).is_some() => {
+            let owed = OwedReceipt {
+                response_wanted: append.response_wanted,
+                ..OwedReceipt::new(core.term, leader, matched, append.sent_at)
+            };
+            receipts::acknowledge(core, owed);
+        }
+        AppendOutcome::Matched(matched) if !append.deferred => {
+            commit_on_route(core, leader, &append.receipts, matched);
+            append.receipts.push(receipts::own_receipt(core, outcome));
+        }
+        _ => append.receipts.push(receipts::own_receipt(core, outcome)),
+    }
+    if !append.response_wanted && matches!(outcome, AppendOutcome::Matched(_)) {
+        return;
+    }
+    let next = append.route.remove(0);
+    if next == leader || !core.members.is_peer(next) {
+        return error!("ignoring an append from {leader} by way of {next}, which is no follower");
+    }
+    core.send(next, Body::Append(append));
+}
+
+/// Commits on a follower, one hop before the leader would, if a forwarded append has collected acknowledgements from a
+/// quorum. With stable storage the leader's own copy does not count, because it may not be durable yet. Only entries of
+/// the current term count (Raft §5.4.2).
+pub(super) fn commit_on_route<C: Command>(
+    core: &mut Core<C>,
+    leader: Id,
+    receipts: &[Receipt],
+    matched: Index,
+) {
+    // With `members_change`, a follower's configuration may be outdated, so only the leader counts quorums.
+    if core.options.members_change && !core.options.makes(Mistake::RouteIsNoQuorum) {
+        return;
+    }
+    let mut holders = vec![(core.own(), matched)];
+    for receipt in receipts {
+        let follower = receipt.follower;
+        let is_another = leader != follower && holders.iter().all(|(other, _)| *other != follower);
+        if let AppendOutcome::Matched(index) = receipt.outcome
+            && is_another
+            && core.knows(follower, receipt.incarnation)
+        {
+            holders.push((follower, index));
+        }
+    }
+    let leader_holds = core.options.storage == Storage::Memory;
+    let needed = match core.options.makes(Mistake::RouteIsNoQuorum) {
+        true => 1,
+        false => core.members.quorum() - usize::from(leader_holds),
+    };
+    let held = reached_by(needed, holders.iter().map(|(_, index)| *index)).min(matched);
+    if core.is_of_this_term(held) {
+        core.commit_at_least(held);
+    }
+}

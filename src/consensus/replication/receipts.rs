@@ -1,0 +1,97 @@
+//! A follower's responses to appends. A *receipt* is an acknowledgement or a rejection. An acknowledgement is sent only
+//! when the entries are durable.
+
+use super::forwarding;
+use crate::consensus::core::Core;
+use crate::consensus::durable::OwedReceipt;
+use crate::consensus::entry::Command;
+use crate::consensus::message::{Append, AppendOutcome, AppendResponse, Body, Receipt};
+use crate::consensus::mistakes::Mistake;
+use crate::consensus::time::Time;
+use crate::consensus::types::Index;
+use crate::id::Id;
+
+/// Tells the leader the outcome of an append.
+pub(super) fn respond<C: Command>(
+    core: &mut Core<C>,
+    leader: Id,
+    outcome: AppendOutcome,
+    append: Append<C>,
+) {
+    let AppendOutcome::Matched(matched) = outcome else {
+        return send(core, leader, append.receipts, outcome, append.sent_at);
+    };
+    let owed = OwedReceipt {
+        receipts: append.receipts,
+        counts: !append.deferred,
+        response_wanted: append.response_wanted,
+        ..OwedReceipt::new(core.term, leader, matched, append.sent_at)
+    };
+    acknowledge(core, owed);
+}
+
+/// Sends an acknowledgement now if the log is durable, and otherwise after the sync.
+pub(super) fn acknowledge<C: Command>(core: &mut Core<C>, owed: OwedReceipt) {
+    match awaited_write(core) {
+        Some(number) => core.port.owe(number, owed),
+        None => send_owed(core, owed),
+    }
+}
+
+/// Sends the acknowledgements that have waited for a sync. Those from earlier terms are dropped.
+pub(crate) fn on_durable<C: Command>(core: &mut Core<C>) {
+    while let Some(owed) = core.port.take_sendable() {
+        if owed.term == core.term {
+            send_owed(core, owed);
+        }
+    }
+}
+
+/// If the log is still being synced, sends a response that acknowledges nothing. It lets the leader distinguish a slow
+/// disk from a failed follower.
+pub(super) fn report_if_syncing<C: Command>(core: &mut Core<C>, leader: Id, sent_at: Time) {
+    if awaited_write(core).is_some() {
+        let nothing = AppendOutcome::Matched(Index::ZERO);
+        send(core, leader, Vec::new(), nothing, sent_at);
+    }
+}
+
+/// The number of the disk write that an acknowledgement must wait for; `None` if everything is durable.
+pub(super) fn awaited_write<C: Command>(core: &Core<C>) -> Option<u64> {
+    let waits = !core.options.makes(Mistake::ReceiptBeforeSync);
+    core.awaited_write().filter(|_| waits)
+}
+
+pub(super) fn own_receipt<C: Command>(core: &Core<C>, outcome: AppendOutcome) -> Receipt {
+    Receipt {
+        follower: core.own(),
+        incarnation: core.incarnation(),
+        outcome,
+    }
+}
+
+fn send_owed<C: Command>(core: &mut Core<C>, owed: OwedReceipt) {
+    if owed.counts {
+        forwarding::commit_on_route(core, owed.leader, &owed.receipts, owed.matched);
+    }
+    if owed.response_wanted {
+        let outcome = AppendOutcome::Matched(owed.matched);
+        send(core, owed.leader, owed.receipts, outcome, owed.sent_at);
+    }
+}
+
+fn send<C: Command>(
+    core: &mut Core<C>,
+    leader: Id,
+    mut receipts: Vec<Receipt>,
+    outcome: AppendOutcome,
+    sent_at: Time,
+) {
+    receipts.push(own_receipt(core, outcome));
+    let response = AppendResponse {
+        receipts,
+        commit: core.log.commit(),
+        sent_at,
+    };
+    core.send(leader, Body::AppendResponse(response));
+}
