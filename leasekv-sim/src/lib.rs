@@ -8,6 +8,7 @@
 //! | --- | --- | --- |
 //! | [`input`] | opens the files that the program reads | yes |
 //! | [`protocol`] | the university course's protocol: participants, messages and their encoding | no |
+//! | [`fault`] | the kinds of faults: kills, pauses, partitions | no |
 //! | [`config`] | the settings of a run, its limits, and the seventeen tests | yes |
 //! | [`record`] | what happened in a run, as plain data | no |
 //! | [`world`] | the simulation: clients, network, faults | no |
@@ -22,6 +23,7 @@
 pub mod app;
 pub mod config;
 pub mod drivers;
+pub mod fault;
 pub mod grading;
 pub mod input;
 pub mod page;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::section::{ConfigError, MAX_SECONDS, Section};
+use crate::fault::{Planned, Sides, Stop, Who};
 use crate::protocol::roster::Roster;
 use leasekv::id::Id;
 
@@ -12,132 +13,27 @@ const MAX_EVENTS: usize = 1_000;
 /// The latest time of an event, in seconds. Events after the end of the run are allowed, but never happen.
 const LATEST_EVENT: f64 = 1e9;
 
+/// The allowed types of events, for error messages. The university course's simulator has only the first five.
+const TYPES: &str = "one of kill_leader, kill_non_leader, part_easy, part_hard, part_end, isolate_leader, split, cut, \
+    pause, resume, crash, restart, power_loss, wipe";
+
 /// A fault at a fixed time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedEvent {
     /// The time since the end of `start_wait`.
     pub time: Duration,
-    /// The kind of the event.
-    pub kind: EventKind,
+    /// The event's `type` in the config file.
+    pub name: String,
+    /// The fault that the event causes.
+    pub kind: Planned,
+    /// The time until the replica is restarted or resumed; `None` if that is not planned.
+    pub lasts: Option<Duration>,
 }
 
-/// The kinds of events. The university course's simulator has only the first five.
-///
-/// An event in a config is only a plan, for example to crash the leader. The faults that result from it are recorded
-/// when it happens, each with the affected replica.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EventKind {
-    /// The leader crashes.
-    KillLeader,
-    /// A replica that is not the leader crashes.
-    KillNonLeader,
-    /// The network is partitioned at random, but the leader is on the majority's side.
-    PartEasy,
-    /// The network is partitioned at random.
-    PartHard,
-    /// All partitions and cuts end.
-    PartEnd,
-    /// The leader is separated from all other replicas. Nothing happens if no leader is known.
-    IsolateLeader,
-    /// The network is partitioned into these sides. A replica on none of the sides is separated from all others.
-    Split(Vec<Vec<usize>>),
-    /// Messages from one replica to another are blocked. The opposite direction is not affected.
-    Cut {
-        /// The sender of the blocked messages.
-        from: Who,
-        /// The receiver of the blocked messages.
-        to: Who,
-    },
-    /// A replica is paused. It neither sends nor receives, and messages to it wait.
-    Pause {
-        /// The replica.
-        replica: Who,
-        /// The length of the pause. `None` if it lasts until the replica is resumed.
-        duration: Option<Duration>,
-    },
-    /// The replica with this index continues. With `None`, all paused replicas continue.
-    Resume(Option<usize>),
-    /// A replica is stopped, and restarted later.
-    Stop {
-        /// The way in which the replica is stopped.
-        how: Stop,
-        /// The replica.
-        replica: Who,
-        /// The time until the restart.
-        down: Duration,
-    },
-    /// All living replicas are killed at the same time, and restarted with their directories.
-    PowerLoss {
-        /// The time until the restart.
-        down: Duration,
-    },
-}
-
-/// The way in which a replica is stopped before its restart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stop {
-    /// The replica is killed.
-    Crash,
-    /// The replica is asked to exit, which it does immediately.
-    Restart,
-    /// The replica is killed, and restarted with an empty directory.
-    Wipe,
-}
-
-/// The replica that an event affects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Who {
-    /// The leader that the simulator knows at that time.
-    Leader,
-    /// Any living replica, chosen at random.
-    Random,
-    /// The replica with this index.
-    Replica(usize),
-}
-
-impl EventKind {
-    const NAMES: [&str; 14] = [
-        "kill_leader",
-        "kill_non_leader",
-        "part_easy",
-        "part_hard",
-        "part_end",
-        "isolate_leader",
-        "split",
-        "cut",
-        "pause",
-        "resume",
-        "crash",
-        "restart",
-        "power_loss",
-        "wipe",
-    ];
-
-    /// The event's name in config files.
-    pub fn name(&self) -> &'static str {
-        Self::NAMES[match self {
-            EventKind::KillLeader => 0,
-            EventKind::KillNonLeader => 1,
-            EventKind::PartEasy => 2,
-            EventKind::PartHard => 3,
-            EventKind::PartEnd => 4,
-            EventKind::IsolateLeader => 5,
-            EventKind::Split(_) => 6,
-            EventKind::Cut { .. } => 7,
-            EventKind::Pause { .. } => 8,
-            EventKind::Resume(_) => 9,
-            EventKind::Stop { how, .. } => match how {
-                Stop::Crash => 10,
-                Stop::Restart => 11,
-                Stop::Wipe => 13,
-            },
-            EventKind::PowerLoss { .. } => 12,
-        }]
-    }
-
+impl PlannedEvent {
     /// Whether the event restarts replicas.
     pub fn starts_again(&self) -> bool {
-        matches!(self, EventKind::Stop { .. } | EventKind::PowerLoss { .. })
+        matches!(self.kind, Planned::Kill { .. }) && self.lasts.is_some()
     }
 }
 
@@ -162,11 +58,21 @@ pub(super) fn read(top: &Section<'_>, roster: Roster) -> Result<Vec<PlannedEvent
             path: &path,
             map,
         };
-        let kind = kind(&event, roster)?;
+        let named = event.required("type", TYPES)?;
+        let kind = kind(&event, named, roster)?;
+        let lasts = match kind {
+            Planned::Kill { how, .. } if how != Stop::Forever => Some(seconds(&event, "down")?),
+            Planned::Pause { .. } if map.contains_key("duration") => {
+                Some(seconds(&event, "duration")?)
+            }
+            _ => None,
+        };
         let time = event.number("time", None, 0.0, LATEST_EVENT, "seconds")?;
         events.push(PlannedEvent {
             time: Duration::from_secs_f64(time),
+            name: named.as_str().unwrap_or_default().to_owned(),
             kind,
+            lasts,
         });
     }
     events.sort_by_key(|event| event.time);
@@ -174,20 +80,19 @@ pub(super) fn read(top: &Section<'_>, roster: Roster) -> Result<Vec<PlannedEvent
 }
 
 /// Reads the kind of an event. Only keys that belong to this kind are allowed.
-fn kind(event: &Section<'_>, roster: Roster) -> Result<EventKind, ConfigError> {
-    let allowed = format!("one of {}", EventKind::NAMES.join(", "));
-    let named = event.required("type", &allowed)?;
+fn kind(event: &Section<'_>, named: &Value, roster: Roster) -> Result<Planned, ConfigError> {
+    let kill = |replica, how| Planned::Kill { replica, how };
     let simple = |kind| event.only(&["type", "time"]).map(|()| kind);
     match named.as_str() {
-        Some("kill_leader") => simple(EventKind::KillLeader),
-        Some("kill_non_leader") => simple(EventKind::KillNonLeader),
-        Some("part_easy") => simple(EventKind::PartEasy),
-        Some("part_hard") => simple(EventKind::PartHard),
-        Some("part_end") => simple(EventKind::PartEnd),
-        Some("isolate_leader") => simple(EventKind::IsolateLeader),
+        Some("kill_leader") => simple(kill(Who::Leader, Stop::Forever)),
+        Some("kill_non_leader") => simple(kill(Who::NonLeader, Stop::Forever)),
+        Some("part_easy") => simple(Planned::Split(Sides::LeaderInMajority)),
+        Some("part_hard") => simple(Planned::Split(Sides::Random)),
+        Some("part_end") => simple(Planned::Heal),
+        Some("isolate_leader") => simple(Planned::Split(Sides::LeaderAlone)),
         Some("split") => {
             event.only(&["type", "time", "sides"])?;
-            sides(event, roster).map(EventKind::Split)
+            Ok(Planned::Split(Sides::Listed(sides(event, roster)?)))
         }
         Some("cut") => {
             event.only(&["type", "time", "from", "to"])?;
@@ -196,35 +101,27 @@ fn kind(event: &Section<'_>, roster: Roster) -> Result<EventKind, ConfigError> {
                 let value = event.required("to", "")?;
                 return Err(event.wrong("to", value, "another replica than `from`"));
             }
-            Ok(EventKind::Cut { from, to })
+            Ok(Planned::Cut { cut: (from, to) })
         }
         Some("pause") => {
             event.only(&["type", "time", "replica", "duration"])?;
-            let duration = match event.map.contains_key("duration") {
-                true => Some(event.number("duration", None, 0.0, MAX_SECONDS, "seconds")?),
-                false => None,
-            };
-            Ok(EventKind::Pause {
-                replica: who(event, "replica", roster)?,
-                duration: duration.map(Duration::from_secs_f64),
-            })
+            let replica = who(event, "replica", roster)?;
+            Ok(Planned::Pause { replica })
         }
         Some(type_ @ ("crash" | "restart" | "wipe")) => {
             event.only(&["type", "time", "replica", "down"])?;
-            Ok(EventKind::Stop {
+            Ok(Planned::Kill {
                 how: match type_ {
                     "crash" => Stop::Crash,
                     "restart" => Stop::Restart,
                     _ => Stop::Wipe,
                 },
                 replica: who(event, "replica", roster)?,
-                down: down(event)?,
             })
         }
         Some("power_loss") => {
             event.only(&["type", "time", "down"])?;
-            let down = down(event)?;
-            Ok(EventKind::PowerLoss { down })
+            Ok(kill(Who::All, Stop::Crash))
         }
         Some("resume") => {
             event.only(&["type", "time", "replica"])?;
@@ -232,15 +129,15 @@ fn kind(event: &Section<'_>, roster: Roster) -> Result<EventKind, ConfigError> {
             let one = event.map.get("replica").map(|value| {
                 replica(value, roster).ok_or_else(|| event.wrong("replica", value, &allowed))
             });
-            one.transpose().map(EventKind::Resume)
+            let replica = one.transpose()?.map_or(Who::All, Who::Replica);
+            Ok(Planned::Resume { replica })
         }
-        _ => Err(event.wrong("type", named, &allowed)),
+        _ => Err(event.wrong("type", named, TYPES)),
     }
 }
 
-/// Reads the time until a replica is restarted.
-fn down(event: &Section<'_>) -> Result<Duration, ConfigError> {
-    let seconds = event.number("down", None, 0.0, MAX_SECONDS, "seconds")?;
+fn seconds(event: &Section<'_>, key: &str) -> Result<Duration, ConfigError> {
+    let seconds = event.number(key, None, 0.0, MAX_SECONDS, "seconds")?;
     Ok(Duration::from_secs_f64(seconds))
 }
 

@@ -213,7 +213,7 @@ impl Config {
 
     /// Whether the replicas need stable storage.
     pub fn has_disks(&self) -> bool {
-        self.disk.is_some() || self.events.iter().any(|event| event.kind.starts_again())
+        self.disk.is_some() || self.events.iter().any(PlannedEvent::starts_again)
     }
 
     /// Returns the IDs of the run's participants.

@@ -24,7 +24,7 @@ mod section;
 pub mod suite;
 
 pub use disk::USUAL_DISK;
-pub use events::{EventKind, PlannedEvent, Stop, Who};
+pub use events::PlannedEvent;
 pub use faults::{DRIFT_BOUND_PPM, Faults, Latency};
 pub use file::Config;
 #[cfg(test)]

@@ -126,7 +126,7 @@ advanced-4 300 0.2 .10 5 part_hard@5,part_end@8,part_hard@12,part_end@15,part_ha
             let written: Vec<String> = config
                 .events
                 .iter()
-                .map(|event| format!("{}@{}", event.kind.name(), event.time.as_secs_f64()))
+                .map(|event| format!("{}@{}", event.name, event.time.as_secs_f64()))
                 .collect();
             assert_eq!(written.join(","), events.trim_matches('-'), "{name}");
             for (metric, text) in config.benchmarks.iter().zip(thresholds) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::fault::{FaultKind, Partition, Stop};
 use leasekv::id::Id;
 
 /// The largest number of changes of the leader that are kept. Further changes are only counted. Replicas that
@@ -49,11 +50,7 @@ pub struct Note {
     pub text: String,
 }
 
-/// A fault that has happened. This type is also a line of a trace and an item of a page.
-///
-/// Events are planned as an [`EventKind`](crate::config::EventKind), which need not name a replica: it can mean the
-/// replica that leads when the event happens. A fault names the replicas that it has affected. One event can cause
-/// several faults. For example, a loss of power is one fault for each running replica, and later one for each restart.
+/// A fault that has happened, with its time. It is written to traces and reports in this form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "FaultKeys")]
 pub struct Fault {
@@ -63,74 +60,11 @@ pub struct Fault {
     /// The kind of the fault.
     #[serde(flatten)]
     pub kind: FaultKind,
+    /// Whether the fault has killed the leader.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub leader: bool,
     /// A description of the fault.
     pub text: String,
-}
-
-/// The kind of a fault. The names of the variants and fields are part of the trace format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(tag = "kind", rename_all = "snake_case")]
-pub enum FaultKind {
-    /// A planned event killed a replica.
-    Kill {
-        /// The replica.
-        replica: Id,
-        /// Whether the simulator considered this replica the leader.
-        #[serde(skip_serializing_if = "std::ops::Not::not")]
-        leader: bool,
-    },
-    /// A replica died although no planned event killed it.
-    Died {
-        /// The replica.
-        replica: Id,
-    },
-    /// A replica that was killed has been restarted.
-    Start {
-        /// The replica.
-        replica: Id,
-    },
-    /// A replica was paused.
-    Pause {
-        /// The replica.
-        replica: Id,
-    },
-    /// A paused replica continues.
-    Resume {
-        /// The replica.
-        replica: Id,
-    },
-    /// The network was partitioned into these sides. This has ended any earlier partition.
-    Split {
-        /// The sides. Every replica is on one of them.
-        #[serde(skip_serializing_if = "Vec::is_empty")]
-        sides: Vec<Vec<Id>>,
-        /// The index of the side with more than half of all replicas, if there is one.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        majority: Option<usize>,
-    },
-    /// Messages from one replica to another are blocked.
-    Cut {
-        /// The sender and the receiver.
-        cut: (Id, Id),
-    },
-    /// All partitions and cuts have ended.
-    Heal,
-}
-
-impl FaultKind {
-    /// Returns the replicas that the fault names.
-    pub fn replicas(&self) -> Vec<Id> {
-        match self {
-            FaultKind::Kill { replica, .. }
-            | FaultKind::Died { replica }
-            | FaultKind::Start { replica }
-            | FaultKind::Pause { replica }
-            | FaultKind::Resume { replica } => vec![*replica],
-            FaultKind::Split { sides, .. } => sides.concat(),
-            FaultKind::Cut { cut: (from, to) } => vec![*from, *to],
-            FaultKind::Heal => Vec::new(),
-        }
-    }
 }
 
 /// The keys of a fault in a file. Which of them are required depends on the fault's kind, and is checked later.
@@ -160,16 +94,19 @@ impl TryFrom<FaultKeys> for Fault {
         let kind = match kind {
             "kill" => FaultKind::Kill {
                 replica: replica?,
-                leader: keys.leader,
+                how: Stop::default(),
             },
             "died" => FaultKind::Died { replica: replica? },
-            "start" => FaultKind::Start { replica: replica? },
+            "start" => FaultKind::Start {
+                replica: replica?,
+                wiped: false,
+            },
             "pause" => FaultKind::Pause { replica: replica? },
             "resume" => FaultKind::Resume { replica: replica? },
-            "split" => FaultKind::Split {
+            "split" => FaultKind::Split(Partition {
                 sides: keys.sides,
                 majority: keys.majority,
-            },
+            }),
             "cut" => FaultKind::Cut {
                 cut: (keys.cut).ok_or("a fault `cut`, expected `cut` with it: [from, to]")?,
             },
@@ -183,6 +120,7 @@ impl TryFrom<FaultKeys> for Fault {
         };
         Ok(Fault {
             time: keys.time_ns,
+            leader: keys.leader && matches!(kind, FaultKind::Kill { .. }),
             kind,
             text: keys.text,
         })

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use super::paint::Paint;
-use crate::record::timeline::{FaultKind, Timeline};
+use crate::fault::FaultKind;
+use crate::record::timeline::Timeline;
 use crate::verdict::report::Report;
 use leasekv::id::Id;
 
@@ -197,7 +198,7 @@ fn faults(timeline: &Timeline, slices: &Slices, look: Look) -> (String, Vec<Stri
     for fault in &timeline.faults {
         let at = slices.of(fault.time);
         match &fault.kind {
-            FaultKind::Split { .. } | FaultKind::Cut { .. } => split = split.or(Some(at)),
+            FaultKind::Split(_) | FaultKind::Cut { .. } => split = split.or(Some(at)),
             FaultKind::Heal => splits.extend(split.take().map(|from| (from, at))),
             FaultKind::Pause { replica } => {
                 if paused.iter().all(|(id, _)| id != replica) {
@@ -229,7 +230,7 @@ fn faults(timeline: &Timeline, slices: &Slices, look: Look) -> (String, Vec<Stri
             FaultKind::Start { .. } => ('A', "A started again".to_owned()),
             FaultKind::Pause { .. } => ('P', format!("P{wave} pause")),
             FaultKind::Resume { .. } => ('R', "R resume".to_owned()),
-            FaultKind::Split { .. } => ('S', format!("S{line} split")),
+            FaultKind::Split(_) => ('S', format!("S{line} split")),
             FaultKind::Cut { .. } => ('C', format!("C{line} one-way cut")),
             FaultKind::Heal => ('H', "H heal".to_owned()),
         };
@@ -287,6 +288,7 @@ fn wrapped(items: &[String], width: usize) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fault::{Partition, Stop};
     use crate::record::timeline::{Fault, Leader};
     use crate::show::golden;
 
@@ -297,6 +299,7 @@ mod tests {
         let fault = |time, kind| Fault {
             time: s(time),
             kind,
+            leader: false,
             text: String::new(),
         };
         let leaders = [(4, Id(0)), (20, Id::UNKNOWN), (22, Id(3))].map(|(time, leader)| Leader {
@@ -306,19 +309,13 @@ mod tests {
         report.timeline = Timeline {
             leaders: leaders.to_vec(),
             faults: vec![
-                fault(
-                    8,
-                    FaultKind::Split {
-                        sides: Vec::new(),
-                        majority: None,
-                    },
-                ),
+                fault(8, FaultKind::Split(Partition::default())),
                 fault(12, FaultKind::Heal),
                 fault(
                     20,
                     FaultKind::Kill {
                         replica: Id(0),
-                        leader: true,
+                        how: Stop::Forever,
                     },
                 ),
             ],
@@ -360,6 +357,7 @@ unanswered: requests that wait for 50 ms or more, + from 10 on
         let fault = |time, kind| Fault {
             time: Duration::from_secs(time),
             kind,
+            leader: false,
             text: String::new(),
         };
         let pause = |id| FaultKind::Pause { replica: Id(id) };

@@ -233,7 +233,8 @@ fn check_start(start: &Start) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::timeline::{Fault, FaultKind};
+    use crate::fault::FaultKind;
+    use crate::record::timeline::Fault;
     use std::time::Duration;
 
     const START: &str = concat!(
@@ -282,6 +283,7 @@ mod tests {
         let fault = |time| Fault {
             time: Duration::from_nanos(time),
             kind: FaultKind::Heal,
+            leader: false,
             text: String::new(),
         };
         trace.faults = vec![fault(4), fault(6)];

@@ -5,8 +5,9 @@
 use std::collections::HashMap;
 
 use super::record::{Output, Start, State};
+use crate::fault::{FaultKind, Partition};
 use crate::record::journal::{Fate, Message};
-use crate::record::timeline::{Fault, FaultKind};
+use crate::record::timeline::Fault;
 use leasekv::course::state::LogChange;
 use leasekv::id::Id;
 
@@ -77,7 +78,7 @@ pub fn message(message: &Message) -> Result<(), String> {
 ///
 /// A description of the problem and of what was expected.
 pub fn fault(fault: &Fault, start: &Start) -> Result<(), String> {
-    if let FaultKind::Split { sides, majority } = &fault.kind
+    if let FaultKind::Split(Partition { sides, majority }) = &fault.kind
         && majority.is_some_and(|side| side >= sides.len())
     {
         return Err(format!("`majority` beyond the {} `sides`", sides.len()));

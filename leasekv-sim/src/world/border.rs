@@ -17,6 +17,7 @@
 
 use std::time::Duration;
 
+use crate::fault::FaultKind;
 use crate::protocol::message::{ClientRequest, Envelope};
 
 /// Something that happened to a replica, reported by the driver.
@@ -57,25 +58,8 @@ pub enum Action<P> {
         /// The request.
         request: ClientRequest,
     },
-    /// Kill the replica with this index for good, and ignore it from now on. Datagrams that it has sent but that were
-    /// not received yet are lost.
-    Kill(usize),
-    /// Kill the replica with this index, and ignore it until it is restarted.
-    Crash(usize),
-    /// Ask the replica with this index to exit, and ignore it until it is restarted.
-    Stop(usize),
-    /// Restart a replica that was killed or stopped, with its directory or with an empty one. The replica counts as
-    /// alive again when it has sent a new hello message.
-    Start {
-        /// The replica's index.
-        replica: usize,
-        /// Whether the replica starts with an empty directory.
-        wiped: bool,
-    },
-    /// Pause the replica with this index. Messages to it wait.
-    Pause(usize),
-    /// Continue the paused replica with this index.
-    Resume(usize),
+    /// Kill, restart, pause or resume the replica with this index. The simulation handles network faults itself.
+    Fault(usize, FaultKind),
     /// Show a message to the user.
     Note(String),
 }

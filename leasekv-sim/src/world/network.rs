@@ -9,9 +9,9 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::random::{Stream, StreamRng};
+use crate::fault::{self, FaultKind};
 use crate::protocol::roster::Roster;
 use crate::record::journal::Fate;
-use crate::record::timeline::FaultKind;
 use leasekv::id::Id;
 
 /// The network between the replicas of a run.
@@ -114,7 +114,7 @@ impl Network {
     /// Describes the current partition as a fault record. The sides are sorted by their lowest replica index.
     pub fn partition(&self) -> FaultKind {
         let (sides, majority) = self.sides().unwrap_or_default();
-        FaultKind::Split { sides, majority }
+        FaultKind::Split(fault::Partition { sides, majority })
     }
 
     fn sides(&self) -> Option<(Vec<Vec<Id>>, Option<usize>)> {

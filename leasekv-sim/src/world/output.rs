@@ -8,12 +8,13 @@ use std::time::Duration;
 use super::border::Action;
 use super::client::Dispatch;
 use super::observer::Observer;
+use crate::fault::FaultKind;
 use crate::protocol::message::Answer;
 use crate::protocol::roster::Roster;
 use crate::record::journal::{Data, Fate, Journal, Message, Number};
 use crate::record::stats::Counters;
 use crate::record::time::nanoseconds;
-use crate::record::timeline::{Fault, FaultKind, Timeline};
+use crate::record::timeline::{Fault, Timeline};
 use leasekv::id::Id;
 
 /// The largest number of texts about incorrect messages and values that are kept. Further ones are only counted.
@@ -77,9 +78,20 @@ impl<P: Clone> Output<P> {
 
     /// Records a fault, and shows it to the user.
     pub(super) fn fault(&mut self, kind: FaultKind, text: String) {
+        self.record(kind, false, text);
+    }
+
+    /// Has the driver apply a fault to a replica, and records it. `leader` is set if the fault kills the leader.
+    pub(super) fn inject(&mut self, replica: usize, kind: FaultKind, leader: bool, text: String) {
+        self.record(kind.clone(), leader, text);
+        self.act(Action::Fault(replica, kind));
+    }
+
+    fn record(&mut self, kind: FaultKind, leader: bool, text: String) {
         self.observer.disturb(self.now);
         self.timeline.faults.push(Fault {
             time: self.now,
+            leader,
             kind,
             text: text.clone(),
         });

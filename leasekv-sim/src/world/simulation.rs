@@ -19,7 +19,8 @@ use super::schedule::{Due, Schedule};
 use super::standing::Standings;
 use super::transit::Transit;
 use super::turn::Turn;
-use crate::config::{Config, EventKind, Stop, Who};
+use crate::config::{Config, PlannedEvent};
+use crate::fault::{FaultKind, Sides, Stop, Who};
 use crate::protocol::message::{Answer, AnswerKind, Body, Envelope, Op};
 use crate::protocol::roster::Roster;
 use crate::record::ended::{Ended, Evidence};
@@ -27,7 +28,6 @@ use crate::record::journal::{Fate, Journal, Number};
 use crate::record::lateness::Lateness;
 use crate::record::stats::Counters;
 use crate::record::status::Status;
-use crate::record::timeline::FaultKind;
 use leasekv::id::Id;
 
 /// The number of retries that ends a run. Replicas that redirect clients in a circle must not use up all memory.
@@ -505,88 +505,89 @@ impl<P: Clone> Simulation<P> {
 
     /// Executes the event with this index in the config's list.
     fn strike(&mut self, index: usize) {
-        let kind = self.config.events[index].kind.clone();
-        let mut rng = Stream::Fault(index).rng(self.seed);
-        let leader = self.roster.replica_index(self.leader);
+        let PlannedEvent { kind, lasts, .. } = self.config.events[index].clone();
+        let rng = &mut Stream::Fault(index).rng(self.seed);
         match kind {
-            EventKind::KillLeader => {
-                match leader.filter(|&leader| !self.standings.is_dead(leader)) {
-                    Some(leader) => {
-                        let text = format!("kills the leader, replica {}", self.leader);
-                        self.kill(leader, text, Action::Kill(leader));
-                    }
-                    None => self.output.note("kills no leader: none is known to live"),
-                }
-                self.forget_leader();
-            }
-            EventKind::KillNonLeader => self.kill_non_leader(leader, &mut rng),
-            EventKind::PartEasy if leader.is_some() => {
-                self.network.split(leader, &mut rng);
-                self.note_split();
-            }
-            EventKind::PartEasy | EventKind::PartHard => {
-                self.network.split(None, &mut rng);
-                self.note_split();
-                self.forget_leader();
-            }
-            EventKind::PartEnd => {
+            FaultKind::Kill { replica, how } => match lasts {
+                Some(down) => self.kill_for(replica, how, down, rng),
+                None => self.kill_forever(replica, rng),
+            },
+            FaultKind::Pause { replica } => self.pause(replica, lasts, rng),
+            FaultKind::Resume {
+                replica: Who::Replica(replica),
+            } => self.resume(replica),
+            FaultKind::Resume { .. } => (0..self.config.replicas).for_each(|it| self.resume(it)),
+            FaultKind::Split(sides) => self.split(sides, rng),
+            FaultKind::Cut { cut: (from, to) } => self.cut(from, to, rng),
+            FaultKind::Heal => {
                 self.network.heal();
                 let text = "heals the partition".to_owned();
                 self.output.fault(FaultKind::Heal, text);
             }
-            EventKind::IsolateLeader => match leader {
+            FaultKind::Died { .. } | FaultKind::Start { .. } => unreachable!("not in configs"),
+        }
+    }
+
+    fn kill_forever(&mut self, who: Who, rng: &mut StreamRng) {
+        if who == Who::Leader {
+            let leader = self.roster.replica_index(self.leader);
+            match leader.filter(|&leader| !self.standings.is_dead(leader)) {
                 Some(leader) => {
-                    self.network.isolate(leader);
-                    let text = format!("isolates the leader, replica {}", self.leader);
-                    self.output.fault(self.network.partition(), text);
-                    self.forget_leader();
+                    let text = format!("kills the leader, replica {}", self.leader);
+                    self.kill(leader, text, Stop::Forever);
                 }
-                None => self.output.note("isolates no leader: none is known"),
-            },
-            EventKind::Split(sides) => {
+                None => self.output.note("kills no leader: none is known to live"),
+            }
+            self.forget_leader();
+        } else if let Some(victim) = self.find(who, None, rng) {
+            let text = format!("kills replica {}", self.roster.replica(victim));
+            self.kill(victim, text, Stop::Forever);
+        } else {
+            self.output.note("kills no replica: only one lives");
+        }
+    }
+
+    fn kill_for(&mut self, who: Who, how: Stop, down: Duration, rng: &mut StreamRng) {
+        if who == Who::All {
+            self.output.note("the power fails");
+            for replica in 0..self.config.replicas {
+                if self.standings.runs(replica) {
+                    self.stop(replica, how, down);
+                }
+            }
+        } else if let Some(replica) = self.find(who, None, rng) {
+            self.stop(replica, how, down);
+        } else {
+            let text = "stops nobody: no such replica is known to live";
+            self.output.note(text);
+        }
+    }
+
+    fn split(&mut self, sides: Sides, rng: &mut StreamRng) {
+        match (sides, self.roster.replica_index(self.leader)) {
+            (Sides::LeaderInMajority, Some(leader)) => {
+                self.network.split(Some(leader), rng);
+                self.note_split();
+            }
+            (Sides::LeaderInMajority | Sides::Random, _) => {
+                self.network.split(None, rng);
+                self.note_split();
+                self.forget_leader();
+            }
+            (Sides::LeaderAlone, Some(leader)) => {
+                self.network.isolate(leader);
+                let text = format!("isolates the leader, replica {}", self.leader);
+                self.output.fault(self.network.partition(), text);
+                self.forget_leader();
+            }
+            (Sides::LeaderAlone, None) => self.output.note("isolates no leader: none is known"),
+            (Sides::Listed(sides), _) => {
                 self.network.split_into(&sides);
                 self.note_split();
                 if !self.network.is_on_majority_side(self.leader) {
                     self.forget_leader();
                 }
             }
-            EventKind::Cut { from, to } => self.cut(from, to, &mut rng),
-            EventKind::Pause { replica, duration } => self.pause(replica, duration, &mut rng),
-            EventKind::Resume(Some(replica)) => self.resume(replica),
-            EventKind::Resume(None) => {
-                (0..self.config.replicas).for_each(|replica| self.resume(replica));
-            }
-            EventKind::Stop { how, replica, down } => match self.find(replica, None, &mut rng) {
-                Some(replica) => self.stop(replica, how, down),
-                None => {
-                    let text = "stops nobody: no such replica is known to live";
-                    self.output.note(text);
-                }
-            },
-            EventKind::PowerLoss { down } => {
-                self.output.note("the power fails");
-                for replica in 0..self.config.replicas {
-                    if self.standings.runs(replica) {
-                        self.stop(replica, Stop::Crash, down);
-                    }
-                }
-            }
-        }
-    }
-
-    fn kill_non_leader(&mut self, leader: Option<usize>, rng: &mut StreamRng) {
-        let order = self.random_order(rng);
-        let living = self.standings.count_alive();
-        let victim = order
-            .into_iter()
-            .find(|&replica| self.standings.is_alive(replica) && Some(replica) != leader)
-            .filter(|_| living > 1);
-        match victim {
-            Some(victim) => {
-                let text = format!("kills replica {}", self.roster.replica(victim));
-                self.kill(victim, text, Action::Kill(victim));
-            }
-            None => self.output.note("kills no replica: only one lives"),
         }
     }
 
@@ -627,8 +628,7 @@ impl<P: Clone> Simulation<P> {
         } else {
             output.observer.stands_still(replica, true);
             let text = format!("pauses replica {id}");
-            output.fault(FaultKind::Pause { replica: id }, text);
-            output.act(Action::Pause(replica));
+            output.inject(replica, FaultKind::Pause { replica: id }, false, text);
         }
     }
 
@@ -637,8 +637,8 @@ impl<P: Clone> Simulation<P> {
         if self.standings.resume(replica) && !self.standings.is_dead(replica) {
             let id = self.roster.replica(replica);
             let text = format!("resumes replica {id}");
-            self.output.fault(FaultKind::Resume { replica: id }, text);
-            self.output.act(Action::Resume(replica));
+            self.output
+                .inject(replica, FaultKind::Resume { replica: id }, false, text);
         }
     }
 
@@ -654,20 +654,17 @@ impl<P: Clone> Simulation<P> {
     /// Stops a replica, and restarts it after `down`.
     fn stop(&mut self, replica: usize, how: Stop, down: Duration) {
         let id = self.roster.replica(replica);
-        let (does, by) = match how {
-            Stop::Crash => ("kills", Action::Crash(replica)),
-            Stop::Restart => ("ends", Action::Stop(replica)),
-            Stop::Wipe => (
-                "kills, and empties the directory of,",
-                Action::Crash(replica),
-            ),
+        let does = match how {
+            Stop::Forever | Stop::Crash => "kills",
+            Stop::Restart => "ends",
+            Stop::Wipe => "kills, and empties the directory of,",
         };
         let what = match self.leader == id {
             true => "the leader, replica",
             false => "replica",
         };
         let seconds = down.as_secs_f64();
-        self.kill(replica, format!("{does} {what} {id}, for {seconds} s"), by);
+        self.kill(replica, format!("{does} {what} {id}, for {seconds} s"), how);
         let start = self.output.now + down;
         self.standings.starts_at(replica, start, how == Stop::Wipe);
     }
@@ -685,39 +682,35 @@ impl<P: Clone> Simulation<P> {
                 false => "again",
             };
             let text = format!("starts replica {id} {with}");
-            self.output.fault(FaultKind::Start { replica: id }, text);
+            let start = FaultKind::Start { replica: id, wiped };
+            self.output.inject(replica, start, false, text);
             self.output.observer.started(replica, now);
-            self.output.act(Action::Start { replica, wiped });
         }
     }
 
-    /// Kills or stops a replica by the action `by`. If it is the leader, an outage begins. The outage lasts until
+    /// Kills or stops a replica. If it is the leader, an outage begins. The outage lasts until
     /// another replica acknowledges a put.
-    fn kill(&mut self, replica: usize, text: String, by: Action<P>) {
+    fn kill(&mut self, replica: usize, text: String, how: Stop) {
         let id = self.roster.replica(replica);
         let leader = self.leader == id;
         let now = self.output.now;
-        let fault = FaultKind::Kill {
-            replica: id,
-            leader,
-        };
-        self.output.fault(fault, text);
+        let fault = FaultKind::Kill { replica: id, how };
+        self.output.inject(replica, fault, leader, text);
         self.output.observer.killed(replica, now);
-        self.silence(replica, by);
+        self.silence(replica);
         if leader {
             self.output.outages.push((now, id));
             self.forget_leader();
         }
     }
 
-    /// Ends a replica with the action `by`, and ignores its further messages. Requests that it received in this round
+    /// Ignores all further messages of a replica that is being killed. Requests that it received in this round
     /// of the main loop are marked as unanswerable (`doomed`).
-    fn silence(&mut self, replica: usize, by: Action<P>) {
+    fn silence(&mut self, replica: usize) {
         for attempt in self.turn.handed_to(replica) {
             self.clients.doom(attempt);
         }
         self.standings.kill(replica);
-        self.output.act(by);
     }
 
     /// Finds a living replica that matches `who`. A random choice excludes the replica `not`.
@@ -726,7 +719,11 @@ impl<P: Clone> Simulation<P> {
         match who {
             Who::Leader => self.roster.replica_index(self.leader).filter(lives),
             Who::Replica(replica) => Some(replica).filter(lives),
-            Who::Random => {
+            Who::NonLeader => {
+                let other = self.find(Who::Random, self.roster.replica_index(self.leader), rng);
+                other.filter(|_| self.standings.count_alive() > 1)
+            }
+            Who::Random | Who::All => {
                 let mut order = self.random_order(rng).into_iter();
                 order.find(|replica| lives(replica) && Some(*replica) != not)
             }
@@ -788,7 +785,10 @@ impl<P: Clone> Simulation<P> {
             .incorrect(format!("unreadable datagram from {id}: {why}"));
         let text = format!("replica {id} is closed and counts as died, for its datagram is {why}");
         self.note_death(replica, why, true, text);
-        self.silence(replica, Action::Kill(replica));
+        self.silence(replica);
+        let how = Stop::Forever;
+        let kill = FaultKind::Kill { replica: id, how };
+        self.output.act(Action::Fault(replica, kill));
     }
 
     fn note_death(&mut self, replica: usize, how: &str, closed: bool, text: String) {

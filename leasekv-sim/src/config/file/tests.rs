@@ -74,7 +74,7 @@ fn events_come_in_time_order_and_may_share_a_time() {
     let kinds: Vec<_> = config
         .events
         .iter()
-        .map(|event| event.kind.name())
+        .map(|event| event.name.as_str())
         .collect();
     assert_eq!(
         kinds,

@@ -24,6 +24,7 @@ use crate::drivers::real::strays::Mark;
 use crate::drivers::virtual_time::inboxes::Inboxes;
 use crate::drivers::virtual_time::queue::Queue;
 use crate::drivers::virtual_time::waits::Waits;
+use crate::fault::FaultKind;
 use crate::protocol::datagram::{self, Refused};
 use crate::protocol::roster::Roster;
 use crate::record::ended::Ended;
@@ -442,20 +443,22 @@ impl<'o> Driver<'o> {
                     let bytes = datagram::write(&request, self.roster.replica(to));
                     self.post(to, bytes.into(), number, Duration::ZERO);
                 }
-                Action::Kill(index) | Action::Crash(index) | Action::Stop(index) => {
-                    let replica = &mut self.replicas[index];
-                    replica.process = None;
-                    replica.waiting.clear();
-                    self.inboxes.close(index);
-                }
-                Action::Start { replica, wiped } => {
-                    self.start(replica, wiped)?;
-                    let states = &mut self.replicas[replica].states;
-                    *states = states.take().map(|states| states.of_next_life(self.now));
-                    self.listen(replica)?;
-                }
-                Action::Pause(replica) => self.replicas[replica].is_paused = true,
-                Action::Resume(replica) => self.replicas[replica].is_paused = false,
+                Action::Fault(replica, fault) => match fault {
+                    FaultKind::Kill { .. } => {
+                        self.replicas[replica].process = None;
+                        self.replicas[replica].waiting.clear();
+                        self.inboxes.close(replica);
+                    }
+                    FaultKind::Start { wiped, .. } => {
+                        self.start(replica, wiped)?;
+                        let states = &mut self.replicas[replica].states;
+                        *states = states.take().map(|states| states.of_next_life(self.now));
+                        self.listen(replica)?;
+                    }
+                    FaultKind::Pause { .. } => self.replicas[replica].is_paused = true,
+                    FaultKind::Resume { .. } => self.replicas[replica].is_paused = false,
+                    _ => unreachable!("not a fault of a process"),
+                },
                 Action::Note(text) => {
                     if self.order.show_notes {
                         let time = self.now.as_secs_f64();

@@ -24,6 +24,7 @@ use super::state_lines::StateLines;
 use super::watchdog::Watchdog;
 use super::watching::Watch;
 use crate::config::Config;
+use crate::fault::{FaultKind, Stop};
 use crate::protocol::datagram::{self, Refused};
 use crate::protocol::message::{Body, Envelope};
 use crate::protocol::roster::Roster;
@@ -427,27 +428,30 @@ impl Driver<'_> {
                     let bytes = datagram::write(&request, self.roster.replica(to));
                     self.send(to, &bytes, number);
                 }
-                Action::Kill(replica) => {
-                    self.sockets.close(replica);
-                    self.children.terminate(replica, Instant::now());
-                }
-                Action::Crash(replica) => {
-                    self.starting[replica].is_due = false;
-                    self.sockets.hang_up(replica);
-                    self.children.kill(replica);
-                }
-                Action::Stop(replica) => {
-                    self.starting[replica].is_due = false;
-                    self.sockets.hang_up(replica);
-                    self.children.terminate(replica, Instant::now());
-                }
-                Action::Start { replica, wiped } => {
-                    let starting = &mut self.starting[replica];
-                    starting.is_due = true;
-                    starting.wiped |= wiped;
-                }
-                Action::Pause(replica) => self.children.pause(replica),
-                Action::Resume(replica) => self.children.resume(replica),
+                Action::Fault(replica, fault) => match fault {
+                    FaultKind::Kill {
+                        how: Stop::Forever, ..
+                    } => {
+                        self.sockets.close(replica);
+                        self.children.terminate(replica, Instant::now());
+                    }
+                    FaultKind::Kill { how, .. } => {
+                        self.starting[replica].is_due = false;
+                        self.sockets.hang_up(replica);
+                        match how {
+                            Stop::Restart => self.children.terminate(replica, Instant::now()),
+                            _ => self.children.kill(replica),
+                        }
+                    }
+                    FaultKind::Start { wiped, .. } => {
+                        let starting = &mut self.starting[replica];
+                        starting.is_due = true;
+                        starting.wiped |= wiped;
+                    }
+                    FaultKind::Pause { .. } => self.children.pause(replica),
+                    FaultKind::Resume { .. } => self.children.resume(replica),
+                    _ => unreachable!("not a fault of a process"),
+                },
                 Action::Note(text) => {
                     if self.show_notes {
                         self.note(&text);

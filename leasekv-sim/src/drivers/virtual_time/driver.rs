@@ -23,6 +23,7 @@ use super::transcript::Transcript;
 use super::translate::{self, Posted};
 use super::waits::Waits;
 use crate::config::USUAL_DISK;
+use crate::fault::{FaultKind, Stop};
 use crate::protocol::message::{Body, Envelope};
 use crate::protocol::roster::Roster;
 use crate::record::journal::{Fate, Number};
@@ -392,18 +393,23 @@ impl Driver {
                     let input = CoreInput::Request(translate::request(&request));
                     self.post(Parcel(to, input, number), Duration::ZERO);
                 }
-                Action::Kill(index) | Action::Crash(index) => self.crash(index),
-                Action::Stop(index) => self.end(index),
-                Action::Start { replica, wiped } => {
-                    self.start_again(replica, wiped);
-                    // The simulation expects a `hello` after each restart. Fake one even if a disk fault kept the
-                    // replica from starting.
-                    let hello = hello(self.roster.replica(replica));
-                    self.simulation
-                        .step(self.now, Input::Message(replica, hello));
-                }
-                Action::Pause(index) => self.pause(index),
-                Action::Resume(index) => self.resume(index),
+                Action::Fault(replica, fault) => match fault {
+                    FaultKind::Kill {
+                        how: Stop::Restart, ..
+                    } => self.end(replica),
+                    FaultKind::Kill { .. } => self.crash(replica),
+                    FaultKind::Start { wiped, .. } => {
+                        self.start_again(replica, wiped);
+                        // The simulation expects a `hello` after each restart. Fake one even if a disk fault kept the
+                        // replica from starting.
+                        let hello = hello(self.roster.replica(replica));
+                        self.simulation
+                            .step(self.now, Input::Message(replica, hello));
+                    }
+                    FaultKind::Pause { .. } => self.pause(replica),
+                    FaultKind::Resume { .. } => self.resume(replica),
+                    _ => unreachable!("not a fault of a process"),
+                },
                 // The message is in the transcript already.
                 Action::Note(_) => {}
             }

@@ -134,7 +134,12 @@ fn requests(actions: &[Action<u32>]) -> Vec<(usize, ClientRequest)> {
 
 fn kills(actions: &[Action<u32>]) -> Vec<usize> {
     let kill = |action: &Action<u32>| match action {
-        Action::Kill(replica) => Some(*replica),
+        Action::Fault(
+            replica,
+            FaultKind::Kill {
+                how: Stop::Forever, ..
+            },
+        ) => Some(*replica),
         _ => None,
     };
     actions.iter().filter_map(kill).collect()

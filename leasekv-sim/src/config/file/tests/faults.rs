@@ -1,11 +1,12 @@
 //! Tests of the config keys and events that the simulator of the university course does not have.
 
 use super::*;
-use crate::config::{EventKind, Latency, Who};
+use crate::config::Latency;
+use crate::fault::{Planned, Sides, Who};
 
 const MS: fn(u64) -> Duration = Duration::from_millis;
 
-fn kind(event: Value) -> EventKind {
+fn kind(event: Value) -> Planned {
     let config = config(json!({ "events": [event] }));
     config.events[0].kind.clone()
 }
@@ -56,36 +57,43 @@ fn a_latency_may_be_exponential_and_a_clock_beyond_its_bound() {
 #[test]
 fn every_new_event_is_read() {
     let at_1 = |kind: &str| json!({"type": kind, "time": 1});
-    assert_eq!(kind(at_1("isolate_leader")), EventKind::IsolateLeader);
-    assert_eq!(kind(at_1("resume")), EventKind::Resume(None));
+    assert_eq!(
+        kind(at_1("isolate_leader")),
+        Planned::Split(Sides::LeaderAlone)
+    );
+    assert_eq!(kind(at_1("resume")), Planned::Resume { replica: Who::All });
     assert_eq!(
         kind(json!({"type": "resume", "time": 1, "replica": "0004"})),
-        EventKind::Resume(Some(4))
+        Planned::Resume {
+            replica: Who::Replica(4)
+        }
     );
     assert_eq!(
         kind(json!({"type": "split", "time": 1, "sides": [["0000", "0001"], ["0002"]]})),
-        EventKind::Split(vec![vec![0, 1], vec![2]])
+        Planned::Split(Sides::Listed(vec![vec![0, 1], vec![2]]))
     );
     assert_eq!(
         kind(json!({"type": "cut", "time": 1, "from": "leader", "to": "0002"})),
-        EventKind::Cut {
-            from: Who::Leader,
-            to: Who::Replica(2)
+        Planned::Cut {
+            cut: (Who::Leader, Who::Replica(2))
         }
     );
+    let pauses = config(json!({"events": [
+        {"type": "pause", "time": 1, "replica": "random", "duration": 0.5},
+        {"type": "pause", "time": 1, "replica": "leader"}
+    ]}));
+    let read: Vec<_> = pauses
+        .events
+        .into_iter()
+        .map(|it| (it.kind, it.lasts))
+        .collect();
+    let pause = |replica| Planned::Pause { replica };
     assert_eq!(
-        kind(json!({"type": "pause", "time": 1, "replica": "random", "duration": 0.5})),
-        EventKind::Pause {
-            replica: Who::Random,
-            duration: Some(MS(500))
-        }
-    );
-    assert_eq!(
-        kind(json!({"type": "pause", "time": 1, "replica": "leader"})),
-        EventKind::Pause {
-            replica: Who::Leader,
-            duration: None
-        }
+        read,
+        [
+            (pause(Who::Random), Some(MS(500))),
+            (pause(Who::Leader), None)
+        ]
     );
 }
 

@@ -5,8 +5,8 @@ use super::*;
 /// Picks out the pauses as `(true, replica)` and the resumes as `(false, replica)`.
 fn pauses(actions: &[Action<u32>]) -> Vec<(bool, usize)> {
     let pause = |action: &Action<u32>| match action {
-        Action::Pause(replica) => Some((true, *replica)),
-        Action::Resume(replica) => Some((false, *replica)),
+        Action::Fault(replica, FaultKind::Pause { .. }) => Some((true, *replica)),
+        Action::Fault(replica, FaultKind::Resume { .. }) => Some((false, *replica)),
         _ => None,
     };
     actions.iter().filter_map(pause).collect()
@@ -203,10 +203,14 @@ fn a_random_pause_hits_whom_the_seed_says() {
 /// Picks out the actions that stop or start a replica, as pairs like `("crash", 2)`.
 fn stops(actions: &[Action<u32>]) -> Vec<(&'static str, usize)> {
     let stop = |action: &Action<u32>| match *action {
-        Action::Kill(replica) => Some(("kill", replica)),
-        Action::Crash(replica) => Some(("crash", replica)),
-        Action::Stop(replica) => Some(("stop", replica)),
-        Action::Start { replica, wiped } => Some((if wiped { "empty" } else { "start" }, replica)),
+        Action::Fault(replica, FaultKind::Kill { how, .. }) => match how {
+            Stop::Forever => Some(("kill", replica)),
+            Stop::Crash | Stop::Wipe => Some(("crash", replica)),
+            Stop::Restart => Some(("stop", replica)),
+        },
+        Action::Fault(replica, FaultKind::Start { wiped, .. }) => {
+            Some((if wiped { "empty" } else { "start" }, replica))
+        }
         _ => None,
     };
     actions.iter().filter_map(stop).collect()

@@ -120,7 +120,7 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
     assert_eq!(kills(&actions), [3]);
     let to_leader = fired.iter().filter(|(to, _)| *to == 3).count() as u64;
     let order = |wanted: fn(&Action<u32>) -> bool| actions.iter().rposition(wanted);
-    let kill = order(|action| matches!(action, Action::Kill(_)));
+    let kill = order(|action| matches!(action, Action::Fault(_, FaultKind::Kill { .. })));
     assert!(order(|action| matches!(action, Action::Request { .. })) < kill);
     let leader_had_one_of_before = stage.simulation.clients.unanswered().doomed == to_leader;
     assert!(
