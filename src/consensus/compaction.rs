@@ -14,7 +14,7 @@ use super::mistakes::Mistake;
 use super::node::Consensus;
 use super::replication::installing;
 use super::role::Role;
-use super::snapshot::{Restorable, Snapshot, State};
+use super::snapshot::{Incoming, Restorable, Snapshot, State};
 use super::types::Index;
 
 /// The maximum number of entries removed in one step, so that a step stays short. It is at least the maximum number of
@@ -127,12 +127,21 @@ impl<S: Restorable> Compactor<S> {
         store: &mut S,
     ) -> Option<S> {
         let core = &mut consensus.core;
-        let parts = core.incoming.as_mut()?.take_parts()?;
-        let received = self.received.take().filter(|_| !parts.are_first);
-        let mut new = received.unwrap_or_else(|| store.empty());
+        // A new leader may send entries instead of finishing its predecessor's snapshot.
+        let commit = core.log.commit();
+        core.incoming
+            .take_if(|it| it.last().index <= commit && it.whole().is_none());
+        let parts = core.incoming.as_mut().and_then(Incoming::take_parts);
+        let is_abandoned = core.incoming.is_none() || parts.as_ref().is_some_and(|it| it.are_first);
+        if let Some(abandoned) = self.received.take_if(|_| is_abandoned) {
+            self.free_gradually(&abandoned);
+        }
+        let parts = parts?;
+        let mut new = self.received.take().unwrap_or_else(|| store.empty());
         if let Err(problem) = parts.items.iter().try_for_each(|it| new.take_in(it)) {
             error!("refusing a snapshot through {}: {problem}", parts.last);
             core.incoming = None;
+            self.free_gradually(&new);
             return None;
         }
         if !parts.are_last {
@@ -142,13 +151,74 @@ impl<S: Restorable> Compactor<S> {
         if !installing::install(core, self.copy(&new)) {
             return None;
         }
-        // Keep a reference to the old store's keys, so that they are freed gradually instead of all at once.
-        self.copy(store);
+        self.free_gradually(store);
         Some(std::mem::replace(store, new))
+    }
+
+    /// Keeps a reference to the store's keys, so that dropping the store is fast. `compact` then frees them in parts.
+    fn free_gradually(&mut self, store: &S) {
+        self.copy(store);
     }
 
     /// The store decoded from the parts of an incomplete snapshot, if one is being received.
     pub fn received(&self) -> Option<&S> {
         self.received.as_ref()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::consensus::message::{Append, SnapshotPart};
+    use crate::consensus::{
+        Body, Entry, Incarnation, LogId, Message, Options, Payload, Term, Time,
+    };
+    use crate::id::Id;
+    use crate::kv::{self, store::Store};
+
+    #[test]
+    fn a_partly_received_snapshot_is_freed_when_the_log_catches_up() {
+        let (term, leader, now) = (Term(1), Id(1), Time::ZERO);
+        let mut follower: Consensus<kv::Command> =
+            Consensus::new(Id(0), &[leader, Id(2)], Options::default(), 0, now);
+        let (mut compactor, mut store) = (Compactor::default(), Store::new(10));
+        let mut is_receiving_after = |body| {
+            let incarnation = Incarnation(1);
+            follower.receive(
+                now,
+                leader,
+                Message {
+                    term,
+                    leader,
+                    incarnation,
+                    body,
+                },
+            );
+            assert!(compactor.install(&mut follower, &mut store).is_none());
+            compactor.received().is_some()
+        };
+        let index = Index(1);
+        assert!(is_receiving_after(Body::Snapshot(SnapshotPart {
+            last: LogId { term, index },
+            start: 0,
+            end: 1,
+            whole: None,
+            configuration: None,
+            in_doubt: false,
+            items: Vec::new(),
+            sent_at: now,
+        })));
+        let payload = Payload::Noop;
+        assert!(!is_receiving_after(Body::Append(Append {
+            previous: LogId::default(),
+            entries: vec![Entry { term, payload }],
+            commit: index,
+            response_wanted: true,
+            deferred: false,
+            in_doubt: false,
+            route: Vec::new(),
+            receipts: Vec::new(),
+            sent_at: now,
+        })));
     }
 }
