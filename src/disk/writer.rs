@@ -296,7 +296,9 @@ impl State {
             }
         }
         self.bytes -= turn.bytes;
-        turn.copy = self.copy.take();
+        // A `Replace` job cancels the snapshot in progress, so a newer snapshot must not begin before that job.
+        let is_replace = |(_, job): &(u64, Job)| matches!(job, Job::Replace(..));
+        turn.copy = self.copy.take_if(|_| !self.jobs.iter().any(is_replace));
         turn
     }
 

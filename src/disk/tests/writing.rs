@@ -273,3 +273,27 @@ fn a_snapshot_is_finished_while_batches_never_stop_coming() {
     assert!(last < 100, "8 MB beside {last} short batches");
     assert_eq!(writer.close().failure, None);
 }
+
+#[test]
+fn a_waiting_replacement_does_not_cancel_a_newer_snapshot() {
+    let (writer, wakes, go) = start_stepwise(&SimulatedDisk::new(0));
+    let through = |index| About {
+        index,
+        term: 1,
+        extra: Vec::new(),
+    };
+    let pieces = || Box::new(std::iter::once(vec![1; 10]));
+    writer.submit(1, write(1));
+    wakes.recv_timeout(PATIENCE).expect("the first sync");
+    writer.submit(2, write(2));
+    writer.submit(
+        3,
+        vec![Job::Replace(through(20), pieces()), Job::Write(entry(21))],
+    );
+    writer.copy(through(21), pieces());
+    drop(go);
+    while writer.progress().is_copying {
+        wakes.recv_timeout(PATIENCE).expect("it wakes us");
+    }
+    assert_eq!(writer.close().snapshot, Some(21));
+}
