@@ -11,6 +11,10 @@ use crate::routes::Plan;
 /// The maximum value of an option that is a duration.
 const LONGEST: Duration = Duration::from_secs(3_600);
 
+/// The heartbeat interval that is used if the default is too long for the given timeouts. Options written for release
+/// b426002 rely on this value.
+const FALLBACK_HEARTBEAT: Duration = Duration::from_millis(1_500);
+
 /// Names of options in earlier releases, each with its present name; `None` if the option has no effect any more.
 const EARLIER_NAMES: [(&str, Option<&str>); 12] = [
     ("election_timeout_min", Some("election_timeout")),
@@ -132,6 +136,10 @@ impl Options {
                 .split_once('=')
                 .ok_or_else(|| format!("{setting:?}: expected name=value, or prompt"))?;
             self.set(name.trim(), value.trim())?;
+        }
+        if self.check().is_err() && !text.contains("heartbeat_interval") {
+            let interval = &mut self.consensus.timing.heartbeat_interval;
+            *interval = FALLBACK_HEARTBEAT.min(*interval);
         }
         self.check()
     }
@@ -399,6 +407,15 @@ mod tests {
         ] {
             let message = Options::from_text(text).expect_err(text);
             assert!(message.contains(part), "{text}: {message}");
+        }
+    }
+
+    #[test]
+    fn timeouts_that_fit_the_heartbeats_of_b426002_are_accepted() {
+        for text in ["election_timeout_min=3s", "leader_stickiness=1800ms"] {
+            let timing = Options::from_text(text).expect(text).consensus.timing;
+            assert_eq!(timing.heartbeat_interval, Duration::from_millis(1_500));
+            assert!(Options::from_text(&format!("{text},heartbeat_interval=1900ms")).is_err());
         }
     }
 
