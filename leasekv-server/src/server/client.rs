@@ -98,7 +98,9 @@ impl Longest {
     /// Updates the bound after the queue's oldest element was popped. `left` is the queue's new size.
     fn remove_first(&mut self, left: usize) {
         self.older = self.older.saturating_sub(1);
-        if self.older == 0 {
+        if left == 0 {
+            *self = Longest::default();
+        } else if self.older == 0 {
             (self.older, self.of_older, self.of_newer) = (left, self.of_newer, 0);
         }
     }
@@ -146,7 +148,7 @@ impl Client {
         self.expected_bytes
     }
 
-    /// An upper bound on the size of any unanswered write, in bytes. It may still reflect an answered write.
+    /// An upper bound on the size of any unanswered write, in bytes; 0 if all requests are answered.
     pub fn longest_write(&self) -> usize {
         self.longest_write.bound()
     }
@@ -304,6 +306,9 @@ mod tests {
             client.answer(b"", &mut output);
         }
         assert_eq!(client.longest_write(), 0);
+        client.ask(asked(true), 900);
+        client.answer(b"", &mut output);
+        assert_eq!(client.longest_write(), 0, "after a single write");
     }
 
     #[test]
