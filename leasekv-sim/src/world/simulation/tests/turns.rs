@@ -105,13 +105,12 @@ fn events_count_in_bursts_where_it_is_said() {
 
 #[test]
 fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
-    let mut stage = in_turns(json!({"events": [{"type": "kill_leader", "time": 0.2}]}));
+    let mut stage =
+        in_turns(json!({"clients": 1, "events": [{"type": "kill_leader", "time": 0.2}]}));
     stage.elect(Id(3));
     stage.fire();
     // Send and retry one request in the round before the kill. That request must not count as `doomed`.
-    let mut clients = std::collections::HashSet::new();
     let (to, early) = requests(&stage.turn(1.0)).remove(0);
-    clients.insert(early.client);
     let (_, retried) = requests(&stage.answer(to, &early, AnswerKind::Redirect)).remove(0);
     stage.fire();
     let actions = stage.turn(1.25);
@@ -119,6 +118,7 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
     assert_eq!(fired.len(), 2, "the one at the tie comes before the kill");
     assert_eq!(kills(&actions), [3]);
     let to_leader = fired.iter().filter(|(to, _)| *to == 3).count() as u64;
+    assert!(to_leader > 0);
     let order = |wanted: fn(&Action<u32>) -> bool| actions.iter().rposition(wanted);
     let kill = order(|action| matches!(action, Action::Fault(_, FaultKind::Kill { .. })));
     assert!(order(|action| matches!(action, Action::Request { .. })) < kill);
