@@ -1,8 +1,9 @@
 //! Tests of membership changes: single scenarios, and runs with random changes and faults.
 
-use super::operators::PAUSE;
+use super::cluster::id;
+use super::operators::{PAUSE, new_machine};
 use super::scenarios::{SECOND, calm_world_of};
-use super::world::{Plan, World, id};
+use super::world::{Plan, World};
 use super::{assert_found_in, assert_kept, judge, members, seeds};
 use crate::member::goal::{Goal, Unreached};
 use leasekv::consensus::mistakes::Mistake;
@@ -46,34 +47,37 @@ fn mistakes_in_changes_are_found() {
     }
 }
 
-impl World {
-    /// Requests a membership change repeatedly until it is complete.
-    fn reach(&mut self, goal: &Goal) -> Id {
-        let until = self.now + 3 * SECOND;
-        loop {
-            match self.attempt(goal) {
-                Ok(id) => return id,
-                Err(Unreached::Waiting(_)) if self.now < until => self.run_for(PAUSE),
-                Err(unreached) => panic!("{goal:?}: {unreached:?}"),
-            }
+/// Requests a membership change repeatedly until it is complete.
+fn reach(world: &mut World, goal: &Goal) -> Id {
+    let until = world.cluster.now + 3 * SECOND;
+    loop {
+        match world.operators.attempt(&mut world.cluster, goal) {
+            Ok(id) => return id,
+            Err(Unreached::Waiting(_)) if world.cluster.now < until => world.run_for(PAUSE),
+            Err(unreached) => panic!("{goal:?}: {unreached:?}"),
         }
     }
+}
 
-    fn join(&mut self) -> Id {
-        let goal = self.new_machine();
-        self.reach(&goal)
-    }
+fn join(world: &mut World) -> Id {
+    let goal = new_machine(&mut world.cluster);
+    reach(world, &goal)
+}
 
-    /// Asserts that the cluster works, and that only its voters run.
-    fn assert_works_with(mut self, voters: usize) {
-        self.run_for(3 * SECOND);
-        assert_eq!(self.members().voters().len(), voters);
-        assert_eq!(
-            self.nodes.iter().filter(|it| it.member.is_some()).count(),
-            voters
-        );
-        assert_eq!(judge::judge(&mut self), Ok(()));
-    }
+/// Asserts that the cluster works, and that only its voters run.
+fn assert_works_with(mut world: World, voters: usize) {
+    world.run_for(3 * SECOND);
+    assert_eq!(world.cluster.members().voters().len(), voters);
+    assert_eq!(
+        world
+            .cluster
+            .nodes
+            .iter()
+            .filter(|it| it.member.is_some())
+            .count(),
+        voters
+    );
+    assert_eq!(judge::judge(&mut world), Ok(()));
 }
 
 #[test]
@@ -81,15 +85,15 @@ fn one_server_grows_to_three_and_shrinks_by_removing_its_leaders() {
     for seed in 0..3 {
         let mut world = calm_world_of(seed, changing(1));
         for _ in 0..2 {
-            let new = world.join();
-            world.reach(&Goal::Add(new));
+            let new = join(&mut world);
+            reach(&mut world, &Goal::Add(new));
         }
-        assert_eq!(world.members().voters().len(), 3);
+        assert_eq!(world.cluster.members().voters().len(), 3);
         for _ in 0..2 {
-            let leader = id(world.leader());
-            world.reach(&Goal::Remove(leader));
+            let leader = id(world.cluster.leader());
+            reach(&mut world, &Goal::Remove(leader));
         }
-        world.assert_works_with(1);
+        assert_works_with(world, 1);
     }
 }
 
@@ -99,12 +103,12 @@ fn all_members_are_replaced_whether_lost_or_living() {
         let mut world = calm_world_of(1, changing(3));
         for old in 0..3 {
             if is_lost {
-                world.switch_off(old);
+                world.cluster.switch_off(old);
             }
-            let new = world.join();
-            world.reach(&Goal::Replace { old: id(old), new });
+            let new = join(&mut world);
+            reach(&mut world, &Goal::Replace { old: id(old), new });
         }
-        world.assert_works_with(3);
+        assert_works_with(world, 3);
     }
 }
 
@@ -117,12 +121,12 @@ fn a_founder_that_never_started_is_replaced() {
             ..changing(3)
         },
     );
-    world.switch_off(2);
+    world.cluster.switch_off(2);
     world.run_for(2 * SECOND);
-    let new = world.join();
-    world.reach(&Goal::Replace { old: id(2), new });
+    let new = join(&mut world);
+    reach(&mut world, &Goal::Replace { old: id(2), new });
     // Starting the removed member does no harm: it learns of its removal and exits.
-    world.nodes[2].is_off = false;
-    world.start(2);
-    world.assert_works_with(3);
+    world.cluster.nodes[2].is_off = false;
+    world.cluster.start(2);
+    assert_works_with(world, 3);
 }

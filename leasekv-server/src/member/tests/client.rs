@@ -7,14 +7,18 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use super::locks::Locker;
+use super::cluster::Cluster;
+use super::event::{Event, Request};
+use super::locks::{self, Locker};
 use super::things::{Look, Thing};
-use super::world::{Event, Request, World};
+use super::world::Plan;
 use crate::member::Connection;
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use crate::redis::pack;
 use leasekv::id::Id;
 use leasekv::linearizability::{Kind, Operation};
+
+pub(super) const CLIENTS: usize = 6;
 
 /// The number of string keys that clients set and read, and also the number of lists that they append to.
 const KEYS: u32 = 3;
@@ -55,7 +59,7 @@ pub(super) enum Act {
         list: String,
         element: String,
     },
-    /// Creates a write-once key (a [`Thing`]). The number is its index in `World::things`.
+    /// Creates a write-once key (a [`Thing`]). The number is its index in `Clients::things`.
     Make(usize),
     Look(Look),
     /// Watches the list [`COUNTED`].
@@ -94,8 +98,7 @@ impl Pushed {
 
 pub(super) struct Client {
     id: Id,
-    pub(super) member: usize,
-    pub(super) connection: Connection,
+    connection: Connection,
     /// Whether the client only reads, on `READONLY` connections that followers may answer.
     pub(super) is_readonly: bool,
     waiting: VecDeque<Act>,
@@ -103,8 +106,6 @@ pub(super) struct Client {
     /// this connection.
     counted: Option<(String, Request)>,
     made: u32,
-    /// The arrival time of the latest reply that was sent to the client.
-    arrives: Duration,
     /// The time of the last successful reply.
     pub(super) served_at: Duration,
     pub(super) operations: Vec<Operation>,
@@ -116,13 +117,11 @@ impl Client {
     pub(super) fn new(number: usize, is_readonly: bool) -> Client {
         Client {
             id: Id(0x100 + number as u16),
-            member: 0,
             connection: Connection(0),
             is_readonly,
             waiting: VecDeque::new(),
             counted: None,
             made: 0,
-            arrives: Duration::ZERO,
             served_at: Duration::ZERO,
             operations: Vec::new(),
             pushed: Vec::new(),
@@ -183,80 +182,107 @@ impl Client {
     }
 }
 
-impl World {
-    /// The delay until a reply that is sent now reaches the client. Replies arrive in order.
-    pub(super) fn arrival_at_client(&mut self, client: usize) -> Duration {
-        let travel = self.travel();
-        let client = &mut self.clients[client];
-        client.arrives = client.arrives.max(self.now + travel);
-        client.arrives - self.now
+/// Whether the client's member uses log format 2 or later. Before that, it refuses transactions and scripts.
+fn has_second_version(cluster: &Cluster, client: usize) -> bool {
+    let node = &cluster.nodes[cluster.client_links[client].member];
+    node.member
+        .as_ref()
+        .is_some_and(|it| it.version() > FIRST_VERSION)
+}
+
+/// All clients of a run, and the keys that they have written.
+pub(super) struct Clients {
+    pub(super) all: Vec<Client>,
+    pub(super) things: Vec<Thing>,
+    /// Whether clients send no more requests.
+    pub(super) is_idle: bool,
+    /// Whether clients write values of several megabytes.
+    has_large: bool,
+    judges_followers: bool,
+    has_locks: bool,
+}
+
+impl Clients {
+    pub(super) fn new(plan: &Plan, has_large: bool) -> Clients {
+        let client = |number| Client::new(number, number == 0 && !plan.has_locks);
+        Clients {
+            all: (0..CLIENTS).map(client).collect(),
+            things: Vec::new(),
+            is_idle: false,
+            has_large,
+            judges_followers: plan.judges_followers,
+            has_locks: plan.has_locks,
+        }
     }
 
-    /// Returns a member that takes part in the cluster, because real clients are only directed to such members. If
-    /// there is none, returns any member.
-    pub(super) fn ready_member(&mut self) -> usize {
-        let size = self.nodes.len();
-        let first = self.rng.random_range(0..size);
-        let mut members = (first..first + size).map(|at| at % size);
-        let ready = members.find(|at| self.nodes[*at].takes_part(self.now));
-        ready.unwrap_or(first)
+    /// The number of acknowledged writes that were sent at `since` or later.
+    pub(super) fn written_since(&self, since: Duration) -> usize {
+        let things = self.things.iter();
+        let written = things.filter(|it| it.asked_at >= since && it.fate == Fate::Done);
+        written.count()
     }
 
-    fn connect(&mut self, client: usize, member: usize) {
-        let connection = Connection(self.number());
-        let client = &mut self.clients[client];
-        client.member = member;
+    fn connect(&mut self, cluster: &mut Cluster, client: usize, member: usize) {
+        let connection = Connection(cluster.number());
+        let link = &mut cluster.client_links[client];
+        (link.member, link.connection) = (member, connection);
+        let client = &mut self.all[client];
         client.connection = connection;
         client.counted = None;
     }
 
     /// Sends some requests together, unless earlier ones are still unanswered.
-    pub(super) fn client_acts(&mut self, client: usize) {
+    pub(super) fn send_requests(&mut self, cluster: &mut Cluster, client: usize) {
         // With locks, clients are slower, so that some locks expire before they are released.
         let longest = if self.has_locks { 200_000 } else { 40_000 };
-        let next = Duration::from_micros(self.rng.random_range(1_000..longest));
-        self.after(next, Event::Acts { client });
-        if !self.clients[client].waiting.is_empty() {
+        let next = Duration::from_micros(cluster.rng.random_range(1_000..longest));
+        cluster.after(next, Event::Acts { client });
+        if !self.all[client].waiting.is_empty() {
             return;
         }
-        let member = self.clients[client].member;
+        let member = cluster.client_links[client].member;
         // Clients open a new connection now and then.
-        let begins = self.clients[client].connection.0 == 0 || self.rng.random_bool(0.05);
-        if self.nodes[member].member.is_none() || begins {
-            let member = self.ready_member();
-            self.connect(client, member);
+        let begins = self.all[client].connection.0 == 0 || cluster.rng.random_bool(0.05);
+        if cluster.nodes[member].member.is_none() || begins {
+            let member = cluster.ready_member();
+            self.connect(cluster, client, member);
         }
-        let length = match self.rng.random_range(0..200) {
-            0 => self.rng.random_range(5..300),
-            _ => self.rng.random_range(1..5),
+        let length = match cluster.rng.random_range(0..200) {
+            0 => cluster.rng.random_range(5..300),
+            _ => cluster.rng.random_range(1..5),
         };
-        let mut requests: Vec<Request> = (0..length).map(|_| self.make_request(client)).collect();
-        requests.extend(self.count(client));
-        let (at, connection) = (self.clients[client].member, self.clients[client].connection);
-        let life = self.nodes[at].life;
-        if self.nodes[at].member.is_none() {
-            return self.on_answer(client, connection, None);
+        let mut requests: Vec<Request> = (0..length)
+            .map(|_| self.make_request(cluster, client))
+            .collect();
+        requests.extend(self.count(cluster, client));
+        let (at, connection) = (
+            cluster.client_links[client].member,
+            self.all[client].connection,
+        );
+        let life = cluster.nodes[at].life;
+        if cluster.nodes[at].member.is_none() {
+            return self.on_answer(cluster, client, connection, None);
         }
         let asked = Event::Asked {
             at,
             life,
             connection,
-            is_readonly: self.clients[client].is_readonly,
+            is_readonly: self.all[client].is_readonly,
             requests,
         };
-        let delay = self.travel();
-        self.after(delay, asked);
+        let delay = cluster.travel();
+        cluster.after(delay, asked);
     }
 
     /// Returns the next requests of an optimistic transaction on the list [`COUNTED`]: first `WATCH` and `LLEN`, and on
     /// the next call an `EXEC` that appends the length. Returns nothing in runs without faults.
-    fn count(&mut self, client: usize) -> Vec<Request> {
-        let is_readonly = self.clients[client].is_readonly;
-        if !self.has_faults || is_readonly || !self.has_transactions(client) {
+    fn count(&mut self, cluster: &mut Cluster, client: usize) -> Vec<Request> {
+        let is_readonly = self.all[client].is_readonly;
+        if !cluster.has_faults || is_readonly || !has_second_version(cluster, client) {
             return Vec::new();
         }
-        let number = self.number().to_le_bytes().to_vec();
-        let client = &mut self.clients[client];
+        let number = cluster.number().to_le_bytes().to_vec();
+        let client = &mut self.all[client];
         if let Some((length, watch)) = client.counted.take() {
             client.waiting.push_back(Act::PushCount);
             let push = request(&["RPUSH", COUNTED, &length]);
@@ -269,48 +295,47 @@ impl World {
         vec![watch, request(&["LLEN", COUNTED])]
     }
 
-    /// Whether a client's member accepts transactions. Before the switch to version 2 of the log format, they are
-    /// refused.
-    fn has_transactions(&self, client: usize) -> bool {
-        let member = self.nodes[self.clients[client].member].member.as_ref();
-        member.is_some_and(|member| member.version() > FIRST_VERSION)
-    }
-
-    fn make_request(&mut self, client: usize) -> Request {
+    fn make_request(&mut self, cluster: &mut Cluster, client: usize) -> Request {
         if self.has_locks
-            && let Some(request) = self.use_lock(client)
+            && has_second_version(cluster, client)
+            && let Some(request) = locks::next_request(&mut self.all[client], cluster)
         {
             return request;
         }
         // With locks, the other requests only read and set small values, so that a run takes little time.
         let kinds = if self.has_locks { 2 } else { 5 };
-        let key = self.rng.random_range(0..KEYS);
-        let kind = self.rng.random_range(0..kinds);
-        let (now, is_readonly) = (self.now, self.clients[client].is_readonly);
+        let key = cluster.rng.random_range(0..KEYS);
+        let kind = cluster.rng.random_range(0..kinds);
+        let (now, is_readonly) = (cluster.now, self.all[client].is_readonly);
         if (kind > 2 || is_readonly) && !self.things.is_empty() {
             // Most reads are for keys that were written recently.
-            let ago = self.rng.random_range(0..self.things.len().min(40));
-            let thing = match self.rng.random_bool(0.9) {
+            let ago = cluster.rng.random_range(0..self.things.len().min(40));
+            let thing = match cluster.rng.random_bool(0.9) {
                 true => self.things.len() - 1 - ago,
-                false => self.rng.random_range(0..self.things.len()),
+                false => cluster.rng.random_range(0..self.things.len()),
             };
-            self.clients[client].waiting.push_back(Act::Look(Look {
+            self.all[client].waiting.push_back(Act::Look(Look {
                 thing,
                 asked_at: now,
                 is_readonly,
             }));
             return self.things[thing].read();
         }
-        if kind > 1 && self.rng.random() {
+        if kind > 1 && cluster.rng.random() {
             let number = self.things.len();
-            let thing = Thing::draw(format!("thing{number}"), now, self.has_large, &mut self.rng);
+            let thing = Thing::draw(
+                format!("thing{number}"),
+                now,
+                self.has_large,
+                &mut cluster.rng,
+            );
             let request = thing.request();
             self.things.push(thing);
-            self.clients[client].waiting.push_back(Act::Make(number));
+            self.all[client].waiting.push_back(Act::Make(number));
             return request;
         }
-        let has_transactions = self.has_transactions(client);
-        let client = &mut self.clients[client];
+        let has_transactions = has_second_version(cluster, client);
+        let client = &mut self.all[client];
         let (act, request) = match kind {
             0 => {
                 let put = client.operation(Kind::Put, key, now);
@@ -342,20 +367,21 @@ impl World {
     /// Handles a reply, or the loss of the connection if `reply` is `None`.
     pub(super) fn on_answer(
         &mut self,
+        cluster: &mut Cluster,
         client: usize,
         connection: Connection,
         reply: Option<Vec<u8>>,
     ) {
-        if self.clients[client].connection != connection {
+        if self.all[client].connection != connection {
             return;
         }
         let Some(reply) = reply else {
-            self.clients[client].lose_connection();
-            let member = self.ready_member();
-            return self.connect(client, member);
+            self.all[client].lose_connection();
+            let member = cluster.ready_member();
+            return self.connect(cluster, client, member);
         };
-        let now = self.now;
-        let it = &mut self.clients[client];
+        let now = cluster.now;
+        let it = &mut self.all[client];
         let mut act = it.waiting.pop_front().expect("one answer a request");
         if let Some(error) = reply.strip_prefix(b"-") {
             let error = String::from_utf8_lossy(error);
@@ -367,14 +393,14 @@ impl World {
                 let (_, address) = moved.trim_end().split_once(' ').expect("an address");
                 let leader: Id = address.parse().expect("addresses are IDs here");
                 if it.waiting.is_empty() {
-                    self.connect(client, usize::from(leader.0));
+                    self.connect(cluster, client, usize::from(leader.0));
                 }
             } else if !error.starts_with("CLUSTERDOWN") && !error.starts_with("LOADING") {
                 let error = format!("client {client} got {error:?}");
-                self.break_promise(error);
+                cluster.break_promise(error);
             } else if it.waiting.is_empty() {
-                let member = self.ready_member();
-                self.connect(client, member);
+                let member = cluster.ready_member();
+                self.connect(cluster, client, member);
             }
             return;
         }
@@ -395,22 +421,22 @@ impl World {
             }
             Act::Look(look) => {
                 let thing = &mut self.things[look.thing];
-                let checked = thing.check(*look, &reply, now, self.trusted_since);
+                let checked = thing.check(*look, &reply, now, cluster.trusted_since);
                 let is_judged = self.judges_followers || !look.is_readonly;
                 if let Err(what) = checked
                     && is_judged
                 {
-                    let member = self.clients[client].member;
-                    self.break_promise(format!("{member} answers {look:?}: {what}"));
+                    let member = cluster.client_links[client].member;
+                    cluster.break_promise(format!("{member} answers {look:?}: {what}"));
                 }
             }
             Act::Count(watch) => {
                 let length = String::from_utf8_lossy(&reply[1..]).trim_end().to_owned();
-                self.clients[client].counted = Some((length, std::mem::take(watch)));
+                self.all[client].counted = Some((length, std::mem::take(watch)));
             }
             Act::Take => {
-                if let Err(what) = it.locker.note_reply(&reply, now, self.trusted_since) {
-                    self.break_promise(what);
+                if let Err(what) = it.locker.note_reply(&reply, now, cluster.trusted_since) {
+                    cluster.break_promise(what);
                 }
             }
             Act::Release => it.locker.note_release(),
@@ -421,7 +447,7 @@ impl World {
             true => Fate::NotDone,
             false => Fate::Done,
         };
-        let it = &mut self.clients[client];
+        let it = &mut self.all[client];
         it.end(act, fate);
     }
 }

@@ -20,7 +20,7 @@ fn cluster(seed: u64) -> World {
 }
 
 fn set_syncs(world: &mut World, ms: u64) {
-    for node in &mut world.nodes {
+    for node in &mut world.cluster.nodes {
         node.disk.slow_down(Duration::from_millis(ms));
     }
 }
@@ -29,10 +29,10 @@ fn set_syncs(world: &mut World, ms: u64) {
 fn writes_are_back_soon_after_a_leaders_crash() {
     let outage = |seed| {
         let mut world = cluster(seed);
-        let (leader, began) = (world.leader(), world.now);
-        world.crash(leader);
+        let (leader, began) = (world.cluster.leader(), world.cluster.now);
+        world.cluster.crash(leader);
         await_write(&mut world);
-        (world.now - began).as_millis()
+        (world.cluster.now - began).as_millis()
     };
     let mut outages: Vec<u128> = (0..20).map(outage).collect();
     outages.sort_unstable();
@@ -44,10 +44,11 @@ fn writes_are_back_soon_after_a_leaders_crash() {
 fn a_frozen_leader_is_replaced_within_a_second() {
     for seed in 0..20 {
         let mut world = cluster(seed);
-        let (leader, before) = (world.leader(), term(&mut world));
-        world.nodes[leader].paused_until = world.now + 2 * SECOND;
+        let (leader, before) = (world.cluster.leader(), term(&mut world));
+        world.cluster.nodes[leader].paused_until = world.cluster.now + 2 * SECOND;
         world.run_for(SECOND);
         let mut all = world
+            .cluster
             .nodes
             .iter()
             .filter_map(|it| Some(it.member.as_ref()?.consensus()));
@@ -62,11 +63,14 @@ fn a_frozen_leader_is_replaced_within_a_second() {
 fn slow_disks_lengthen_the_lease_and_cause_no_election() {
     for seed in 0..3 {
         let mut world = cluster(seed);
-        let (leader, before) = (world.leader(), term(&mut world));
+        let (leader, before) = (world.cluster.leader(), term(&mut world));
         for (sync_ms, lease_ms) in [(1, 80), (100, 350), (200, 350), (1, 80)] {
             set_syncs(&mut world, sync_ms);
             world.run_for(4 * SECOND);
-            let member = world.nodes[leader].member.as_ref().expect("it runs");
+            let member = world.cluster.nodes[leader]
+                .member
+                .as_ref()
+                .expect("it runs");
             let found = (member.consensus().lease().as_millis(), term(&mut world));
             assert_eq!(
                 found,

@@ -5,27 +5,28 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::client::{COUNTED, Fate, PAIR, Pushed};
+use super::cluster::id;
 use super::locks;
 use super::things::Look;
-use super::world::{World, id};
+use super::world::World;
 use crate::member::{Connection, Member};
 use crate::redis::{Protocol, Reply, find};
 use leasekv::linearizability::{Outcome, check};
 
 /// Checks the results of a run whose last part had no faults. The error describes the first violation.
 pub(super) fn judge(world: &mut World) -> Result<(), String> {
-    for client in &mut world.clients {
+    for client in &mut world.clients.all {
         client.lose_connection();
     }
     let mut operations = Vec::new();
-    for client in &mut world.clients {
+    for client in &mut world.clients.all {
         operations.append(&mut client.operations);
     }
     if let Outcome::Violation(violation) = check(&operations) {
         return Err(format!("not linearizable: {violation}"));
     }
-    let recently = world.now - Duration::from_secs(2);
-    for (number, client) in world.clients.iter().enumerate() {
+    let recently = world.cluster.now - Duration::from_secs(2);
+    for (number, client) in world.clients.all.iter().enumerate() {
         if client.served_at < recently {
             return Err(format!(
                 "all is well, but client {number} was last served at {:?}",
@@ -41,7 +42,11 @@ pub(super) fn judge(world: &mut World) -> Result<(), String> {
 
 /// Returns the member that has applied the most entries.
 fn most_advanced(world: &World) -> Result<&Member, String> {
-    let accepted = world.nodes.iter().filter(|node| node.takes_part(world.now));
+    let accepted = world
+        .cluster
+        .nodes
+        .iter()
+        .filter(|node| node.takes_part(world.cluster.now));
     let members = accepted.filter_map(|it| it.member.as_ref());
     let member = members.max_by_key(|member| member.numbers().applied);
     member.ok_or_else(|| "nobody is there".to_owned())
@@ -50,7 +55,7 @@ fn most_advanced(world: &World) -> Result<&Member, String> {
 /// Checks that no acknowledged write is lost, not even a write of several megabytes.
 fn things_are_there(world: &World) -> Result<(), String> {
     let keyspace = most_advanced(world)?.keyspace();
-    for (number, thing) in world.things.iter().enumerate() {
+    for (number, thing) in world.clients.things.iter().enumerate() {
         let request = thing.read();
         let args: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
         let spec = find(args[0]).expect("a command");
@@ -58,11 +63,11 @@ fn things_are_there(world: &World) -> Result<(), String> {
         keyspace.read(spec, &args, 0, &mut Reply::new(Protocol::Resp2, &mut reply));
         let look = Look {
             thing: number,
-            asked_at: world.now,
+            asked_at: world.cluster.now,
             is_readonly: false,
         };
         // Expiry times are not checked here, because they were already checked for the clients' reads.
-        thing.clone().check(look, &reply, world.now, None)?;
+        thing.clone().check(look, &reply, world.cluster.now, None)?;
     }
     Ok(())
 }
@@ -72,12 +77,12 @@ fn things_are_there(world: &World) -> Result<(), String> {
 fn members_agree(world: &World) -> Result<(), String> {
     let mut states = BTreeMap::new();
     let mut applied = Vec::new();
-    for (at, node) in world.nodes.iter().enumerate() {
-        if node.is_off && (node.has_forgotten || !world.members().is_peer(id(at))) {
+    for (at, node) in world.cluster.nodes.iter().enumerate() {
+        if node.is_off && (node.has_forgotten || !world.cluster.members().is_peer(id(at))) {
             continue;
         }
         let member = node.member.as_ref().ok_or("a member is down")?;
-        match (node.takes_part(world.now), node.has_forgotten) {
+        match (node.takes_part(world.cluster.now), node.has_forgotten) {
             (true, _) => {}
             (false, true) => continue,
             (false, false) => return Err(format!("{at} is refused, and has forgotten nothing")),
@@ -112,7 +117,7 @@ fn lists_are_right(world: &World) -> Result<(), String> {
     let keyspace = most_advanced(world)?.keyspace();
     let mut places: BTreeMap<(String, String), usize> = BTreeMap::new();
     let spec = find(b"LRANGE").expect("a command");
-    let pushed = || world.clients.iter().flat_map(|client| &client.pushed);
+    let pushed = || world.clients.all.iter().flat_map(|client| &client.pushed);
     let mut lists: Vec<&str> = pushed().map(|it| &*it.list).collect();
     lists.sort_unstable();
     lists.dedup();

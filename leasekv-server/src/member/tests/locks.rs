@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use super::client::Act;
-use super::world::{Plan, Request, World};
+use super::client::{Act, Client};
+use super::cluster::Cluster;
+use super::event::Request;
+use super::world::{Plan, World};
 use super::{find, seeds};
-use crate::redis::keyspace::clock::FIRST_VERSION;
 
 /// The number of different locks.
 const LOCKS: u32 = 2;
@@ -53,7 +54,7 @@ pub(super) struct Lock {
     /// The fencing number, and the time at which it arrived; `None` until then.
     number: Option<(u64, Duration)>,
     /// The time since which expiry has been independent of wall clocks, and so reliable; `None` if it is not. Copied
-    /// from `World::trusted_since` when the lock is granted.
+    /// from `Cluster::trusted_since` when the lock is granted.
     trusted_since: Option<Duration>,
     /// The time of the first request that releases the lock.
     released_at: Option<Duration>,
@@ -113,54 +114,48 @@ fn eval(script: &str, keys: [&str; 2], args: [&str; 2]) -> Request {
     words.map(|word| word.as_bytes().to_vec()).to_vec()
 }
 
-impl World {
-    /// Returns a client's next request that concerns a lock; `None` if it has to wait for the reply to the last one.
-    pub(super) fn use_lock(&mut self, client: usize) -> Option<Request> {
-        let (now, rng) = (self.now, &mut self.rng);
-        let client = &mut self.clients[client];
-        // Before the switch to version 2 of the log format, scripts are refused.
-        let member = self.nodes[client.member].member.as_ref();
-        let has_scripts = member.is_some_and(|member| member.version() > FIRST_VERSION);
-        if !has_scripts || client.locker.is_waiting {
-            return None;
-        }
-        let unique = client.unique();
-        let lock = client.locker.lock.get_or_insert_with(|| Lock {
-            name: rng.random_range(0..LOCKS),
-            token: unique.clone(),
-            lives: Duration::from_millis(rng.random_range(1..1_500)),
-            asked_at: now,
-            number: None,
-            trusted_since: None,
-            released_at: None,
-        });
-        let name = lock.name;
-        let (key, fence) = (format!("lock{name}"), format!("fence{name}"));
-        let (act, request) = match (lock.number, rng.random_range(0..10)) {
-            (Some((number, _)), 3..) => {
-                let (list, element) = (format!("{GUARDED}{name}"), format!("{unique}:{number}"));
-                let request = eval(WRITE, [&fence, &list], [&number.to_string(), &element]);
-                (Act::Push { list, element }, request)
-            }
-            (Some(_), 1..) => {
-                let request = eval(RELEASE, [&key, &fence], [&lock.token, ""]);
-                let taken = client.locker.taken.last_mut().expect("it has a number");
-                taken.released_at.get_or_insert(now);
-                (Act::Release, request)
-            }
-            // Sometimes resend the acquire request although the lock is already held, as a client would after a lost
-            // connection.
-            _ => {
-                let lives = lock.lives.as_millis().to_string();
-                let mut request = vec![b"ONCE".to_vec(), lock.token.clone().into_bytes()];
-                request.extend(eval(TAKE, [&key, &fence], [&lock.token, &lives]));
-                (Act::Take, request)
-            }
-        };
-        client.locker.is_waiting = !matches!(act, Act::Push { .. });
-        client.expect(act);
-        Some(request)
+/// Returns a client's next request that concerns a lock; `None` if it has to wait for the reply to the last one.
+pub(super) fn next_request(client: &mut Client, cluster: &mut Cluster) -> Option<Request> {
+    let (now, rng) = (cluster.now, &mut cluster.rng);
+    if client.locker.is_waiting {
+        return None;
     }
+    let unique = client.unique();
+    let lock = client.locker.lock.get_or_insert_with(|| Lock {
+        name: rng.random_range(0..LOCKS),
+        token: unique.clone(),
+        lives: Duration::from_millis(rng.random_range(1..1_500)),
+        asked_at: now,
+        number: None,
+        trusted_since: None,
+        released_at: None,
+    });
+    let name = lock.name;
+    let (key, fence) = (format!("lock{name}"), format!("fence{name}"));
+    let (act, request) = match (lock.number, rng.random_range(0..10)) {
+        (Some((number, _)), 3..) => {
+            let (list, element) = (format!("{GUARDED}{name}"), format!("{unique}:{number}"));
+            let request = eval(WRITE, [&fence, &list], [&number.to_string(), &element]);
+            (Act::Push { list, element }, request)
+        }
+        (Some(_), 1..) => {
+            let request = eval(RELEASE, [&key, &fence], [&lock.token, ""]);
+            let taken = client.locker.taken.last_mut().expect("it has a number");
+            taken.released_at.get_or_insert(now);
+            (Act::Release, request)
+        }
+        // Sometimes resend the acquire request although the lock is already held, as a client would after a lost
+        // connection.
+        _ => {
+            let lives = lock.lives.as_millis().to_string();
+            let mut request = vec![b"ONCE".to_vec(), lock.token.clone().into_bytes()];
+            request.extend(eval(TAKE, [&key, &fence], [&lock.token, &lives]));
+            (Act::Take, request)
+        }
+    };
+    client.locker.is_waiting = !matches!(act, Act::Push { .. });
+    client.expect(act);
+    Some(request)
 }
 
 /// Whether clients append to this list only with a lock. If another client has taken the lock, the write is refused.
@@ -185,7 +180,11 @@ impl Lock {
 /// Checks that no two clients held a lock at the same time, and that each lock's fencing numbers are unique and
 /// increasing.
 pub(super) fn locks_are_exclusive(world: &World) -> Result<(), String> {
-    let taken = world.clients.iter().flat_map(|client| &client.locker.taken);
+    let taken = world
+        .clients
+        .all
+        .iter()
+        .flat_map(|client| &client.locker.taken);
     let mut taken: Vec<(u64, Duration, &Lock)> = taken
         .filter_map(|lock| lock.number.map(|(number, at)| (number, at, lock)))
         .collect();
@@ -245,7 +244,7 @@ fn writes_of_earlier_holders_are_refused() {
     let refused = |seed| {
         let mut world = World::new(seed, &plan());
         world.run_until(Duration::from_secs(6));
-        let pushed = world.clients.iter().flat_map(|client| &client.pushed);
+        let pushed = world.clients.all.iter().flat_map(|client| &client.pushed);
         let refused = pushed.filter(|it| is_guarded(&it.list) && it.was_refused());
         refused.count()
     };

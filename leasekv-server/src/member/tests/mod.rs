@@ -6,6 +6,8 @@
 
 mod changes;
 mod client;
+mod cluster;
+mod event;
 mod failover;
 mod faults;
 mod judge;
@@ -34,13 +36,13 @@ fn play(seed: u64, plan: &Plan) -> Result<(), String> {
     let played = catch_unwind(AssertUnwindSafe(|| {
         let mut world = World::new(seed, plan);
         world.run_until(Duration::from_secs(6));
-        world.calm();
+        world.cluster.calm();
         world.run_until(Duration::from_secs(14));
         if plan.has_changes {
-            world.finish_changes();
+            world.operators.finish_changes(&mut world.cluster);
             world.run_until(Duration::from_secs(15));
         }
-        match world.violation.take() {
+        match world.cluster.violation.take() {
             Some(violation) => Err(violation),
             None => judge::judge(&mut world),
         }

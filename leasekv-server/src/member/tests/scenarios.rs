@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::client::Fate;
 use super::world::{Plan, World};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
@@ -25,57 +24,30 @@ pub(super) fn calm_world_of(seed: u64, plan: Plan) -> World {
     };
     let mut world = World::new(seed, &plan);
     world.run_until(SECOND);
-    assert!(world.written_since(Duration::ZERO) > 0);
+    assert!(world.clients.written_since(Duration::ZERO) > 0);
     world
-}
-
-impl World {
-    pub(super) fn run_for(&mut self, time: Duration) {
-        let end = self.now + time;
-        self.run_until(end);
-        assert_eq!(self.violation, None);
-    }
-
-    /// The number of acknowledged writes that were sent at `since` or later.
-    fn written_since(&self, since: Duration) -> usize {
-        let things = self.things.iter();
-        let written = things.filter(|it| it.asked_at >= since && it.fate == Fate::Done);
-        written.count()
-    }
-
-    /// Whether a member would answer reads on `READONLY` connections.
-    fn is_fresh(&self, at: usize) -> bool {
-        let node = &self.nodes[at];
-        let member = node.member.as_ref().expect("it runs");
-        member.is_fresh(node.clock.shows(self.now))
-    }
-
-    fn leaders(&self) -> usize {
-        let members = self.nodes.iter().filter_map(|node| node.member.as_ref());
-        members.filter(|member| member.consensus().leads()).count()
-    }
 }
 
 #[test]
 fn an_old_copy_of_a_directory_is_refused() {
     let mut world = calm_world(3);
-    let old = (world.leader() + 1) % 3;
-    world.crash(old);
-    let copy = world.nodes[old].disk.copy(&mut world.rng);
-    world.start(old);
+    let old = (world.cluster.leader() + 1) % 3;
+    world.cluster.crash(old);
+    let copy = world.cluster.nodes[old].disk.copy(&mut world.cluster.rng);
+    world.cluster.start(old);
     world.run_for(3 * SECOND);
-    world.crash(old);
-    world.nodes[old].disk.put_back(copy);
-    world.nodes[old].has_forgotten = true;
-    world.start(old);
+    world.cluster.crash(old);
+    world.cluster.nodes[old].disk.put_back(copy);
+    world.cluster.nodes[old].has_forgotten = true;
+    world.cluster.start(old);
     world.run_for(2 * SECOND);
-    assert!(!world.nodes[old].takes_part(world.now));
+    assert!(!world.cluster.nodes[old].takes_part(world.cluster.now));
     // Without the leader, only one member with the latest data is left. It must not be elected by the vote of the
     // member whose directory is outdated.
-    let leader = world.leader();
-    world.crash(leader);
+    let leader = world.cluster.leader();
+    world.cluster.crash(leader);
     world.run_for(3 * SECOND);
-    assert_eq!(world.leaders(), 0);
+    assert_eq!(world.cluster.leaders(), 0);
 }
 
 #[test]
@@ -91,21 +63,21 @@ fn an_old_copy_is_refused_even_if_all_have_lost_power() {
 /// power loss.
 fn assert_refused_after_power_loss(seed: u64, ran: Duration) {
     let mut world = calm_world_of(seed, Plan::default());
-    let old = (world.leader() + 1) % 3;
-    world.crash(old);
-    let copy = world.nodes[old].disk.copy(&mut world.rng);
-    world.start(old);
-    while !world.nodes[old].takes_part(world.now) {
+    let old = (world.cluster.leader() + 1) % 3;
+    world.cluster.crash(old);
+    let copy = world.cluster.nodes[old].disk.copy(&mut world.cluster.rng);
+    world.cluster.start(old);
+    while !world.cluster.nodes[old].takes_part(world.cluster.now) {
         world.run_for(SECOND / 1_000);
     }
     world.run_for(ran);
-    (0..3).for_each(|at| world.crash(at));
-    world.nodes[old].disk.put_back(copy);
-    world.nodes[old].has_forgotten = true;
-    (0..3).for_each(|at| world.start(at));
+    (0..3).for_each(|at| world.cluster.crash(at));
+    world.cluster.nodes[old].disk.put_back(copy);
+    world.cluster.nodes[old].has_forgotten = true;
+    (0..3).for_each(|at| world.cluster.start(at));
     world.run_for(2 * SECOND);
     assert!(
-        !world.nodes[old].takes_part(world.now),
+        !world.cluster.nodes[old].takes_part(world.cluster.now),
         "seed {seed}, after {ran:?}"
     );
 }
@@ -114,22 +86,22 @@ fn assert_refused_after_power_loss(seed: u64, ran: Duration) {
 fn a_follower_that_restarts_before_its_receipt_arrives_delays_writes_only_for_a_moment() {
     for seed in 0..20 {
         let mut world = calm_world_of(seed, Plan::default());
-        let leader = world.leader();
+        let leader = world.cluster.leader();
         let follower = (leader + 1) % 3;
-        world.crash((leader + 2) % 3);
-        world.nodes[follower].disk.slow_down(SECOND / 2);
+        world.cluster.crash((leader + 2) % 3);
+        world.cluster.nodes[follower].disk.slow_down(SECOND / 2);
         world.run_for(SECOND * 3 / 4);
         // Run until the follower has stored everything, but its acknowledgement has not reached the leader yet.
-        while world.nodes[follower].disk.next_at() < Duration::MAX {
+        while world.cluster.nodes[follower].disk.next_at() < Duration::MAX {
             world.run_for(SECOND / 100_000);
         }
-        world.crash(follower);
-        world.nodes[follower].disk.calm();
-        world.start(follower);
+        world.cluster.crash(follower);
+        world.cluster.nodes[follower].disk.calm();
+        world.cluster.start(follower);
         world.run_for(2 * SECOND);
-        let since = world.now;
+        let since = world.cluster.now;
         world.run_for(SECOND);
-        assert!(world.written_since(since) > 0, "seed {seed}");
+        assert!(world.clients.written_since(since) > 0, "seed {seed}");
     }
 }
 
@@ -137,23 +109,23 @@ fn a_follower_that_restarts_before_its_receipt_arrives_delays_writes_only_for_a_
 fn two_empty_members_beside_one_with_data_elect_nobody() {
     for leads in [true, false] {
         let mut world = calm_world(3);
-        let leader = world.leader();
+        let leader = world.cluster.leader();
         let survivor = match leads {
             true => leader,
             false => (leader + 1) % 3,
         };
         for at in (0..3).filter(|at| *at != survivor) {
-            world.crash(at);
-            world.nodes[at].disk.wipe(&mut world.rng);
-            world.nodes[at].has_forgotten = true;
-            world.start(at);
+            world.cluster.crash(at);
+            world.cluster.nodes[at].disk.wipe(&mut world.cluster.rng);
+            world.cluster.nodes[at].has_forgotten = true;
+            world.cluster.start(at);
             world.run_for(SECOND);
         }
         world.run_for(5 * SECOND);
-        let since = world.now;
+        let since = world.cluster.now;
         world.run_for(5 * SECOND);
         assert_eq!(
-            world.written_since(since),
+            world.clients.written_since(since),
             0,
             "the old leader survives: {leads}"
         );
@@ -163,30 +135,33 @@ fn two_empty_members_beside_one_with_data_elect_nobody() {
 #[test]
 fn a_restarted_follower_serves_no_keys_before_it_hears_a_leader() {
     let mut world = calm_world(3);
-    let follower = (world.leader() + 1) % 3;
-    assert!(world.is_fresh(follower));
-    (0..3).for_each(|at| world.crash(at));
-    world.start(follower);
+    let follower = (world.cluster.leader() + 1) % 3;
+    assert!(world.cluster.is_fresh(follower));
+    (0..3).for_each(|at| world.cluster.crash(at));
+    world.cluster.start(follower);
     world.run_for(SECOND);
-    assert!(!world.is_fresh(follower));
-    world.start((follower + 1) % 3);
+    assert!(!world.cluster.is_fresh(follower));
+    world.cluster.start((follower + 1) % 3);
     world.run_for(3 * SECOND);
-    assert!(world.is_fresh(follower));
+    assert!(world.cluster.is_fresh(follower));
 }
 
 #[test]
 fn an_idle_leader_hands_over_to_members_that_have_restarted() {
     let mut world = calm_world(3);
-    world.is_idle = true;
-    let leader = world.leader();
+    world.clients.is_idle = true;
+    let leader = world.cluster.leader();
     for at in (0..3).filter(|at| *at != leader) {
-        world.crash(at);
-        world.start(at);
+        world.cluster.crash(at);
+        world.cluster.start(at);
         world.run_for(SECOND / 4);
     }
-    world.act(leader, |member, now| member.resign(now));
+    world.cluster.act(leader, |member, now| member.resign(now));
     world.run_for(SECOND);
-    let member = world.nodes[leader].member.as_ref().expect("it runs");
+    let member = world.cluster.nodes[leader]
+        .member
+        .as_ref()
+        .expect("it runs");
     assert!(member.has_resigned());
-    assert_eq!(world.leaders(), 1);
+    assert_eq!(world.cluster.leaders(), 1);
 }

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use super::client::Fate;
-use super::world::{Event, Plan, World};
+use super::event::Event;
+use super::world::{Plan, World};
 use leasekv::linearizability::Kind;
 
 /// The longest allowed outage, as a multiple of the duration of a disk sync. Recovery takes four writes in a row: the
@@ -20,7 +21,7 @@ fn cluster(seed: u64, syncs: &[u64]) -> World {
         ..Plan::default()
     };
     let mut world = World::new(seed, &plan);
-    for (node, &sync) in world.nodes.iter_mut().zip(syncs) {
+    for (node, &sync) in world.cluster.nodes.iter_mut().zip(syncs) {
         node.disk
             .slow_down(Duration::from_micros(1_000 * sync + 300));
     }
@@ -30,20 +31,24 @@ fn cluster(seed: u64, syncs: &[u64]) -> World {
 /// Waits until another write is acknowledged.
 pub(super) fn await_write(world: &mut World) {
     let acknowledged = |world: &World| {
-        let values = world.clients.iter().flat_map(|it| &it.operations);
+        let values = world.clients.all.iter().flat_map(|it| &it.operations);
         let values = values.filter(|it| it.kind == Kind::Put && it.returned_ns.is_some());
-        let elements = world.clients.iter().flat_map(|it| &it.pushed);
+        let elements = world.clients.all.iter().flat_map(|it| &it.pushed);
         let elements = elements.filter(|it| it.fate == Fate::Done);
-        let things = world.things.iter().filter(|it| it.fate == Fate::Done);
+        let things = world
+            .clients
+            .things
+            .iter()
+            .filter(|it| it.fate == Fate::Done);
         values.count() + elements.count() + things.count()
     };
     // Replies that the previous leader had already sent arrive first, and do not count.
-    world.run_until(world.now + Duration::from_millis(1));
+    world.run_until(world.cluster.now + Duration::from_millis(1));
     let before = acknowledged(world);
     while acknowledged(world) == before {
-        world.run_until(world.now + Duration::from_millis(2));
-        assert_eq!(world.violation, None);
-        assert!(world.now < Duration::from_secs(600), "no service");
+        world.run_until(world.cluster.now + Duration::from_millis(2));
+        assert_eq!(world.cluster.violation, None);
+        assert!(world.cluster.now < Duration::from_secs(600), "no service");
     }
 }
 
@@ -52,18 +57,18 @@ pub(super) fn await_write(world: &mut World) {
 fn assert_short_outage(world: &mut World, present: &[u64], what: &str) {
     let mut syncs = present.to_vec();
     syncs.sort_unstable();
-    let needed = Duration::from_millis(syncs[world.nodes.len() / 2]);
-    let began = world.now;
+    let needed = Duration::from_millis(syncs[world.cluster.nodes.len() / 2]);
+    let began = world.cluster.now;
     await_write(world);
-    let outage = world.now - began;
+    let outage = world.cluster.now - began;
     println!("{syncs:?}, {what}: {outage:?}");
     let longest = Duration::from_secs(1) + LONGEST_OUTAGE * needed;
     assert!(outage <= longest, "{syncs:?}, {what}: {outage:?}");
 }
 
 pub(super) fn term(world: &mut World) -> u64 {
-    let leader = world.leader();
-    let member = world.nodes[leader].member.as_ref();
+    let leader = world.cluster.leader();
+    let member = world.cluster.nodes[leader].member.as_ref();
     member.expect("it leads").consensus().term().0
 }
 
@@ -74,21 +79,23 @@ fn assert_serves(syncs: &[u64]) {
         let mut world = cluster(seed, syncs);
         assert_short_outage(&mut world, syncs, "start");
         let before = term(&mut world);
-        world.run_until(world.now + Duration::from_secs(20));
+        world.run_until(world.cluster.now + Duration::from_secs(20));
         assert_eq!(term(&mut world), before, "{syncs:?}: elected without need");
 
-        let leader = world.leader();
-        world.crash(leader);
+        let leader = world.cluster.leader();
+        world.cluster.crash(leader);
         let mut others = syncs.to_vec();
         others.remove(leader);
         assert_short_outage(&mut world, &others, "leader's crash");
 
         for at in 0..syncs.len() {
-            if world.nodes[at].member.is_some() {
-                world.crash(at);
+            if world.cluster.nodes[at].member.is_some() {
+                world.cluster.crash(at);
             }
-            let life = world.nodes[at].life;
-            world.after(Duration::from_millis(10), Event::Starts { at, life });
+            let life = world.cluster.nodes[at].life;
+            world
+                .cluster
+                .after(Duration::from_millis(10), Event::Starts { at, life });
         }
         assert_short_outage(&mut world, syncs, "power loss");
     }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::world::{Event, Plan, World};
+use super::event::Event;
+use super::world::{Plan, World};
 use crate::member::{Connection, Options};
-use leasekv::consensus::Index;
 
 const SECOND: Duration = Duration::from_secs(1);
 const VALUES: usize = 12;
@@ -19,41 +19,41 @@ fn assert_sent_once(sync: Duration, bandwidth: Option<u32>) {
     };
     let mut world = World::new(1, &plan);
     // The log keeps no entries that a snapshot covers.
-    world.options = Options {
+    world.cluster.options = Options {
         log_bytes: 0,
         ..Options::default()
     };
     world.run_until(SECOND);
-    world.is_idle = true;
-    let leader = world.leader();
+    world.clients.is_idle = true;
+    let leader = world.cluster.leader();
     let follower = (leader + 1) % 3;
-    world.crash(follower);
+    world.cluster.crash(follower);
     for number in 0..VALUES {
         let key = format!("large{number}").into_bytes();
         let asked = Event::Asked {
             at: leader,
-            life: world.nodes[leader].life,
+            life: world.cluster.nodes[leader].life,
             connection: Connection(0),
             is_readonly: false,
             requests: vec![vec![b"SET".to_vec(), key, vec![b'v'; VALUE_BYTES]]],
         };
-        world.after(Duration::ZERO, asked);
-        world.run_until(world.now + SECOND / 10);
+        world.cluster.after(Duration::ZERO, asked);
+        world.run_until(world.cluster.now + SECOND / 10);
     }
-    world.snapshot_bytes = 0;
-    world.bandwidth = bandwidth;
-    world.nodes[follower].disk.slow_down(sync);
-    world.start(follower);
-    let began = world.now;
-    while world.applied(follower) < world.applied(leader) {
-        world.run_until(world.now + SECOND / 100);
-        assert_eq!(world.violation, None);
-        assert!(world.now < began + 60 * SECOND, "it never arrives");
+    world.cluster.snapshot_bytes = 0;
+    world.cluster.bandwidth = bandwidth;
+    world.cluster.nodes[follower].disk.slow_down(sync);
+    world.cluster.start(follower);
+    let began = world.cluster.now;
+    while world.cluster.applied(follower) < world.cluster.applied(leader) {
+        world.run_until(world.cluster.now + SECOND / 100);
+        assert_eq!(world.cluster.violation, None);
+        assert!(world.cluster.now < began + 60 * SECOND, "it never arrives");
     }
-    let took = world.now - began;
+    let took = world.cluster.now - began;
     // While the follower's disk is still storing the snapshot, the leader must not send parts of it again.
-    world.run_until(world.now + 4 * sync);
-    let factor = world.snapshot_bytes as f64 / (VALUES * VALUE_BYTES) as f64;
+    world.run_until(world.cluster.now + 4 * sync);
+    let factor = world.cluster.snapshot_bytes as f64 / (VALUES * VALUE_BYTES) as f64;
     println!("sync {sync:?}, bandwidth {bandwidth:?}: {factor:.2} times its size, {took:?}");
     assert!((0.9..1.1).contains(&factor), "{factor} times its size");
 }
@@ -69,13 +69,5 @@ fn a_large_snapshot_is_sent_once_to_a_slow_disk() {
 fn a_large_snapshot_is_sent_once_over_a_slow_network() {
     for megabytes in [50, 30, 2] {
         assert_sent_once(Duration::from_millis(1), Some(megabytes * 1_000_000));
-    }
-}
-
-impl World {
-    /// The last entry that a member has applied.
-    fn applied(&self, at: usize) -> Index {
-        let member = self.nodes[at].member.as_ref();
-        member.expect("it runs").numbers().applied
     }
 }

@@ -6,7 +6,7 @@ use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::client::Fate;
-use super::world::Request;
+use super::event::Request;
 
 /// The maximum size of a value, in bytes.
 const MAX_BYTES: usize = 16 << 20;

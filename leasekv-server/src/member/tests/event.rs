@@ -1,0 +1,94 @@
+//! The events in the simulation's queue.
+
+use crate::member::peers::introduction::{self, Introduction, Notice};
+use crate::member::{Batch, Connection};
+use leasekv::consensus::Message;
+
+/// The words of a request, beginning with the command's name.
+pub(super) type Request = Vec<Vec<u8>>;
+
+pub(super) enum Event {
+    /// A message arrives. It is lost if the connection has been replaced in the meantime.
+    Message {
+        from: usize,
+        to: usize,
+        connected: u64,
+        message: Message<Batch>,
+    },
+    /// A member tries to open a connection to another one, and sends its handshake.
+    Seeks {
+        from: usize,
+        to: usize,
+        connected: u64,
+    },
+    /// The handshake of another member arrives.
+    Introduced {
+        from: usize,
+        to: usize,
+        connected: u64,
+        introduction: Introduction,
+    },
+    /// The answer to a member's handshake arrives.
+    Greeted {
+        from: usize,
+        to: usize,
+        connected: u64,
+        answer: introduction::Answer,
+    },
+    /// A status update from another member arrives.
+    Notice {
+        from: usize,
+        to: usize,
+        connected: u64,
+        notice: Notice,
+    },
+    /// A member notices that the connection from another one has broken.
+    Lost { at: usize, life: u64, peer: usize },
+    /// A member's disk completes a sync, or the member restarts after a failure of its disk.
+    Disk { at: usize },
+    /// A member is notified that its writes through `number` are durable.
+    Durable { at: usize, life: u64, number: u64 },
+    /// A member's next step is due. Ignored if the step was rescheduled.
+    Due { at: usize, alarm: u64 },
+    /// Requests arrive on a client's connection.
+    Asked {
+        at: usize,
+        life: u64,
+        connection: Connection,
+        is_readonly: bool,
+        requests: Vec<Request>,
+    },
+    /// A reply arrives at a client; `None` if the connection was closed.
+    Answered {
+        client: usize,
+        connection: Connection,
+        reply: Option<Vec<u8>>,
+    },
+    /// A client may send requests.
+    Acts { client: usize },
+    /// An operator requests a membership change.
+    Operates { operator: usize },
+    /// A random fault occurs.
+    Fault,
+    /// A member is started.
+    Starts { at: usize, life: u64 },
+    /// A network partition ends.
+    Heals { cut: u64 },
+}
+
+impl Event {
+    /// The member whose process handles the event; `None` if the event does not need a running process.
+    pub(super) fn place(&self) -> Option<usize> {
+        match self {
+            Event::Message { to, .. } | Event::Introduced { to, .. } | Event::Notice { to, .. } => {
+                Some(*to)
+            }
+            Event::Seeks { from, .. } | Event::Greeted { from, .. } => Some(*from),
+            Event::Lost { at, .. }
+            | Event::Durable { at, .. }
+            | Event::Due { at, .. }
+            | Event::Asked { at, .. } => Some(*at),
+            _ => None,
+        }
+    }
+}
