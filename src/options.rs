@@ -11,8 +11,8 @@ use crate::routes::Plan;
 /// The maximum value of an option that is a duration.
 const LONGEST: Duration = Duration::from_secs(3_600);
 
-/// The heartbeat interval that is used if the default is too long for the given timeouts. Options written for release
-/// b426002 rely on this value.
+/// A shorter heartbeat interval, used if the user sets timeouts that are too short for the default interval. It keeps
+/// option strings written for release b426002 valid.
 const FALLBACK_HEARTBEAT: Duration = Duration::from_millis(1_500);
 
 /// Names of options in earlier releases, each with its present name; `None` if the option has no effect any more.
@@ -50,7 +50,7 @@ pub enum Group {
     Timing,
     /// Size limits.
     Limits,
-    /// The routes of log entries between replicas, and the choice between fewer messages and shorter delays.
+    /// Settings for how entries are routed between replicas. They trade message count against latency.
     Tuning,
 }
 
@@ -105,12 +105,13 @@ impl Slot<'_> {
 }
 
 impl Options {
-    /// The default options, changed as `text` says. `text` is a list of `name=value`, separated by commas. Durations
-    /// have a unit: `250us`, `300ms` or `2s`. The word `prompt` without a value stands for several options.
+    /// Parses a comma-separated list of `name=value`. Options that are not listed keep their defaults. Durations need a
+    /// unit: `250us`, `300ms` or `2s`. The bare word `prompt` is a preset that sets several options for low latency.
     ///
     /// # Errors
     ///
-    /// One line with the option, its value and what was expected; or the violated constraint between options.
+    /// One line that names the invalid option, its value and what was expected. If options conflict, the line states
+    /// the violated constraint.
     pub fn from_text(text: &str) -> Result<Options, String> {
         let mut options = Options::default();
         options.set_from_text(text)?;
@@ -145,8 +146,10 @@ impl Options {
     }
 
     /// Applies the preset `prompt`, which avoids long latencies but sends about a third more messages on a lossy
-    /// network. Lost messages are resent without waiting for the next entry. So if a follower stops responding, the
-    /// leader usually knows which clients that follower has answered, and can answer the rest sooner.
+    /// network:
+    /// - The leader resends lost messages without waiting for the next entry.
+    /// - The leader takes over a silent follower's clients sooner. Thanks to the quick retries, it usually knows which
+    ///   of them the follower has already answered.
     fn be_prompt(&mut self) {
         self.routes.message_price = Duration::from_millis(1);
         self.kv.timing.answerer_doubt = self.kv.timing.answerer_patience;

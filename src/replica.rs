@@ -43,7 +43,7 @@ pub enum Input {
     Letter {
         /// The sender.
         from: Id,
-        /// The message, with the sender's report on answered puts.
+        /// The Raft message, plus a note that says which clients' puts have been answered.
         letter: Letter,
     },
     /// A client's request.
@@ -55,9 +55,9 @@ pub enum Input {
 /// A message between replicas: a Raft message, plus the sender's report of which clients' puts have been answered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Letter {
-    /// The message of consensus.
+    /// The Raft message.
     pub message: Message<Command>,
-    /// The sender's report on answered puts; `None` if the message came without one.
+    /// A note that says up to which log index clients' puts have been answered; `None` if the sender attached none.
     pub note: Option<Note>,
 }
 
@@ -66,8 +66,8 @@ pub struct Letter {
 pub struct Write {
     /// The changes to the Raft state.
     pub consensus: consensus::Write<Command>,
-    /// The index through which all puts are known to have been answered. It is stored only to avoid unnecessary second
-    /// answers after a restart, so losing it is harmless.
+    /// The log index up to which all puts are known to have been answered. Storing it only avoids duplicate answers
+    /// after a restart, so losing it is harmless.
     pub settled: Index,
 }
 
@@ -78,16 +78,16 @@ pub struct Restored {
     pub consensus: consensus::Restored<Command>,
     /// The store built from the snapshot in `consensus`.
     pub store: Store,
-    /// The last stored [`Write::settled`].
+    /// The log index up to which all puts had been answered, from the last stored [`Write::settled`].
     pub settled: Index,
 }
 
 impl Restored {
-    /// Builds the store from the state in the snapshot.
+    /// Rebuilds the key-value store from the snapshot in `consensus`. Without a snapshot, the store is empty.
     ///
     /// # Errors
     ///
-    /// If that state is not that of a store.
+    /// If the snapshot does not hold a valid key-value store.
     pub fn with_state(
         consensus: consensus::Restored<Command>,
         settled: Index,
@@ -113,7 +113,7 @@ pub enum Output {
     Send {
         /// The receiver.
         to: Id,
-        /// The message, with this replica's report on answered puts.
+        /// The Raft message, plus a note that says which clients' puts have been answered.
         letter: Letter,
     },
     /// Answer a client. A replica answers each transmission of a request at most once.
@@ -222,8 +222,8 @@ impl Replica {
         self.routes.follow(&self.consensus);
         self.service.advance(&mut self.consensus, &mut self.routes);
         self.routes.flush(&mut self.consensus, now);
-        // Redirect timed-out requests only after `flush`. A leader redirects them if it suspects that it has lost its
-        // quorum, and a retry in `flush` may raise that suspicion.
+        // This must come after `flush`. A retry in `flush` may make the leader suspect that it has lost its quorum, and
+        // the leader then redirects its timed-out requests.
         self.service.pass_on_overdue(&self.consensus, &self.routes);
     }
 
@@ -251,21 +251,21 @@ impl Replica {
         View { replica: self }
     }
 
-    /// Hashes everything that determines this replica's future behaviour. Replicas with equal fingerprints, equal
-    /// options and the same new seed ([`reseed`](Self::reseed)) behave the same for the same inputs. The only
-    /// exception is the choice of the replica to which clients are sent while there is no leader.
+    /// Hashes everything that determines this replica's future behaviour. Two replicas with equal fingerprints respond
+    /// identically to the same inputs, given the same options and seed ([`reseed`](Self::reseed)). One exception: while
+    /// there is no leader, they may redirect clients to different replicas.
     ///
-    /// `step` is the resolution of the driver's clock: the replica may only be called at times that are whole steps
-    /// apart. Times are hashed as distances from `now` in steps, and ages only as far as the protocol distinguishes
-    /// them.
+    /// `step` is the length of one tick of the driver's clock. The driver may call the replica only on whole ticks.
+    /// Times are hashed in ticks relative to `now`. Timestamps hash equally once they are so old that their exact age
+    /// no longer matters.
     pub fn fingerprint(&self, now: Time, step: Duration, hasher: &mut impl Hasher) {
         let Replica {
             consensus,
             routes,
             service,
         } = self;
-        // This is the service's longest timeout for an unresponsive replica. Timestamps older than that all have the
-        // same effect, so they hash equally.
+        // `answerer_return` is the service's longest timeout. Once a timestamp is older than that, its exact age no
+        // longer matters.
         let horizon = service.options().timing.answerer_return;
         let measure = Measure::new(now, step, horizon);
         consensus.fingerprint(measure, hasher);
@@ -281,7 +281,7 @@ impl Replica {
 }
 
 impl Options {
-    /// Checks that the constants are consistent.
+    /// Checks that the options are valid and do not conflict with each other.
     ///
     /// # Errors
     ///
@@ -335,8 +335,8 @@ impl<'a> View<'a> {
         &self.replica.consensus
     }
 
-    /// The time from which this leader suspects that it has lost its quorum; `None` if there is no sign of that, or if
-    /// the replica does not lead.
+    /// When this leader begins to suspect that it has lost its quorum. `None` if there is no sign of trouble, or if
+    /// this replica is not the leader.
     pub fn doubts_from(&self) -> Option<Time> {
         self.replica.routes.doubts_from(self.consensus())
     }

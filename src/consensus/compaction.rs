@@ -47,7 +47,7 @@ impl<S: Restorable> Compactor<S> {
     /// Whether a new snapshot is needed to keep the log near `limit` bytes.
     pub fn is_due<C: Command>(&self, consensus: &Consensus<C>, limit: usize) -> bool {
         let (log, base) = (consensus.log(), consensus.log().base().index);
-        // If the last snapshot covers most of the log, a new one would not help: those entries only need to be removed.
+        // If the existing snapshot covers most of the log, trimming the log is enough and no new snapshot is needed.
         let covered = consensus.snapshot_last().index.0 - base.0;
         log.bytes() > limit.saturating_mul(2)
             && covered.saturating_mul(2) <= log.last_index().0 - base.0
@@ -60,7 +60,8 @@ impl<S: Restorable> Compactor<S> {
         state
     }
 
-    /// Makes a [`copy`](Self::copy) the replica's snapshot. `last` is the last entry that was applied to it.
+    /// Sets the replica's snapshot to `state`, which is a [`copy`](Self::copy) of the store. `last` is the last entry
+    /// applied to `state`.
     ///
     /// # Panics
     ///
@@ -87,9 +88,10 @@ impl<S: Restorable> Compactor<S> {
         consensus.core.is_snapshot_new = log.is_stored();
     }
 
-    /// Does a bounded amount of cleanup: frees part of each unused copy of the store, and trims the log towards `limit`
-    /// bytes. Only entries in the snapshot are removed. Those that a live follower lacks stay until the log reaches
-    /// three times the limit.
+    /// Does a bounded amount of cleanup:
+    /// - Frees part of each unused copy of the store.
+    /// - Trims the log towards `limit` bytes, removing only entries that the snapshot covers. If a live follower still
+    ///   needs an entry, the entry stays until the log exceeds three times the limit.
     pub fn compact<C: Command>(&mut self, consensus: &mut Consensus<C>, limit: usize) {
         self.copies
             .retain_mut(|copy| Arc::get_mut(copy).is_none_or(State::dismantle));
@@ -119,15 +121,16 @@ impl<S: Restorable> Compactor<S> {
         }
     }
 
-    /// Decodes the parts of a snapshot that have arrived from the leader. After the last part, the snapshot replaces
-    /// the log and `store`, and the old store is returned. Nothing is replaced if the log has caught up in the meantime.
+    /// Decodes newly received parts of the leader's snapshot. Once the snapshot is complete, replaces the log and
+    /// `store` with it, and returns the old store. Replaces nothing if the log has caught up in the meantime.
     pub fn install<C: Command>(
         &mut self,
         consensus: &mut Consensus<C>,
         store: &mut S,
     ) -> Option<S> {
         let core = &mut consensus.core;
-        // A new leader may send entries instead of finishing its predecessor's snapshot.
+        // Drop a partly received snapshot if the log has caught up. This can happen after an election, because the new
+        // leader may send entries instead.
         let commit = core.log.commit();
         core.incoming
             .take_if(|it| it.last().index <= commit && it.whole().is_none());
@@ -155,7 +158,8 @@ impl<S: Restorable> Compactor<S> {
         Some(std::mem::replace(store, new))
     }
 
-    /// Keeps a reference to the store's keys, so that dropping the store is fast. `compact` then frees them in parts.
+    /// Prevents a long pause when `store` is dropped: a shared reference keeps its keys alive, and `compact` later
+    /// frees them a few at a time.
     fn free_gradually(&mut self, store: &S) {
         self.copy(store);
     }

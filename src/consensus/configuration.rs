@@ -55,7 +55,7 @@ pub enum Change {
         id: Id,
         /// The learner's address.
         address: String,
-        /// The number in the learner's request: see [`Seat::ticket`].
+        /// A random number that identifies the join request, so that a retry is recognized; see [`Seat::ticket`].
         ticket: u64,
     },
     /// Make a learner a voter.

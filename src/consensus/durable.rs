@@ -1,8 +1,8 @@
 //! The state that must be on stable storage, and the messages that wait for it.
 //!
-//! After each step the driver takes a [`Write`], if there is one, stores the writes in the order of their numbers, and
-//! reports the number through which all are durable. After a crash it returns the stored state as [`Restored`]. Of a
-//! write that was not yet durable, any prefix may have been stored. That is safe, because no message that depends on
+//! After each step, the driver takes the next [`Write`], if there is one. Writes are numbered. The driver stores them
+//! in order, and reports the number of the last durable one. After a crash, the driver passes the stored state back as
+//! [`Restored`]. A crash may leave only a prefix of a write on disk. That is safe, because no message that depends on
 //! this write has been sent.
 //!
 //! Votes, requests for votes, and followers' receipts for entries are held back until the write that they depend on is
@@ -61,8 +61,8 @@ pub struct Write<C> {
 /// The stored state found at a restart: all durable writes, and possibly a prefix of the writes after them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Restored<C> {
-    /// The last stored hard state. A replica that has never stored one has sent no messages, so it starts as a new
-    /// replica instead.
+    /// The last stored hard state. It is always present: a replica that never stored one has sent no messages, so it
+    /// simply starts afresh and is not restored.
     pub hard_state: HardState,
     /// The snapshot that replaces the beginning of the log, if there is one.
     pub snapshot: Option<Snapshot>,
@@ -134,23 +134,23 @@ impl<C: Command> Restored<C> {
     }
 }
 
-/// The part of a log that has been passed to the driver for storage, and the part that is durable.
+/// Tracks how much of the log has been submitted to storage, and how much is already durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Extent {
-    /// The index through which the current log has been passed to the driver for storage.
+    /// The last index of the current log that has been submitted to storage.
     handed: Index,
     /// A pending truncation: the next write must remove the stored entries after this index.
     cut_after: Option<Index>,
     /// Whether a received snapshot has replaced the log since the last write.
     is_replaced: bool,
-    /// Writes that are not durable yet: for each its number and the last index that it makes durable.
+    /// The writes in flight, as (write number, last log index covered).
     under_way: VecDeque<(u64, Index)>,
     /// The last durable index.
     durable: Index,
 }
 
 impl Extent {
-    /// Creates the extent of a log that was read from stable storage, and therefore is completely durable.
+    /// The initial state after a restart. The log was read from storage, so all entries through `last` are durable.
     pub(super) fn restored(last: Index) -> Extent {
         Extent {
             handed: last,
@@ -163,7 +163,7 @@ impl Extent {
         self.durable
     }
 
-    /// Hashes the extent for the model checker. The numbers of writes are left out because they affect nothing.
+    /// Hashes the log's storage progress for the model checker. Write numbers affect nothing, so they are left out.
     pub(super) fn fingerprint(&self, hasher: &mut impl std::hash::Hasher) {
         use std::hash::Hash;
         let Extent {
@@ -207,7 +207,8 @@ impl Extent {
         self.is_replaced || self.cut_after.is_some() || self.handed < last
     }
 
-    /// Returns the changes since the last write, and records that write `number` contains the log up to `last`.
+    /// Starts write `number`, which stores the log up to index `last`. Returns what has changed since the previous
+    /// write.
     pub(super) fn begin_write(&mut self, number: u64, last: Index) -> News {
         let first = self.handed.next();
         self.handed = last;
@@ -247,10 +248,11 @@ pub(super) struct OwedReceipt {
     pub leader: Id,
     /// The index through which this log equals the leader's.
     pub matched: Index,
-    /// The acknowledgements of the followers that forwarded the append here. Only the last follower in the chain keeps
-    /// them, to send them to the leader with its own.
+    /// The acknowledgements collected while the append was forwarded from follower to follower. The last follower sends
+    /// them to the leader together with its own. Empty on all other followers.
     pub receipts: Vec<Receipt>,
-    /// Whether this follower may commit without the leader, if `receipts` and its own copy make a quorum.
+    /// Whether this follower may commit the entries without waiting for the leader. It still needs a quorum, counting
+    /// itself and the followers in `receipts`.
     pub counts: bool,
     /// Whether the leader requires a response even if the append succeeded.
     pub response_wanted: bool,
@@ -282,9 +284,9 @@ const MAX_OWED: usize = 16_384;
 pub(super) struct Port {
     /// Whether this replica was restored from stable storage.
     was_here: bool,
-    /// The number of the latest write passed to the driver.
+    /// The sequence number of the latest write submitted to storage.
     handed: u64,
-    /// The number through which all writes are durable.
+    /// The sequence number of the latest durable write. All earlier writes are durable too.
     durable: u64,
     /// The hard state as last written, used to detect changes.
     written: Option<Changeable>,
@@ -296,8 +298,7 @@ pub(super) struct Port {
     owed: VecDeque<(u64, OwedReceipt)>,
 }
 
-/// The values that show whether the hard state has changed: term, vote, `is_newcomer`, and the number of known peers'
-/// incarnations.
+/// A summary of the hard state, used to detect changes: (term, vote, `is_newcomer`, number of known peers).
 pub(super) type Changeable = (Term, Option<Id>, bool, usize);
 
 impl Port {
@@ -320,8 +321,8 @@ impl Port {
         self.written != Some(present)
     }
 
-    /// The number of the write to wait for until the present state is durable; `None` if it already is. `is_behind` is
-    /// set if some changes have not been submitted yet.
+    /// The number of the write that will make the current state durable; `None` if the state is durable already.
+    /// `is_behind` means that some changes have not been submitted to storage yet.
     pub(super) fn last_write(&self, is_behind: bool) -> Option<u64> {
         match is_behind {
             true => Some(self.handed + 1),

@@ -20,8 +20,8 @@ pub struct Measure {
 }
 
 impl Measure {
-    /// Measures times relative to `now`, in ticks of length `step`. `horizon` is the caller's longest timeout, so all
-    /// greater ages are equivalent.
+    /// Measures times relative to `now`, in ticks of length `step`. `horizon` is the caller's longest timeout. Once a
+    /// timestamp is older than that, its exact age no longer matters.
     pub fn new(now: Time, step: Duration, horizon: Duration) -> Measure {
         let step_ns = u64::try_from(step.as_nanos()).unwrap_or(u64::MAX).max(1);
         Measure {
@@ -31,7 +31,8 @@ impl Measure {
         }
     }
 
-    /// The caller's longest timeout, as passed to [`new`](Self::new). All greater ages are equivalent.
+    /// The longest timeout, as passed to [`new`](Self::new). Once a timestamp is older than this, its exact age no
+    /// longer matters.
     pub fn horizon(&self) -> Duration {
         self.horizon
     }

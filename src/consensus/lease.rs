@@ -4,10 +4,13 @@
 //! *creation* of that entry. A new leader starts to replicate immediately, but commits nothing until it has held its
 //! last inherited entry for a time W, which is Δ plus a margin for clock drift.
 //!
-//! Why no read can be stale: let a deposed leader serve a read under the lease of the committed entry e, created at
-//! time c. Its lease ends at c + Δ. Any later leader has e in its log (leader completeness), received it at some time
-//! r ≥ c, and commits nothing before r + W. W on the new leader's clock is longer than Δ on the old leader's clock,
-//! so the lease has ended by then. The clocks need not agree on the time, only on its rate.
+//! Why no read can be stale, even on a deposed leader:
+//! 1. The deposed leader's lease rests on a committed entry e, created at time c. The lease ends at c + Δ.
+//! 2. Any later leader has e in its log (leader completeness), and received e at some time r ≥ c.
+//! 3. The later leader commits nothing before r + W.
+//! 4. W on the new leader's clock is longer than Δ on the old leader's clock, so the lease has ended by then.
+//!
+//! The clocks need not agree on the time, only on its rate.
 //!
 //! A configuration can change Δ. A leader uses a shorter Δ as soon as it has appended the change, and a longer one only
 //! once the change is committed. So a new leader can compute W from the latest configuration K in its log:
@@ -70,7 +73,7 @@ impl Lease {
     }
 }
 
-/// The lease duration Δ that a leader may use now: the minimum over the committed and the latest configuration.
+/// The lease duration Δ that a leader may use now. While a change of Δ is uncommitted, the shorter value applies.
 pub(super) fn duration<C: Command>(core: &Core<C>) -> Duration {
     let committed = duration_at(core, core.log.commit());
     let latest = duration_at(core, core.log.last_index());
@@ -89,8 +92,9 @@ fn duration_at<C: Command>(core: &Core<C>, index: Index) -> Duration {
         .map_or(core.options.timing.lease, |it| it.lease)
 }
 
-/// The earliest time at which a new leader may commit. By then, the leases of all earlier leaders have expired. Such a
-/// lease starts at the creation of an entry, which is before the new leader received that entry.
+/// The earliest time at which a new leader may commit: the leases of all earlier leaders must have expired. The wait
+/// counts from when this replica received its last entry. That is safe because a lease starts earlier, when its entry
+/// is created.
 ///
 /// There is no wait after a leadership transfer to this replica, because the previous leader has given up its lease.
 /// Older leases had expired before that leader's first commit. No other leader has committed since, or its entries

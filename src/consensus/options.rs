@@ -32,37 +32,39 @@ pub struct Timing {
     /// lease, the leader serves reads locally. A shorter lease needs more frequent entries; a longer one delays the
     /// first commit after an election. A configuration in the log overrides this value.
     pub lease: Duration,
-    /// The maximum drift of a replica's clock, in parts per million. A new leader's wait is longer than the lease by
-    /// about twice this fraction. Quartz clocks drift by less than 100 ppm; 1,000 is generous.
+    /// The maximum drift of a replica's clock, in parts per million. When a new leader waits for the old lease to
+    /// expire, it adds about twice this fraction as a margin. Quartz clocks drift by less than 100 ppm; 1,000 is
+    /// generous.
     pub max_clock_drift_ppm: u32,
     /// The time without any message to a follower after which the leader sends an empty append.
     pub heartbeat_interval: Duration,
-    /// The minimum time without a message from the leader after which a follower starts a campaign. The maximum is
-    /// 1.5 times as long; the random choice makes it likely that one follower is first (Raft §5.2). It is at least
-    /// two heartbeat intervals, so that one lost heartbeat causes no election.
+    /// How long the leader must be silent before a follower starts a campaign. Each follower multiplies this by a
+    /// random factor from 1 to 1.5, which makes split votes unlikely (Raft §5.2). The timeout must be at least two
+    /// heartbeat intervals, so that one lost heartbeat causes no election.
     pub election_timeout: Duration,
-    /// The maximum time between the start of a new replica and its first campaign. It is short because a new cluster
-    /// has no leader to wait for.
+    /// The longest that a new replica waits before its first campaign. The wait is short because a new cluster has no
+    /// leader yet.
     pub first_election_timeout: Duration,
     /// The time after which a replica without a leader starts a campaign, once requests are waiting for a leader.
     pub leaderless_patience: Duration,
-    /// The time after each message from the leader during which a follower refuses pre-votes. It is longer than the
-    /// heartbeat interval, so that a replica returning from a partition cannot depose a leader that the others still
-    /// follow. With 0 no pre-vote is refused; model checkers use this to allow an election at any time.
+    /// How long a follower refuses pre-votes after hearing from the leader. This is longer than the heartbeat interval,
+    /// so a replica that returns from a partition cannot depose a healthy leader. Model checkers set it to 0 to allow
+    /// an election at any time.
     pub leader_stickiness: Duration,
-    /// Like `leader_stickiness`, but for candidates that have evidence of the leader's failure. It is shorter, because
-    /// such evidence is rarely wrong. If the leader is alive after all, its response to the pre-vote ends the campaign.
+    /// A shorter `leader_stickiness`, used if the candidate has evidence that the leader has failed. Such evidence is
+    /// rarely wrong. If the leader is alive after all, it responds to the pre-vote request, which ends the campaign.
     pub suspected_stickiness: Duration,
-    /// How long a leader that is suspected to have failed must be silent before a follower asks for pre-votes. Further
-    /// suspicions in the same term wait four times as long. Up to about half the lease, this wait costs nothing,
-    /// because a new leader must wait for the lease anyway.
+    /// The election timeout of a follower that already suspects that the leader has failed. After the first suspicion
+    /// in a term, the timeout is four times as long. Values up to about half the lease do not slow down failover,
+    /// because a new leader must wait for the old lease to expire anyway.
     pub suspicion_patience: Duration,
-    /// How long a pre-candidate that already has a quorum waits for the remaining responses. They may reveal a longer
-    /// log or a live leader. If only a suspected leader has not responded, the wait is an eighth of this.
+    /// How long a pre-candidate waits for the remaining responses although it has a quorum. They may reveal a longer
+    /// log or a live leader. The wait is cut to an eighth if the leader is suspected to have failed and all other
+    /// replicas have responded.
     pub objection_time: Duration,
-    /// The delay before a candidate first repeats an unanswered request. The delay then grows by a factor of 4, so that
-    /// an isolated candidate does not flood the network. The factor is 16 for a pre-candidate that hears from less than
-    /// a quorum.
+    /// The initial delay before a candidate repeats an unanswered request. Each retry multiplies the delay by 4, so
+    /// that an isolated candidate does not flood the network. A pre-candidate multiplies it by 16 if no quorum has
+    /// responded.
     pub campaign_retry_min: Duration,
     /// The maximum time before a candidate repeats its request to replicas that have not responded.
     pub campaign_retry_max: Duration,
@@ -74,22 +76,22 @@ pub struct Timing {
     pub retry_min: Duration,
     /// The maximum wait between attempts to send the same entries.
     pub retry_max: Duration,
-    /// The minimum time without acknowledgements from a quorum before the leader suspects that it has lost its quorum.
-    /// In addition, more retries must have failed than message loss explains, including a final one to all followers.
+    /// How long a leader must go without acknowledgements from a quorum before it suspects that it is cut off. Time
+    /// alone is not enough: so many retries must have failed that random message loss is an unlikely cause. A final
+    /// retry to all followers must have failed too.
     pub quorum_doubt: Duration,
 }
 
 /// Size limits.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limits {
-    /// The maximum size of the entries in one append, in bytes, measured by the upper bounds of their encoded sizes.
-    /// A single larger entry is still sent.
+    /// The maximum total size of the entries in one append, in bytes. Encoded sizes are estimated on the high side. A
+    /// single entry that exceeds the limit is still sent.
     pub max_append_bytes: usize,
     /// The maximum number of entries in one append.
     pub max_append_entries: usize,
-    /// The maximum number by which a message's term may exceed the receiver's term. Messages from even later terms are
-    /// ignored. A correct cluster never gets so far ahead between two messages; without this limit, one damaged message
-    /// could use up all term numbers.
+    /// How many terms a message may be ahead of its receiver. Messages that are further ahead are ignored. Otherwise
+    /// one damaged message could use up all term numbers. A correct cluster never reaches this limit.
     pub max_term_jump: u64,
 }
 
@@ -149,7 +151,8 @@ impl Timing {
         Duration::from_nanos(u64::try_from(nanos).expect("leases are far below 584 years"))
     }
 
-    /// The maximum time that a leader waits for a response. Sending new entries never postpones a retry beyond it.
+    /// The cap on the leader's timeout for a response. Once entries have waited this long, sending newer entries no
+    /// longer postpones their retry.
     pub(crate) fn overdue(&self) -> Duration {
         self.retry_max / 5
     }
@@ -166,7 +169,8 @@ impl Options {
         cfg!(feature = "mistakes") && self.mistake == Some(mistake)
     }
 
-    /// How long a new leader must wait before its first commit, counted from the arrival of its last inherited entry.
+    /// How long a new leader must wait before its first commit. The wait counts from when it received its last entry of
+    /// an earlier term.
     pub(super) fn commit_deferral(&self, lease: Duration) -> Duration {
         match self.makes(Mistake::NoDriftMargin) {
             true => lease,

@@ -2,8 +2,8 @@
 
 use super::types::{Index, LogId, Term};
 
-/// The maximum number of terms in [`Spans`]. When a further term begins, the oldest one is dropped. The list is so
-/// short that it fits into a message together with a part of a snapshot.
+/// The maximum number of terms in [`Spans`]. Beyond that, the oldest term is dropped. The limit is low because the list
+/// must fit into one message together with a snapshot part.
 pub const MAX_SPANS: usize = 32;
 
 /// The first entry of each recent term, in ascending order. This is enough to find the term of any entry in that range.
@@ -11,8 +11,8 @@ pub const MAX_SPANS: usize = 32;
 pub struct Spans(Vec<LogId>);
 
 impl Spans {
-    /// Validates a list of each term's first entry, received from the leader or read from storage. `last` is the last
-    /// entry that the list covers.
+    /// Validates a list that came from the leader or from storage. `firsts` holds the first entry of each term. `last`
+    /// is the last entry that the list covers.
     ///
     /// # Errors
     ///
@@ -49,8 +49,8 @@ impl Spans {
         self.0.push(id);
     }
 
-    /// The term of the entry at `index`, which must not be beyond the last entry added; `None` if the term is no
-    /// longer remembered.
+    /// The term of the entry at `index`; `None` if that term is too old to be in the list. `index` must not be beyond
+    /// the last entry added.
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
         let behind = self.0.partition_point(|first| first.index <= index);
         Some(self.0.get(behind.checked_sub(1)?)?.term)

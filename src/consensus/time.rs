@@ -22,7 +22,7 @@ impl Time {
     /// A time that no clock reaches.
     pub const NEVER: Time = Time(u64::MAX);
 
-    /// The time `since_epoch` after the epoch. Durations of more than 584 years give the maximum time.
+    /// Converts a duration since the epoch into a time. Saturates at about 584 years.
     pub fn from_epoch(since_epoch: Duration) -> Time {
         Time(u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX))
     }

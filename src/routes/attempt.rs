@@ -1,6 +1,6 @@
-//! The leader's retry state for replication. An *attempt* lasts until a quorum has acknowledged the entries that were
-//! sent. If a follower is assigned to answer their clients (`Routes::set_awaited`), the attempt also lasts until that
-//! follower reports them as applied.
+//! The leader's retry state for replication. An *attempt* starts when the leader sends entries, and lasts until a
+//! quorum has acknowledged them. Sometimes a follower has the job of answering the clients (`Routes::set_awaited`). The
+//! attempt then also waits for that follower to report that it has applied the entries.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -10,22 +10,22 @@ use super::worth::{Offer, Unanswered};
 use crate::consensus::Time;
 use crate::consensus::fingerprint::Measure;
 
-/// An attempt to replicate everything that has been sent and that no quorum has acknowledged yet. New entries join the
-/// current attempt. When a quorum has acknowledged more entries, a new attempt starts. While nothing is missing, there
-/// is no attempt.
+/// The retry state for all entries that were sent but still lack a quorum. New entries join the current attempt.
+/// Whenever a quorum acknowledges some entries, a new attempt starts for the rest. There is no attempt while the leader
+/// has nothing to wait for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attempt {
-    /// The start of the wait for a quorum, or for a follower's report that it has applied the entries.
+    /// When the leader began to wait, either for a quorum or for a follower to report the entries as applied.
     pub began: Time,
-    /// The time of the last transmission that required a response.
+    /// When the leader last sent the entries and asked for a response.
     pub sent_at: Time,
-    /// The time at which to decide about sending again.
+    /// When the leader next considers a retry.
     pub retry_at: Time,
     /// The time to wait for a response after the next transmission.
     pub delay: Duration,
-    /// The number of transmissions without a response. Each response reduces it by one.
+    /// A count of unanswered sends: each send adds one, and each response subtracts one.
     pub failures: u32,
-    /// The number of additional followers that have been sent a copy of the entries.
+    /// The number of extra copies of the entries, each sent to a single follower in case the original was lost.
     pub copies: u32,
     /// Whether the first transmission is known to have failed.
     pub has_failed: bool,
@@ -36,9 +36,10 @@ pub(crate) struct Attempt {
 pub(crate) enum Next {
     /// Send everything again.
     Again,
-    /// Send a copy to one more follower, without waiting for a response, and then decide again.
+    /// Send the unacknowledged entries to one more follower. Then decide again, without waiting for a response.
     Copy,
-    /// Send nothing yet. A retry may become worth its cost once the entries have waited longer.
+    /// Send nothing yet: a retry would save too little time to justify its messages. That may change as the entries
+    /// wait longer.
     Wait,
 }
 
@@ -56,9 +57,12 @@ impl Attempt {
         }
     }
 
-    /// Decides what to do about a late response. Returns the decision and the updated attempt. `again` and `copy` are
-    /// the costs and benefits of sending everything again and of sending a single copy. `price` is the waiting time
-    /// that a message must save, and `patience` is the minimum wait before the next decision.
+    /// Decides whether to retry when a response is late. Returns the decision and the updated attempt.
+    ///
+    /// - `again`: the cost and benefit of resending everything.
+    /// - `copy`: the cost and benefit of sending the entries to just one more follower.
+    /// - `price`: how much waiting time a message must save to be worth sending.
+    /// - `patience`: the minimum wait before the next decision.
     pub(crate) fn look_again(
         &self,
         now: Time,
@@ -113,8 +117,8 @@ impl Attempt {
         } = self;
         measure.age(*sent_at, patience).hash(hasher);
         (measure.until(*retry_at), delay, failures, copies).hash(hasher);
-        // Hash only what affects retries. The time waited is irrelevant if `message_price` is 0, and earlier failures
-        // are irrelevant if `remembered_attempts` is 0.
+        // Leave out fields that cannot affect retries: `began` if `message_price` is 0, and `has_failed` if
+        // `remembered_attempts` is 0.
         let is_dear = !options.message_price.is_zero();
         let waited = is_dear.then(|| measure.age(*began, Duration::MAX));
         let has_failed = *has_failed && options.remembered_attempts > 0;

@@ -7,16 +7,15 @@ use std::time::Duration;
 pub struct Options {
     /// The strategy for sending new entries.
     pub plan: Plan,
-    /// The maximum number of routes (chains of forwarding followers) for a batch of entries. A batch uses as many
-    /// routes as it has entries, up to this limit. With a limit of one, a batch takes so few messages that the
-    /// university course's test suite assumes that it was not replicated, and fails the run. Two routes reach all
-    /// followers in a cluster of five.
+    /// The maximum number of routes (chains of forwarding followers) for a batch of entries. A batch of n entries uses
+    /// n routes, up to this limit. Two routes reach all followers in a cluster of five. A limit of 1 fails the
+    /// university course's test suite, which mistakes the low message count for missing replication.
     pub burst_routes: u32,
-    /// The waiting time that one extra message must save to be worth sending. Unacknowledged entries are resent as soon
-    /// as the expected saving covers this price; see `worth.rs`. With 0, they are always resent.
+    /// How much latency one extra message must save to be worth sending. For example, at 150 ms a retry of two messages
+    /// is sent once it is expected to save 300 ms of waiting; see `worth.rs`. At 0, every retry is sent.
     pub message_price: Duration,
-    /// The number of recent attempts from which the leader estimates how often they fail. With 0 it assumes that all
-    /// succeed; model checkers use this.
+    /// How many recent replication attempts the leader uses to estimate the failure rate. Model checkers set this to 0,
+    /// which makes the leader assume that every attempt succeeds.
     pub remembered_attempts: u32,
 }
 

@@ -17,7 +17,7 @@ use crate::record::time::nanoseconds;
 use crate::record::timeline::{Fault, Timeline};
 use leasekv::id::Id;
 
-/// The largest number of texts about incorrect messages and values that are kept. Further ones are only counted.
+/// How many incorrect messages or values are described to the user. Further ones are only counted.
 pub(super) const MAX_INCORRECT_TEXTS: usize = 10;
 
 /// The simulation's output so far: actions for the driver, and records of the run.
@@ -81,7 +81,7 @@ impl<P: Clone> Output<P> {
         self.record(kind, false, text);
     }
 
-    /// Has the driver apply a fault to a replica, and records it. `leader` is set if the fault kills the leader.
+    /// Records a fault, and tells the driver to apply it to `replica`. `leader` is true if the fault kills the leader.
     pub(super) fn inject(&mut self, replica: usize, kind: FaultKind, leader: bool, text: String) {
         self.record(kind.clone(), leader, text);
         self.act(Action::Fault(replica, kind));
@@ -107,7 +107,8 @@ impl<P: Clone> Output<P> {
         }
     }
 
-    /// Ends all outages (the times after the kill of a leader), because a put was acknowledged.
+    /// Ends all ongoing outages, and records their durations. An outage lasts from killing a leader until a put is
+    /// acknowledged again.
     pub(super) fn end_outages(&mut self) {
         let ended = self.outages.drain(..).map(|(since, _)| self.now - since);
         self.counters.outages.extend(ended);
@@ -131,7 +132,8 @@ impl<P: Clone> Output<P> {
         })
     }
 
-    /// Records a client's attempt. `to` is the receiving replica, or [`Id::UNKNOWN`] if there is none.
+    /// Records in the journal that a client sends or resends a request. `to` is the receiving replica, or
+    /// [`Id::UNKNOWN`] if there is none.
     pub(super) fn request(&mut self, dispatch: &Dispatch, to: Id, fate: Fate) -> Number {
         let Some(journal) = &mut self.journal else {
             return 0;

@@ -48,7 +48,7 @@ pub struct Simulation<P> {
     network: Network,
     transit: Transit,
     standings: Standings,
-    /// The leader that the simulator knows, or [`Id::UNKNOWN`].
+    /// The current leader according to the replicas' messages, or [`Id::UNKNOWN`].
     leader: Id,
     /// The reasons why the run ended early.
     warnings: Vec<String>,
@@ -178,8 +178,8 @@ impl<P: Clone> Simulation<P> {
         !self.finished && self.schedule.next().0 <= now
     }
 
-    /// The latest time at which [`Simulation::fire`] must be called if no datagram arrives before. It counts from the
-    /// start of the run, and may be in the past.
+    /// When to call [`Simulation::fire`] next, unless a datagram arrives first. The deadline is relative to the start
+    /// of the run, and may have passed already.
     pub fn next_deadline(&self) -> Duration {
         let fires = match self.config.punctual {
             true => self.schedule.next().0,
@@ -214,7 +214,7 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Ends the run and returns all data about it.
+    /// Ends the run and returns its results, such as the counters and the timeline.
     pub fn into_ended(mut self) -> Ended {
         self.end_turn();
         for replica in 0..self.config.replicas {
@@ -320,8 +320,8 @@ impl<P: Clone> Simulation<P> {
             self.output.observer.greet(from, self.output.now);
             return;
         }
-        // The message's `leader` field replaces the known leader, even if the field says "unknown" or the rest of the
-        // message is invalid.
+        // The simulator learns who leads from the `leader` field of messages. It believes the field even if it says
+        // "unknown" or the rest of the message is invalid.
         if self.network.is_on_majority_side(src) {
             self.believe_in(leader);
         }
@@ -371,7 +371,7 @@ impl<P: Clone> Simulation<P> {
             .incorrect(format!("malformed message from {from}: {why}"));
     }
 
-    /// Counts messages to other replicas. `who` is the sender's index, and the leader that its message names.
+    /// Counts messages between replicas. `who` is the pair (sender's index, leader according to the sender).
     fn count(&mut self, who: (usize, Id), kind: &str, count: u64) {
         let leader = self.roster.replica_index(self.leader);
         let circumstance = Circumstance {
@@ -415,8 +415,8 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Marks a replica as dead because it was sent a message before its `hello`, as the course's simulator does.
-    /// Clients and faults no longer choose it.
+    /// Marks a replica as dead, so that clients and faults no longer choose it. This happens if a replica is sent a
+    /// message before it has announced itself with `hello`. The university course's simulator has the same rule.
     fn take_for_dead(&mut self, replica: usize, by: Id) {
         let output = &mut self.output;
         output.observer.too_early(replica, by, output.now);
@@ -475,7 +475,7 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Sends the message of a client's attempt to the chosen replica.
+    /// Sends or resends a client's request to the replica that the client has chosen.
     fn dispatch(&mut self, dispatch: Dispatch) {
         let ready = dispatch.to.filter(|&to| self.standings.is_ready(to));
         let fate = match ready {
@@ -495,7 +495,7 @@ impl<P: Clone> Simulation<P> {
                 self.turn.hand_over(to, request.mid);
                 output.deliver(Action::Request { to, request }, number);
             }
-            // The replica has not sent its hello yet, so the attempt stays unanswered.
+            // The replica has not announced itself with `hello` yet, so the request is not delivered.
             (_, Some(to)) => self.take_for_dead(to, request.client),
             (_, None) => {}
         }
@@ -704,8 +704,8 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Ignores all further messages of a replica that is being killed. Requests that it received in this round
-    /// of the main loop are marked as unanswerable (`doomed`).
+    /// Ignores all further messages from a replica that is being killed. The replica can no longer answer the requests
+    /// that it has just received (in this round of the main loop), so they are marked as doomed.
     fn silence(&mut self, replica: usize) {
         for attempt in self.turn.handed_to(replica) {
             self.clients.doom(attempt);

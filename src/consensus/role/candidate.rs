@@ -32,8 +32,8 @@ use crate::id::Id;
 /// State that pre-candidates and candidates share: one round of requests.
 #[derive(Clone, Debug)]
 struct Campaign {
-    /// The replicas that have granted the request. This replica counts itself only if it cannot have forgotten an
-    /// earlier vote.
+    /// The replicas that have granted the request. Includes this replica, unless it may have lost its state and
+    /// forgotten an earlier vote.
     supporters: Vec<Id>,
     /// The replicas that have responded.
     answered: Vec<Id>,
@@ -161,8 +161,8 @@ impl PreCandidate {
         let is_request_due = core.timers.take_end(Timer::Request, now);
         let has_quorum = self.campaign.has_quorum(core) && !self.outdone;
         if is_request_due && has_quorum {
-            // A quorum supports this replica, so the request need not be repeated now. But if a replica with a longer
-            // log responds later, the request must be repeated.
+            // With a quorum, no retry is needed now. Keep the timer running anyway: a late response may reveal a longer
+            // log, and then another round is needed.
             core.timers
                 .start(Timer::Request, now + self.campaign.retry_delay);
         } else if is_request_due {
@@ -171,8 +171,8 @@ impl PreCandidate {
             if self.campaign.answered.len() + 1 < core.members.quorum() {
                 self.campaign.slow_down(core);
             }
-            // Start another round. A replica with a longer log has had time to start a campaign itself, so its earlier
-            // response no longer keeps this replica from standing for election.
+            // Start another round, and forget any longer log seen in the last one. The replica with that log has had
+            // enough time to start its own campaign.
             self.campaign.answered.clear();
             self.outdone = false;
             self.ask(core);
@@ -200,7 +200,8 @@ impl PreCandidate {
         from: Id,
         response: VoteResponse,
     ) -> Option<Transition> {
-        // An entry of this term shows that another replica has won, and may have changed the voters since.
+        // If the log has an entry of this term, another replica has already won the election. Late votes must not count
+        // then, because the winner may have changed the set of voters.
         let is_decided = core.log.last().term == core.term;
         if is_decided || self.votes.is_empty() || !response.granted || self.votes.contains(&from) {
             return None;
@@ -230,8 +231,8 @@ impl PreCandidate {
         is_ahead && voter::suffices(core, request.last)
     }
 
-    /// Stands for election if a quorum supports this replica, no response came from a replica with a longer log, and
-    /// there are no more responses to wait for.
+    /// Becomes a candidate once the wait for pre-vote responses is over. Requires a quorum of pre-votes, and that no
+    /// responder has a longer log.
     pub(crate) fn stand_if_heard_out<C: Command>(&mut self, core: &Core<C>) -> Option<Transition> {
         if !self.campaign.has_quorum(core) || self.outdone || !self.has_heard_all(core) {
             return None;
@@ -243,8 +244,8 @@ impl PreCandidate {
         })
     }
 
-    /// Whether there are no more responses to wait for. If only a suspected leader has not responded, the wait is
-    /// shorter.
+    /// Whether the wait for pre-vote responses is over: all voters have responded, or the wait has timed out. A shorter
+    /// timeout applies if the leader is suspected to have failed and only one response is missing.
     fn has_heard_all<C: Command>(&self, core: &Core<C>) -> bool {
         let peers = core.members.other_voters().len();
         let answered = self.campaign.answered.len();
@@ -288,8 +289,8 @@ impl Candidate {
         core.is_newcomer &= core.log.last() != LogId::default();
         core.vote_for(core.own());
         info!("standing for election in term {}", core.term);
-        // With stable storage all replicas are asked, because one that is storing a vote did not respond to the
-        // pre-vote.
+        // With stable storage, ask all voters, not just those that granted the pre-vote. A voter may have ignored the
+        // pre-vote request only because it was busy writing a vote to disk.
         let voters = match core.options.storage {
             Storage::Stable => core.members.other_voters(),
             Storage::Memory => voters,

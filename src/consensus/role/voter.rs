@@ -15,8 +15,8 @@ use crate::id::Id;
 /// Whether a candidate whose log ends with `last` may get this replica's vote or pre-vote.
 pub(crate) fn suffices<C: Command>(core: &Core<C>, last: LogId) -> bool {
     let holds_enough = last >= core.log.last() || core.options.makes(Mistake::NoUpToDateCheck);
-    // A replica that started empty may have forgotten votes and entries, so it votes for no candidate with entries
-    // until it has caught up. A candidate without entries would create a new cluster, which needs `may_found`.
+    // Electing a candidate with an empty log creates a new cluster, so `may_found` must allow that. To vote for any
+    // other candidate, a replica that started empty must first catch up: it may have forgotten votes and entries.
     let may_judge = match last == LogId::default() {
         true => core.may_found,
         false => !core.is_newcomer,

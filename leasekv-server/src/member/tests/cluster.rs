@@ -62,8 +62,8 @@ pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     /// The number of founding members.
     pub(super) founders: usize,
-    /// The time since which key expiry has been independent of the machines' wall clocks, and so can be checked. `None`
-    /// while it depends on them.
+    /// The start of the period in which key expiry can be checked. `None` while expiry depends on a machine's wall
+    /// clock, which may be wrong.
     pub(super) trusted_since: Option<Duration>,
     /// The time at which members are allowed to use the latest version of the log format.
     switches_at: Duration,
@@ -77,7 +77,7 @@ pub(super) struct Cluster {
     pub(super) client_links: [ClientLink; CLIENTS],
     /// For each member, its side of the network partition. All are `true` if there is no partition.
     pub(super) sides: Vec<bool>,
-    /// The number of the last partition.
+    /// The ID of the latest network partition. Events that would heal an earlier partition are ignored.
     pub(super) cut: u64,
     pub(super) has_faults: bool,
     pub(super) is_calm: bool,
@@ -140,7 +140,7 @@ impl Cluster {
         &self.nodes[usize::from(id.0)]
     }
 
-    /// The membership in the latest committed configuration. The result lists every member as a peer.
+    /// The members in the latest committed configuration, as an outsider sees them: every member is a peer.
     pub(super) fn members(&self) -> Members {
         let founders = (0..self.founders).map(|at| (id(at), String::new()));
         let first = Configuration::first(founders, Duration::ZERO);
@@ -345,8 +345,8 @@ impl Cluster {
         self.tell(|| format!("{at} ends"));
         self.nodes[at].end();
         if self.nodes.iter().all(|node| !node.knows_time) {
-            // No running member knows the time on the expiry clock any more. The next leader will derive it from its
-            // wall clock, which may be wrong.
+            // Keys expire by a clock that is replicated through the log. No running member knows that clock's time any
+            // more, so the next leader will fall back on its wall clock, which may be wrong.
             self.trusted_since = None;
         }
         self.break_connections(at);
@@ -636,7 +636,7 @@ impl Cluster {
         }
         let leads_anew = present.0 == RoleName::Leader && before.0 != RoleName::Leader;
         if leads_anew && !self.nodes[at].knows_time {
-            // The new leader has received no timestamped entry since it started. So it derives the expiry clock from
+            // The new leader has received no timestamped entry since it started. To expire keys, it must fall back on
             // its wall clock, which may be wrong.
             self.trusted_since = None;
         }
@@ -736,8 +736,8 @@ impl Cluster {
         client.arrives - self.now
     }
 
-    /// Returns a member that takes part in the cluster, because real clients are only directed to such members. If
-    /// there is none, returns any member.
+    /// Picks a member for a client to connect to. As with real clients, the member must be running and participating in
+    /// Raft. If no member qualifies, returns any member.
     pub(super) fn ready_member(&mut self) -> usize {
         let size = self.nodes.len();
         let first = self.rng.random_range(0..size);
@@ -811,7 +811,8 @@ impl Cluster {
         self.tell(|| format!("nothing breaks any more; all lose power first: {lose_power}"));
         for at in 0..self.nodes.len() {
             self.nodes[at].disk.calm();
-            // A member that is handing over the leadership would stop, so it is restarted.
+            // A leader that is shutting down would exit after its leadership transfer. Crash it now, so that it is
+            // restarted below.
             let member = self.nodes[at].member.as_ref();
             if member.is_some_and(|member| {
                 lose_power || member.resigns_at.is_some() && member.steps_down_at.is_none()

@@ -54,8 +54,8 @@ fn play(seed: u64, plan: &Plan) -> Result<(), String> {
     })
 }
 
-/// Runs the simulation with these seeds, on all processors, until there are `most` violations. Returns the seeds of the
-/// violations with descriptions.
+/// Simulates the seeds in parallel, and stops early once `most` of them have failed. Returns each failed seed with a
+/// description of its violation.
 fn find(seeds: Range<u64>, most: usize, plan: &Plan) -> Vec<(u64, String)> {
     let (next, broken) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
     let work = || {
@@ -115,7 +115,8 @@ fn a_cluster_of_five_and_a_single_member_keep_it_too() {
     play_all(5, 0..10);
 }
 
-/// The environment variables `SEEDS=A..B` and `MEMBERS=N` select other seeds and another cluster size.
+/// Runs 10,000 simulations of clusters with 1, 3 or 5 members. To choose the seeds and the cluster size yourself, set
+/// the environment variables `SEEDS=A..B` and `MEMBERS=N`.
 #[test]
 #[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
 fn thousands_of_seeds() {

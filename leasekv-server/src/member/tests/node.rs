@@ -29,18 +29,18 @@ pub(super) struct Node {
     pub(super) linked: Vec<Id>,
     /// Whether the machine is out of use: it has not joined yet, was removed, or is lost.
     pub(super) is_off: bool,
-    /// The number of voters in the committed or the latest configuration, whichever is lower, as of the last step.
+    /// The number of voters after the member's last step. During a membership change, the lower of the old and new
+    /// numbers.
     pub(super) voters: usize,
     /// Whether the member has ever been the only voter.
     pub(super) was_alone: bool,
-    /// The part of the state of `peers` that is persisted in the member's directory.
+    /// The metadata that `self.peers` has saved in the member's data directory.
     pub(super) kept: Kept,
-    /// Whether the start of this process is durably recorded in its directory. Before that, it must not send anything
-    /// to the other members.
+    /// Whether the process may send to other members. It must first record its start durably on disk.
     pub(super) may_speak: bool,
     /// Whether the disk was emptied or replaced by an old copy. The other members must refuse this member then.
     pub(super) has_forgotten: bool,
-    /// An old copy of the directory, with the state that `peers` had persisted in it.
+    /// An outdated backup of the data directory, and the value of `kept` at the time of the backup.
     pub(super) copy: Option<(OldCopy<Batch>, Kept)>,
     /// The number of processes that have ended on this machine. Events for earlier processes are ignored.
     pub(super) life: u64,
@@ -51,7 +51,7 @@ pub(super) struct Node {
     pub(super) disk_at: Duration,
     /// The index of the last log entry at the member's start.
     restored: Index,
-    /// Whether the member has received the log's time, by which keys expire, since its start.
+    /// Whether the member has received a log entry since it started. Entries carry the time used for key expiry.
     pub(super) knows_time: bool,
     /// The member's role, log format version and leader, as last printed.
     pub(super) told: (RoleName, u32, Option<Id>),
@@ -123,7 +123,7 @@ impl Node {
         }
     }
 
-    /// Notes that `kept`, the state that `peers` asked to persist, is now durable.
+    /// Handles the disk's report that the metadata `kept` is now durable.
     pub(super) fn note_kept(&mut self, now: Duration, kept: &Kept) {
         self.kept.extend(kept.clone());
         self.peers.note_durable(self.clock.shows(now));
@@ -155,8 +155,8 @@ impl Node {
         self.member = Some(member);
     }
 
-    /// Whether this member will refuse `peer` if `peer` restarts from an old copy of its directory, whose stored
-    /// metadata is `copy`. Only durable information counts, because this member may lose power before `peer` returns.
+    /// Whether this member would refuse `peer` if `peer` restarted from an outdated backup. `copy` is the metadata in
+    /// that backup. Only this member's durable state counts, because it may lose power before `peer` returns.
     pub(super) fn refuses(&self, peer: Id, copy: &Kept) -> bool {
         let start = |kept| {
             start_peers(
@@ -172,8 +172,8 @@ impl Node {
         answer.is_some_and(|answer| answer.refusal.is_some())
     }
 
-    /// Notes whether a log entry has arrived since the member's start. Only an entry tells the member the time on the
-    /// replicated expiry clock. Called after each step of the member.
+    /// Sets `knows_time` once the member has received a new log entry. After a start, only entries can tell the member
+    /// the cluster's time for key expiry. Called after each step of the member.
     pub(super) fn note_time(&mut self) {
         if let Some(member) = &self.member {
             let consensus = member.consensus();
@@ -216,7 +216,7 @@ impl Node {
     }
 }
 
-/// Creates a member's information about the other members at its start.
+/// Creates the `Peers` for a starting member. `kept` is the metadata found in its data directory.
 pub(super) fn start_peers(members: &Members, version: u32, kept: &Kept, now: Time) -> Peers {
     Peers::start(members, members.own().to_string(), version, kept, now)
         .expect("it was written by a member")

@@ -42,8 +42,8 @@ fn an_old_copy_of_a_directory_is_refused() {
     world.cluster.start(old);
     world.run_for(2 * SECOND);
     assert!(!world.cluster.nodes[old].takes_part(world.cluster.now));
-    // Without the leader, only one member with the latest data is left. It must not be elected by the vote of the
-    // member whose directory is outdated.
+    // Crashing the leader leaves one up-to-date member and the outdated one. The outdated member's vote must not count,
+    // so no leader can be elected.
     let leader = world.cluster.leader();
     world.cluster.crash(leader);
     world.run_for(3 * SECOND);
@@ -58,9 +58,10 @@ fn an_old_copy_is_refused_even_if_all_have_lost_power() {
     }
 }
 
-/// Asserts that an old copy of a directory is refused after all members have lost power. The copy is from before the
-/// last restart of its member. After that restart, the member took part in the cluster for the time `ran`, until the
-/// power loss.
+/// Asserts that the cluster refuses a member restored from an outdated backup, even after a power loss:
+/// 1. A follower is stopped, backed up and restarted.
+/// 2. The follower participates for the duration `ran`.
+/// 3. All members lose power, and the follower restarts from the backup.
 fn assert_refused_after_power_loss(seed: u64, ran: Duration) {
     let mut world = calm_world_of(seed, Plan::default());
     let old = (world.cluster.leader() + 1) % 3;
