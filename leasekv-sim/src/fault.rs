@@ -28,7 +28,7 @@ pub enum FaultKind<R = Id, P = Partition> {
     Start {
         /// The replica that restarts.
         replica: R,
-        /// Whether its directory is emptied first. Traces do not store this field.
+        /// Whether the replica's directory is emptied before the restart. Traces do not store this field.
         #[serde(skip)]
         wiped: bool,
     },

@@ -69,23 +69,24 @@ pub(super) struct Core<C> {
     /// The leader's latest known commit index, and the time on the leader's clock at which it sent that index.
     leader_commit: (Time, Index),
     incarnation: Incarnation,
-    /// The recorded state of each peer. With `members_change`, this can include senders that are not in `members`.
+    /// What this replica knows about each peer. If membership changes are enabled, the map may also contain senders
+    /// that are not in `members`.
     peers: BTreeMap<Id, Peer>,
-    /// The number of peers' incarnations (IDs of their stored state) recorded so far. An increase means that the hard
-    /// state must be written again.
+    /// The number of peers whose incarnation has been recorded. (An incarnation identifies a peer's stored state.)
+    /// Incarnations are part of the hard state, so each increase triggers a write.
     identified: usize,
     /// Whether this replica started empty and has not caught up yet. It may have forgotten earlier votes and entries,
-    /// so it votes for no candidate whose log has entries.
+    /// so it votes only for candidates with an empty log.
     pub is_newcomer: bool,
     /// Whether this replica may vote and stand for election while its log is empty. Such an election founds a new
     /// cluster.
     pub may_found: bool,
-    /// The snapshot that covers all entries removed from the log, and possibly later ones. `None` if no entry was
-    /// removed.
+    /// The current snapshot; `None` if the log has not been compacted. The snapshot covers all compacted entries, and
+    /// may also cover entries that are still in the log.
     pub snapshot: Option<Snapshot>,
-    /// Whether `snapshot` still has to be passed to the driver for storage.
+    /// Whether `snapshot` has yet to be handed to the caller, which writes it to disk.
     pub is_snapshot_new: bool,
-    /// The latest term whose leader has handed its leadership over to this replica and given up its lease.
+    /// The term of the last leader that transferred leadership to this replica. That leader has given up its lease.
     pub released: Option<Term>,
     /// A snapshot that is being received.
     pub incoming: Option<Incoming>,
@@ -106,8 +107,8 @@ impl<C: Command> Core<C> {
             .iter()
             .map(|id| (*id, Peer::default()))
             .collect();
-        // A replica that joins an existing cluster starts as a non-voter with a fresh ID. It cannot have forgotten any
-        // votes, so it may vote as soon as it is promoted.
+        // A voter that starts empty may have forgotten earlier votes, so it is marked as a newcomer. A non-voter needs
+        // no mark: it joins with a fresh ID, so it has never voted, and may vote as soon as it is promoted.
         let is_newcomer = members.is_voter(members.own());
         let log = match options.storage {
             Storage::Memory => Log::default(),
@@ -175,8 +176,8 @@ impl<C: Command> Core<C> {
         core.port = Port::restored(core.changeable());
         let last = core.log.last().term;
         if last > core.term {
-            // The crash came after the entries were written, but before the new term was. Adopt the last entry's term;
-            // no vote can have been sent in it.
+            // The replica crashed after it stored entries of a new term, but before it stored the term itself. Adopt
+            // that term. The replica cannot have sent a vote in that term, because votes are stored first.
             core.term = last;
             core.voted_for = None;
         }
@@ -200,16 +201,16 @@ impl<C: Command> Core<C> {
         }
     }
 
-    /// Whether to accept messages from `id`. With `members_change`, a limited number of unknown senders is accepted,
-    /// because a configuration that this replica has not received yet may have added them.
+    /// Whether to accept messages from `id`. If membership changes are enabled, an unknown sender may be a new member
+    /// that this replica has not learned of yet. So a limited number of unknown senders is accepted too.
     pub(super) fn listens_to(&self, id: Id) -> bool {
         let may_be_member = || id != self.own() && !id.is_unknown() && !self.log.has_removed(id);
         let has_room = || self.peers.contains_key(&id) || self.peers.len() < 4 * MAX_MEMBERS;
         self.members.is_peer(id) || self.options.members_change && may_be_member() && has_room()
     }
 
-    /// Whether this replica may stand for election. It must be a voter. With an empty log, it may stand only to create
-    /// a new cluster.
+    /// Whether this replica may become a candidate. It must be a voter. If its log is empty, the election would create
+    /// a new cluster, which requires `may_found`.
     pub(super) fn may_stand(&self) -> bool {
         self.members.is_voter(self.own()) && (self.may_found || self.log.last() != LogId::default())
     }
@@ -242,7 +243,7 @@ impl<C: Command> Core<C> {
         self.voted_for = None;
         self.vote_write = None;
         self.leader = None;
-        // The next leader has a different clock, so its times cannot be compared with the recorded one.
+        // This timestamp is from the old leader's clock. Reset it, because the next leader's clock is unrelated.
         self.leader_commit.0 = Time::ZERO;
         self.suspicions = 0;
     }
@@ -256,16 +257,14 @@ impl<C: Command> Core<C> {
         }
     }
 
-    /// Whether this replica has voted in the current term and the vote is not durable yet. The vote has not been
-    /// sent, and it may decide the election. So until it is durable, this replica starts no other election and grants
-    /// no pre-vote.
+    /// Whether this replica's vote in the current term is still being written to disk. The vote is sent only
+    /// afterwards, and may decide the election. So meanwhile the replica starts no new election and grants no pre-vote.
     pub(super) fn is_storing_vote(&self) -> bool {
         self.vote_write.is_some()
     }
 
-    /// How long to wait for another replica's election: `time`, plus the time for two replicas to store their votes
-    /// one after the other, first the candidate and then the voter. Their storage is assumed to be as fast as the
-    /// local one.
+    /// How long to wait for another replica's election: `time` plus two disk syncs. First the candidate stores its
+    /// vote, then the voter does. Their disks are assumed to be as fast as the local one.
     pub(super) fn election_patience(&self, time: Duration) -> Duration {
         time + 2 * self.port.sync_time()
     }
@@ -283,7 +282,7 @@ impl<C: Command> Core<C> {
         self.leads() || self.leader_commit.0 > Time::ZERO
     }
 
-    /// Whether this replica has committed at least as much as its leader is known to have committed.
+    /// Whether this replica's commit index has reached the last one that a leader reported. Always true on the leader.
     pub(super) fn is_current(&self) -> bool {
         self.leads() || self.log.commit() >= self.leader_commit.1
     }
@@ -314,8 +313,8 @@ impl<C: Command> Core<C> {
             body,
         };
         let envelope = Envelope { to, message };
-        // A vote must be durable before it is sent. So must a candidate's vote for itself before it asks for votes. The
-        // receipts for appended entries are held back in `receipts.rs`. No other message depends on stored state.
+        // Vote requests and vote responses wait until the sender's vote is durable. Acknowledgements of entries also
+        // wait for the disk, but `receipts.rs` handles those. No other message depends on stored state.
         let is_promise = matches!(envelope.message.body, Body::Vote(_) | Body::VoteResponse(_))
             && !self.options.makes(Mistake::VoteBeforeSync);
         let awaited = match is_promise || !self.port.has_identity() {
@@ -331,8 +330,7 @@ impl<C: Command> Core<C> {
         }
     }
 
-    /// The number of the write that will make the replica's present state durable; `None` if the state is durable
-    /// already.
+    /// The sequence number of the disk write that will make the current state durable; `None` if it is durable already.
     pub(super) fn awaited_write(&self) -> Option<u64> {
         match self.options.storage {
             Storage::Memory => None,
@@ -445,12 +443,12 @@ impl<C: Command> Core<C> {
     /// Hashes the role-independent state for the model checker.
     pub(super) fn fingerprint(&self, measure: Measure, hasher: &mut impl Hasher) {
         let Core {
-            // Follows from the log.
+            // Not hashed: the members are derived from the log.
             members: _,
-            // Constant while the replica runs.
+            // Not hashed: the initial members never change.
             founders: _,
             options,
-            // The model checker reseeds the generator before each step.
+            // Not hashed: the model checker reseeds this random number generator before each step.
             chance: _,
             now: _,
             timers,
@@ -498,8 +496,8 @@ impl<C: Command> Core<C> {
             },
         ) in peers
         {
-            // The age of a peer's last message matters only up to this limit. Beyond it, the peer no longer counts as
-            // reachable.
+            // A peer counts as unreachable once its last message is older than `campaign_timeout`. How much older makes
+            // no difference, so the age is capped before hashing.
             let lately = options.timing.campaign_timeout;
             let age = heard_at.map(|at| measure.age(at, lately));
             (id, age, incarnation).hash(hasher);

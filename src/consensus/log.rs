@@ -1,8 +1,8 @@
-//! The log: entries, the time at which this replica first held each of them, and the commit index.
+//! The Raft log: its entries, their arrival times, and the commit index. An entry's arrival time is when this replica
+//! created or received it.
 //!
-//! The first entries may have been removed because a snapshot covers them. The last removed entry is the log's
-//! *base*. Of the removed entries, the log remembers their terms and the time at which this replica first held the
-//! base.
+//! Compaction removes entries from the front once a snapshot covers them. The last compacted entry is called the
+//! *base*. The log still remembers the terms of compacted entries, and the arrival time of the base.
 //!
 //! The log asserts Raft's structural rules: terms never decrease along the log, and a committed entry is only removed
 //! if a snapshot covers it. This module must not depend on roles or messages.
@@ -21,7 +21,7 @@ use super::time::Time;
 use super::types::{Index, LogId};
 use crate::id::Id;
 
-/// The log of one replica. All entries after the base are in memory.
+/// The log of one replica. All entries that have not been compacted are in memory.
 #[derive(Clone, Debug)]
 pub struct Log<C> {
     base: Base,
@@ -34,7 +34,7 @@ pub struct Log<C> {
     commit: Index,
     /// All cluster configurations with their log indices: first the snapshot's, if any, then those in the entries.
     configurations: Vec<(Index, Configuration)>,
-    /// The lowest index to which the log was truncated since the last call of [`Log::take_truncation`].
+    /// The deepest truncation since the last call of [`Log::take_truncation`]: entries after this index were removed.
     truncated_after: Option<Index>,
     /// The part of the log that is on stable storage; `None` if the log is only kept in memory.
     extent: Option<Extent>,
@@ -82,7 +82,7 @@ impl<C> Log<C> {
         self.extent.is_some()
     }
 
-    /// The last index that survives a crash. A log kept only in memory counts as durable to its end.
+    /// The index of the last entry that is safely on disk. For a memory-only log, this is simply the last index.
     pub fn durable(&self) -> Index {
         let extent = self.extent.as_ref();
         extent.map_or(self.last_index(), Extent::durable)
@@ -149,13 +149,14 @@ impl<C> Log<C> {
         self.configuration_at(self.last_index())
     }
 
-    /// The latest configuration up to and including `index`, which must not be before the base.
+    /// The cluster configuration in effect at `index`. The index must not be before the last compacted entry.
     pub fn configuration_at(&self, index: Index) -> Option<&Configuration> {
         let found = self.configurations.iter().rfind(|(at, _)| *at <= index);
         found.map(|(_, configuration)| configuration)
     }
 
-    /// The index of the latest configuration, or of the snapshot that contained it; 0 if there is none.
+    /// The log index of the latest configuration; 0 if there is none. If the configuration came from a snapshot, this
+    /// is the snapshot's last index.
     pub fn configured_at(&self) -> Index {
         self.configurations
             .last()
@@ -248,8 +249,9 @@ impl<C> Log<C> {
         entries.map(move |(place, held)| (Index(first + place as u64), &held.entry))
     }
 
-    /// Tells the leader where to retry after a rejected append. Returns the last entry up to `previous` whose term does
-    /// not rule out a match. So the leader needs only one round trip for each conflicting term (Raft §5.3).
+    /// Finds the entry at which the leader should retry after a rejected append. Searches backwards from `previous`,
+    /// and skips entries with a higher term, which cannot match the leader's. So the leader needs only one round trip
+    /// for each conflicting term (Raft §5.3).
     pub fn conflict_hint(&self, previous: LogId) -> LogId {
         let start = previous.index.min(self.last_index()).0;
         (self.base.id.index.0..=start)
@@ -379,7 +381,8 @@ impl<C: Command> Log<C> {
     ///
     /// # Panics
     ///
-    /// If this log already contains or has committed that last entry. The snapshot would then replace newer data.
+    /// If the log already contains `snapshot.last`, or is committed through its index. The snapshot would then replace
+    /// newer data.
     pub fn restart_behind(&mut self, now: Time, snapshot: &Snapshot) {
         let base = snapshot.last;
         assert!(
@@ -390,8 +393,8 @@ impl<C: Command> Log<C> {
         self.restart(now, snapshot);
     }
 
-    /// Replaces the log as [`restart_behind`](Self::restart_behind) does, but without its checks. If the log is kept on
-    /// stable storage, the next write must begin with the snapshot.
+    /// Discards the whole log and starts it again after `snapshot`. Unlike [`restart_behind`](Self::restart_behind),
+    /// this does not check that the snapshot is newer. For a log on disk, the next write must begin with the snapshot.
     pub(super) fn restart(&mut self, now: Time, snapshot: &Snapshot) {
         let base = snapshot.last;
         let mut replaced = std::mem::take(&mut self.replaced);
@@ -408,7 +411,7 @@ impl<C: Command> Log<C> {
         self.begin_behind(now, snapshot);
     }
 
-    /// Sets the base of an empty log to the last entry that a snapshot covers.
+    /// Makes an empty log start right after the snapshot's last entry.
     fn begin_behind(&mut self, now: Time, snapshot: &Snapshot) {
         let base = snapshot.last;
         self.base = Base {
@@ -434,8 +437,8 @@ impl<C: Command> Log<C> {
         }
     }
 
-    /// Forgets when this replica first held the base. Only tests use this, to make the deliberate mistake
-    /// [`HeldSinceLost`](super::mistakes::Mistake::HeldSinceLost) that the checks must find.
+    /// Forgets the arrival time of the last compacted entry. This is a deliberate bug,
+    /// [`HeldSinceLost`](super::mistakes::Mistake::HeldSinceLost). Only tests enable it, to show that it is detected.
     pub(super) fn forget_base_time(&mut self) {
         self.base.held_since = Time::ZERO;
     }
@@ -480,9 +483,9 @@ impl<C: Hash> Log<C> {
         let Log {
             base,
             entries,
-            // Follows from the entries.
+            // Not hashed: the size is derived from the entries.
             bytes: _,
-            // Does not affect behaviour.
+            // Not hashed: these entries are only waiting to be freed.
             replaced: _,
             commit,
             configurations,
@@ -494,8 +497,8 @@ impl<C: Hash> Log<C> {
             extent.fingerprint(hasher);
         }
         let timing = &options.timing;
-        // The ages of entries are capped before hashing, because no timeout is longer than this: neither a new leader's
-        // wait for the old lease, nor the quorum timeout, nor the retry timeout.
+        // An entry's age matters for three timeouts: a new leader's wait for the old lease, the quorum timeout, and the
+        // retry timeout. So ages are capped at the longest of the three before hashing.
         let lease = configurations
             .iter()
             .map(|(_, it)| it.lease)

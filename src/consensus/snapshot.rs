@@ -1,8 +1,8 @@
-//! Snapshots: the state after applying all entries through some index, which replaces these entries (Raft §7).
+//! Snapshots (Raft §7). A snapshot holds the state machine's state at some log index, and replaces the entries up to
+//! that index.
 //!
-//! Consensus does not interpret the state. It is divided into numbered items and can be read from any item on, so
-//! that it can be sent in parts. Replicas that have applied the same entries have the same state, so their snapshots
-//! have the same items.
+//! To consensus, the state is a numbered sequence of opaque items. Reading can start at any item, so a snapshot can be
+//! sent in parts. Replicas that have applied the same entries produce the same items.
 
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
@@ -24,7 +24,8 @@ pub trait State: Debug + Send + Sync {
     /// encoded if any is left. Returns the bytes and the number of the next item.
     fn part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64);
 
-    /// Frees a small part of the copy, and returns whether anything is left. Afterwards the copy cannot be read.
+    /// Frees a little of this state's memory, and returns whether more is left to free. After the first call, the state
+    /// must not be read.
     fn dismantle(&mut self) -> bool;
 }
 
@@ -44,7 +45,7 @@ pub trait Restorable {
     fn take_in(&mut self, items: &[u8]) -> Result<(), String>;
 }
 
-/// A state, and the part of the log that it replaces.
+/// A copy of the state machine's state, with metadata about the log entries that it replaces.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     /// The last log entry that the snapshot covers.
@@ -53,7 +54,7 @@ pub struct Snapshot {
     pub spans: Spans,
     /// The latest configuration in the covered entries, if there is one.
     pub configuration: Option<Configuration>,
-    /// The state after applying that last entry.
+    /// The state machine's state after applying all entries through `last`.
     pub state: Arc<dyn State>,
 }
 
@@ -81,10 +82,10 @@ pub(super) struct Incoming {
     last: LogId,
     /// The number of items received.
     have: u64,
-    /// The terms of the covered entries. They arrive with the last part, so `Some` means that the snapshot is
-    /// complete.
+    /// The terms of the entries that the snapshot covers. The leader sends them with the last part, so `Some` means
+    /// that the snapshot is complete.
     whole: Option<Spans>,
-    /// The snapshot's configuration, which also arrives with the last part.
+    /// The cluster configuration in the snapshot. The leader sends it with the last part.
     pub configuration: Option<Configuration>,
     /// The time on the leader's clock at which it sent the latest part.
     sent_at: Time,
@@ -142,8 +143,8 @@ impl Incoming {
         self.whole.as_ref()
     }
 
-    /// Whether to abandon this transfer for another snapshot: one that is newer, or a different one from a later
-    /// leader.
+    /// Whether to abandon this transfer when the leader of `term` sends a snapshot that ends at `last`. A newer
+    /// snapshot always wins. If the sender is a later leader, any snapshot other than the current one wins.
     pub(super) fn gives_way_to(&self, term: Term, last: LogId) -> bool {
         last.index > self.last.index || term > self.term && last != self.last
     }

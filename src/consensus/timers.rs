@@ -1,16 +1,17 @@
-//! The times at which a replica acts without any input, in one table.
+//! A replica's timers, such as the election timeout and the heartbeat timer.
 
 use std::hash::{Hash, Hasher};
 
 use super::fingerprint::Measure;
 use super::time::Time;
 
-/// What a replica does when a time is reached. Each role uses some of the timers; a change of role stops them all.
+/// The kinds of timers. Each variant says which role uses it, and what that role does when the timer fires. A change of
+/// role stops all timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Timer {
     /// Follower: start a campaign, because no leader has sent a message.
     Election,
-    /// Candidates of both kinds: repeat the request to replicas that have not responded.
+    /// Candidate or pre-candidate: resend the vote or pre-vote request to replicas that have not responded.
     Request,
     /// Pre-candidate: stop waiting for the response of a leader that is suspected to have failed.
     LeaderResponse,
@@ -18,7 +19,7 @@ pub(super) enum Timer {
     OtherResponses,
     /// Candidate: give up the candidacy, and ask for pre-votes again.
     Candidacy,
-    /// Leader: commit entries, because no deposed leader can have a lease any more.
+    /// Leader: start committing entries, now that the leases of all earlier leaders have expired.
     Commit,
     /// Leader: send a heartbeat, or the next part of a snapshot.
     Heartbeat,

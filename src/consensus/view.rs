@@ -68,19 +68,19 @@ impl<C: Command> Consensus<C> {
         snapshot.map_or(LogId::default(), |snapshot| snapshot.last)
     }
 
-    /// Whether this replica has any log entries, or a snapshot in their place. If no member of a cluster has, nothing
-    /// was ever committed in that cluster.
+    /// Whether this replica has any log entries or a snapshot. If this is `false` on all members, the cluster has never
+    /// committed anything.
     pub fn has_log(&self) -> bool {
         self.core.log.last_index() > Index::ZERO
     }
 
-    /// Whether this replica has committed at least as much as its leader is known to have committed.
+    /// Whether this replica's commit index has reached the last one that a leader reported. Always true on the leader.
     pub fn is_current(&self) -> bool {
         self.core.is_current()
     }
 
-    /// Whether this replica has caught up with the leader's latest known commit index. It is `false` until the leader
-    /// has committed an entry of its own term, because before that the leader's commit index may be too low.
+    /// Whether this replica has caught up with the leader's latest known commit index. A new leader's commit index may
+    /// be too low, so the result is `false` until an entry of the current term is committed.
     pub fn is_up_to_date(&self) -> bool {
         self.core.knows_leader_commit()
             && self.core.is_current()
@@ -101,7 +101,7 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// The duration of the lease that a commit would give this replica as the leader.
+    /// The lease duration that currently applies if this replica leads.
     pub fn lease(&self) -> Duration {
         super::lease::duration(&self.core)
     }
@@ -112,8 +112,8 @@ impl<C: Command> Consensus<C> {
         progress.is_some_and(|it| it.contact.is_silent(self.core.now, patience))
     }
 
-    /// The time at which this leader will suspect that it has lost its quorum; `None` if a quorum is responding, or
-    /// this replica does not lead.
+    /// The deadline for a quorum to respond. After it, this leader suspects that it has lost its quorum. `None` if the
+    /// leader is not waiting for a quorum, or this replica does not lead.
     pub fn doubts_from(&self) -> Option<Time> {
         self.replicator()?.doubts_from(&self.core)
     }

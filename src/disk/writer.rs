@@ -1,9 +1,11 @@
 //! A thread that writes to the directory, so that the thread that serves clients need not wait for the disk.
 //!
-//! Jobs are submitted with a number. All batches that arrive while the disk is busy are written together and synced
-//! once. Then a callback is called, and [`Writer::progress`] has the number through which the jobs are durable. The
-//! thread also produces the pieces of snapshots, and writes some of them between two syncs of the log. The first failed
-//! write or sync ends the thread.
+//! Jobs are submitted with a sequence number. All batches that arrive while the disk is busy are written together and
+//! synced once (group commit). The thread then calls a callback, and [`Writer::progress`] reports the highest durable
+//! sequence number.
+//!
+//! The thread also encodes and writes snapshots, a few pieces between one log sync and the next. The first failed write
+//! or sync ends the thread.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -20,13 +22,13 @@ use super::found::About;
 /// The total length of waiting batches at which [`Writer::submit`] blocks, in bytes. A replica whose disk is that far
 /// behind pauses instead of filling the memory. If the pause is long, the other replicas regard it as failed.
 pub const MAX_WAITING_BYTES: usize = 256 << 20;
-/// The maximum total length of the batches that are written together, in bytes. Only a single batch may be longer.
+/// The size limit for one group commit, in bytes. A batch that exceeds the limit is written on its own.
 const MAX_TOGETHER_BYTES: usize = 16 << 20;
 /// The number of snapshot bytes that are written between two syncs of the log. Writing them takes about as long as a
 /// sync.
 const SHARE_BYTES: usize = 512 << 10;
-/// The minimum ratio of snapshot bytes to log bytes written while a snapshot is in progress. The log therefore grows by
-/// at most a third of the snapshot's length in that time.
+/// The minimum number of snapshot bytes to write for each byte written to the log. With 3, the log grows by at most
+/// 100 MB while a snapshot of 300 MB is written.
 const SHARE_OF_LOG: usize = 3;
 
 /// The pieces of a snapshot. Each one is produced only when it is written.
@@ -39,14 +41,14 @@ impl<T: Iterator<Item = Vec<u8>> + Debug + Send> Pieces for T {}
 pub struct Writer {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
-    /// The last number that `newly_durable` has returned.
+    /// The last sequence number that `newly_durable` has reported as durable.
     reported: u64,
 }
 
 /// A writer's progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The number through which all submitted jobs are durable.
+    /// The sequence number of the latest `submit` call whose jobs are durable. All earlier jobs are durable too.
     pub durable: u64,
     /// The log index of the last snapshot that this writer has made durable, or `None` if there is none.
     pub snapshot: Option<u64>,
@@ -61,7 +63,7 @@ pub struct Progress {
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
-    /// Signalled when a job was handed over, or the writer is to end.
+    /// Signalled when a job is submitted, or the thread is asked to stop.
     news: Condvar,
     /// Signalled when jobs are taken from a full queue, or the writer has failed.
     room: Condvar,
@@ -69,11 +71,11 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The waiting jobs, each with the value that `Progress::durable` has once the job is done.
+    /// The queued jobs. Each comes with the sequence number to report as durable once the job is done.
     jobs: VecDeque<(u64, Job)>,
     /// The total length of the waiting batches, in bytes.
     bytes: usize,
-    /// The next snapshot to write that compacts the log, if any.
+    /// A snapshot for log compaction that the thread has not started to write yet.
     copy: Option<Copy>,
     last_number: u64,
     is_to_end: bool,
@@ -105,8 +107,8 @@ impl Job {
 struct Copy {
     about: About,
     pieces: Box<dyn Pieces>,
-    /// The number of the last batch that was handed over before the snapshot. The snapshot is finished only after this
-    /// batch, so that the log on disk never ends before the snapshot.
+    /// The sequence number of the last batch submitted before the snapshot. The snapshot is not finalized until that
+    /// batch is durable. Otherwise the snapshot on disk could be ahead of the log.
     after: u64,
 }
 
@@ -267,11 +269,11 @@ struct Turn {
     /// A snapshot that replaces the log, if any. It is written before the batches.
     snapshot: Option<(About, Box<dyn Pieces>)>,
     batches: Vec<Batch>,
-    /// The number through which all jobs are durable after these.
+    /// The sequence number to report as durable once `batches` are synced.
     number: u64,
     /// The total length of the batches, in bytes.
     bytes: usize,
-    /// A new snapshot to write that compacts the log, if any.
+    /// A snapshot for log compaction, if the thread should start writing one in this iteration.
     copy: Option<Copy>,
 }
 
@@ -283,7 +285,7 @@ impl Turn {
 }
 
 impl State {
-    /// Takes the jobs for the next iteration from the queue.
+    /// Dequeues as many jobs as the writing thread can handle in one iteration of its loop.
     fn next(&mut self) -> Turn {
         let mut turn = Turn::default();
         while let Some((number, job)) = self.jobs.pop_front_if(|(_, job)| turn.has_room_for(job)) {
@@ -296,7 +298,8 @@ impl State {
             }
         }
         self.bytes -= turn.bytes;
-        // A `Replace` job cancels the snapshot in progress, so a newer snapshot must not begin before that job.
+        // Do not start a compaction snapshot while a `Replace` job is still queued: the job would cancel the snapshot,
+        // although the snapshot is newer.
         let is_replace = |(_, job): &(u64, Job)| matches!(job, Job::Replace(..));
         turn.copy = self.copy.take_if(|_| !self.jobs.iter().any(is_replace));
         turn
@@ -310,7 +313,8 @@ impl State {
 impl<W: Fn()> End<W> {
     fn work<F: Files>(&self, mut directory: Directory<F>) {
         let mut copy = None;
-        // Removing a file takes about as long as writing a batch. So at most one file is removed in each iteration.
+        // The loop also deletes obsolete files, but only one per iteration, because a deletion takes about as long as
+        // writing a batch. `is_tidy` is false while more such files may be left.
         let mut is_tidy = true;
         while let Some(turn) = self.wait(copy.is_some() || !is_tidy) {
             let bytes = turn.bytes;
@@ -323,8 +327,8 @@ impl<W: Fn()> End<W> {
         }
     }
 
-    /// Returns the next jobs, or `None` once the writer is to end and no jobs are left. Waits for jobs only if the
-    /// thread has nothing else to do.
+    /// Returns the next jobs. Blocks until there are some, unless `is_busy` says that the thread has other work.
+    /// Returns `None` once the thread has been asked to stop and the queue is empty.
     fn wait(&self, is_busy: bool) -> Option<Turn> {
         let mut state = self.shared.state();
         loop {
@@ -374,7 +378,8 @@ impl<W: Fn()> End<W> {
         Ok(())
     }
 
-    /// Writes the next pieces of the snapshot that compacts the log, after batches of `log_bytes` bytes were written.
+    /// Writes the next few pieces of the compaction snapshot. The amount grows with `log_bytes`, the number of bytes
+    /// just written to the log.
     fn copy_on<F: Files>(
         &self,
         log_bytes: usize,

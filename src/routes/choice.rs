@@ -14,9 +14,11 @@ pub(super) fn seems_gone(progress: &Progress, delivery: Delivery) -> bool {
     progress.contact.missing || delivery.is_death(progress.contact.unanswered)
 }
 
-/// Chooses a route: a chain of `count` followers that forward an append to each other. If `end` is given, the route
-/// ends there. Followers that seem to be alive are preferred, the least recently contacted first, so that each is
-/// contacted every few entries. The rest are ranked by how recently they were heard from.
+/// Chooses a route: a chain of `count` followers, each of which forwards the append to the next. If `end` is given,
+/// that follower comes last.
+///
+/// Followers that seem to be alive take turns, so that each is contacted every few entries. If there are too few, the
+/// route is filled up with the others, starting with the one heard from most recently.
 pub(super) fn route<'a>(
     followers: impl Iterator<Item = (Id, &'a Progress)>,
     count: usize,
@@ -35,10 +37,10 @@ pub(super) fn route<'a>(
 }
 
 fn rank(progress: &Progress, now: Time, delivery: Delivery) -> Rank {
-    // A follower that needs a snapshot cannot store new entries before it has installed one.
+    // A follower that is receiving a snapshot cannot store new entries yet, so it ranks like a failed follower.
     let gone = seems_gone(progress, delivery) || progress.transfer().is_some();
     let trusted = has_acknowledged(progress) && !gone;
-    // All followers that seem to be alive rank equally here. The others are ordered by their last message.
+    // Prefer followers that were heard from recently. All that seem to be alive get `now`, so they tie on this key.
     let heard_at = if trusted {
         now
     } else {
@@ -66,8 +68,8 @@ pub(super) fn next_in_turn<'a>(
     order.min().map(|(.., id)| id)
 }
 
-/// The followers to which entries up to `last` should be sent because they lack them. Followers that seem to have
-/// failed are left out, unless they are needed for `count` followers to hold the entries.
+/// The followers that have not acknowledged the entries through `last`. The goal is that `count` followers hold these
+/// entries. Followers that seem to have failed are included only if the goal cannot be reached without them.
 pub(super) fn lacking<'a>(
     followers: impl Iterator<Item = (Id, &'a Progress)> + Clone,
     last: Index,

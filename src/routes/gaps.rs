@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::consensus::Time;
 
-/// A moving average of the interval between new entries. It predicts when lost entries will be resent for free, because
-/// the next entry's append carries them too.
+/// A moving average of the interval between new entries, used to predict the next one. The next entry's append also
+/// carries any lost entries, so waiting for it can save a retransmission.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gaps {
     smoothed: Option<Duration>,

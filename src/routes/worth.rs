@@ -1,35 +1,37 @@
-//! The decision whether to send something again: the only place that weighs messages against waiting time.
+//! Decides whether a retransmission is worth its messages. No other module trades messages against latency.
 //!
-//! The price of a message is given as a waiting time. Something is sent again as soon as the waiting time that this is
-//! expected to save is at least the price of its messages:
+//! Each message has a price, expressed as the waiting time that it must save. The leader retransmits as soon as the
+//! expected saving covers the price:
 //!
 //! > (probability that it is needed) × (probability that it helps) × (expected further waiting time)
 //! > ≥ (number of messages) × (price of a message)
 //!
-//! If the leader fails, entries that only it holds are lost, and so are all reads that wait for a commit. Their
-//! requests never get an answer, so their waiting counts for more.
+//! Some waiting is risky, and therefore has a higher weight. If the leader fails, it loses its unreplicated entries and
+//! all reads that wait for a commit. Those requests never get an answer.
 //!
-//! The expected further waiting time is usually the time until the next entry, whose append also carries the missing
-//! entries. The more likely a replica has failed, the closer the estimate is to the maximum time between two
-//! transmissions. Requests that have waited for a long time are expected to wait as long again.
+//! The further waiting time is estimated as follows:
+//!
+//! - Usually it is the time until the next entry, because that entry's append also carries the missing entries.
+//! - If a replica may have failed, the estimate moves towards the maximum interval between transmissions.
+//! - It is at least the time waited so far: after 1 s, a request is expected to wait for another 1 s.
 
 use std::time::Duration;
 
 use super::delivery::{DEATH, Delivery, power};
 
-/// The cost of a second in which only the leader holds an entry, relative to a second of ordinary waiting. If the
-/// leader fails in that time, the entry is lost and its request is never answered. The value assumes that a leader
-/// fails about every ten seconds, and counts an unanswered request as a wait of three minutes.
+/// The penalty, in seconds of waiting, for each second in which an entry exists only on the leader. If the leader fails
+/// then, the request is never answered, which counts as a wait of 180 s. A leader is assumed to fail every 10 s, so the
+/// penalty is 180 / 10.
 const SINGLE_COPY_COST: f64 = 18.0;
 
-/// The weight of a waiting read compared with a waiting entry. A read weighs more because only the leader knows of it:
-/// if the leader fails, the read never gets an answer.
+/// The cost of delaying a read, where delaying an entry costs 1. A read costs more because it exists only on the
+/// leader: if the leader fails, the read is never answered.
 const READ: f64 = 1.0 + SINGLE_COPY_COST;
 
 /// The inputs for deciding whether to resend entries that have not been acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Unanswered {
-    /// The estimate of how often attempts are acknowledged.
+    /// The estimated probability that an attempt to replicate entries is acknowledged.
     pub delivery: Delivery,
     /// The probability that a single message arrives.
     pub arrival: f64,
@@ -41,7 +43,7 @@ pub(crate) struct Unanswered {
     pub copies: u32,
     /// The number of entries that wait for this attempt to succeed; at least 1.
     pub entries: u32,
-    /// The number of reads that cannot be answered until a quorum has acknowledged this replication attempt.
+    /// The number of reads that are waiting for a quorum to acknowledge the entries.
     pub reads: u32,
     /// The expected time until the next entry, if it is known.
     pub gap: Option<Duration>,
@@ -54,9 +56,9 @@ pub(crate) struct Unanswered {
 pub(crate) struct Offer {
     /// The expected number of messages, responses included.
     pub messages: f64,
-    /// The expected saving for each waiting entry, as a multiple of its waiting time.
+    /// The benefit for each waiting entry. For example, 0.5 is worth as much as halving the entry's remaining wait.
     pub for_entry: f64,
-    /// The expected saving for each waiting read, as a multiple of its waiting time.
+    /// The benefit for each waiting read: the probability that the transmission ends the wait, weighted by `READ`.
     pub for_read: f64,
 }
 
@@ -66,8 +68,8 @@ impl Unanswered {
         self.delivery.is_death(self.failures)
     }
 
-    /// The probability that the last follower on the route has not received the entries, given that no response has
-    /// arrived.
+    /// The probability that the entries never reached the last follower on the route, given that no response came. The
+    /// alternative is that only the response was lost.
     fn chance_unserved(&self) -> f64 {
         let arrival = self.arrival;
         let reached = power(arrival, self.route);
@@ -114,8 +116,8 @@ impl Unanswered {
         }
     }
 
-    /// The break-even point of the transmission `offer`: it is worth sending if requests would otherwise wait at least
-    /// this long. `price` is the waiting time that each message must save.
+    /// How long requests must be expected to wait before the transmission `offer` is worth its messages. `price` is the
+    /// waiting time that each message must save.
     pub(crate) fn pays_from(&self, offer: Offer, price: Duration) -> Duration {
         let saves =
             f64::from(self.entries) * offer.for_entry + f64::from(self.reads) * offer.for_read;
@@ -137,7 +139,8 @@ impl Unanswered {
 mod tests {
     use super::*;
 
-    /// An attempt in a cluster of five replicas, with a new entry every 100 ms.
+    /// The situation after one unacknowledged append, with the given percentage of message loss. The cluster has five
+    /// replicas, and gets a new entry every 100 ms.
     fn silence(losses_in_hundred: u32) -> Unanswered {
         let mut delivery = Delivery::unknown(1_000);
         let acknowledged = power(1.0 - f64::from(losses_in_hundred) / 100.0, 3);
@@ -164,8 +167,8 @@ mod tests {
     fn chances_are_those_of_a_route_of_three_hops() {
         let silence = silence(15);
         let [unserved, alone] = [silence.chance_unserved(), silence.chance_alone()];
-        // Each of the three hops loses 15 % of the messages. So the probability of a loss is 0.15 on the first hop,
-        // 0.2775 within the first two (before the last follower), and 0.386 within all three.
+        // The route is leader -> A -> B -> leader, and each hop loses 15 % of the messages. So an append fails to reach
+        // A with probability 0.15, fails to reach B with 0.2775, and goes unacknowledged with 0.386.
         assert!((unserved - 0.2775 / 0.386).abs() < 0.02, "{unserved}");
         assert!((alone - 0.15 / 0.386).abs() < 0.02, "{alone}");
     }

@@ -13,14 +13,15 @@ const MAX_EVENTS: usize = 1_000;
 /// The latest time of an event, in seconds. Events after the end of the run are allowed, but never happen.
 const LATEST_EVENT: f64 = 1e9;
 
-/// The allowed types of events, for error messages. The university course's simulator has only the first five.
+/// The valid event types, as listed in error messages. The first five come from the CS 3700 course's simulator; the
+/// rest are extensions.
 const TYPES: &str = "one of kill_leader, kill_non_leader, part_easy, part_hard, part_end, isolate_leader, split, cut, \
     pause, resume, crash, restart, power_loss, wipe";
 
 /// A fault at a fixed time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedEvent {
-    /// The time since the end of `start_wait`.
+    /// The time of the event, counted from when clients start sending requests (after the config's `start_wait`).
     pub time: Duration,
     /// The event's `type` in the config file.
     pub name: String,

@@ -1,6 +1,7 @@
 //! The timeline of a run: leaders, faults and waiting requests over time, for the displays.
 //!
-//! It is kept for every run, so it must stay small. Single messages are only in the `journal`, if one is kept.
+//! Every run records a timeline, so it must stay small. It leaves out the individual network messages, which go into
+//! the optional `journal`.
 
 use std::time::Duration;
 
@@ -26,11 +27,11 @@ pub struct Timeline {
     pub faults: Vec<Fault>,
     /// The simulator's messages to the user, including those about faults.
     pub notes: Vec<Note>,
-    /// For each request, the time at which it was made, and the time at which it was completed, if it was.
+    /// The start and completion time of each request. The completion time is `None` for an unfinished request.
     pub requests: Vec<(Duration, Option<Duration>)>,
 }
 
-/// A change of the leader that the simulator knows.
+/// A leader change, as observed by the simulator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leader {
     /// The time of the change.
@@ -67,7 +68,8 @@ pub struct Fault {
     pub text: String,
 }
 
-/// The keys of a fault in a file. Which of them are required depends on the fault's kind, and is checked later.
+/// A fault as read from a file, before validation. The conversion to `Fault` checks that the fields needed for its
+/// `kind` are present.
 #[derive(Deserialize)]
 struct FaultKeys {
     #[serde(with = "super::time")]

@@ -10,10 +10,9 @@ use crate::consensus::time::Time;
 /// The times of the leader's latest messages to and from one follower.
 #[derive(Clone, Debug)]
 pub(crate) struct Contact {
-    /// Whether the follower has started a campaign. The leader then sends it an append at once, to show that it is
-    /// alive.
+    /// Whether the follower has started a campaign. If so, the leader sends an append at once as a sign of life.
     pub seeks_leader: bool,
-    /// Whether the follower has not responded at all since before this leader's election.
+    /// Whether the follower was silent during this leader's election, and has been silent ever since.
     pub missing: bool,
     /// The time at which anything was last sent to the follower.
     pub sent_at: Time,
@@ -69,12 +68,13 @@ impl Contact {
             sent_at,
             awaiting,
             unanswered,
-            // Left out: only the order of the followers' `heard_at` times matters, and `Routes` hashes that order.
+            // Not hashed: the exact time is irrelevant. What matters is the order in which the followers were last
+            // heard from, and `Routes` hashes that order.
             heard_at: _,
         } = self;
         (seeks_leader, missing, unanswered).hash(hasher);
         let interval = timing.heartbeat_interval;
-        // All ages above these limits have the same effect.
+        // Cap the age of each timestamp before hashing. Once all its timeouts have passed, the exact age is irrelevant.
         let longest = measure.horizon().max(4 * interval).max(timing.retry_max);
         let awaiting = awaiting.map(|at| measure.age(at, longest));
         (measure.age(*sent_at, interval), awaiting).hash(hasher);

@@ -14,11 +14,11 @@ use crate::consensus::types::{Index, LogId};
 /// How a leader sends entries to a follower.
 #[derive(Clone, Debug)]
 pub(crate) enum State {
-    /// The leader does not know where the follower's log matches its own, so the index of the next entry is a guess.
-    /// It waits for a response to each append.
+    /// The leader is searching for the point where the follower's log matches its own. It guesses the next index, sends
+    /// one append, and waits for the response.
     Probe {
-        /// Whether the follower has refused an append since the last one was sent. The refusal contains a better guess
-        /// for the index of the next entry.
+        /// Whether the leader has received a refusal and has not retried yet. A refusal gives the leader a better guess
+        /// for the next index.
         is_refused: bool,
     },
     /// The follower's log matches. New entries are sent without waiting for a response.
@@ -84,11 +84,13 @@ impl Progress {
         }
     }
 
-    /// The time at which the leader must send the follower another message. Usually that is a heartbeat, `interval`
-    /// after the last message.
+    /// The time at which the next message to the follower is due. Usually that is a heartbeat, `interval` after the
+    /// last message. There are three exceptions:
     ///
-    /// Unacknowledged entries are retransmitted sooner if `resends` is set or the follower is far behind. That timeout
-    /// starts at twice `patience`, and doubles with each attempt. Snapshots have their own schedule.
+    /// - A snapshot transfer has its own schedule.
+    /// - A follower that has started a campaign gets a message at once.
+    /// - Unacknowledged entries are resent sooner if `resends` is set or the follower is far behind. The timeout starts
+    ///   at twice `patience`, and doubles with each attempt.
     pub(crate) fn heartbeat_at(
         &self,
         interval: Duration,
@@ -126,8 +128,8 @@ impl Progress {
         self.next
     }
 
-    /// Records that an append through index `behind` was sent. `log` contains the leader's last index and its commit
-    /// index.
+    /// Records that an append was sent. `behind` is the index of the append's last entry. `log` is the leader's
+    /// `(last index, commit index)`.
     pub(crate) fn note_sent(
         &mut self,
         now: Time,
@@ -174,15 +176,15 @@ impl Progress {
         self.backlog &= self.next <= last;
     }
 
-    /// Moves `next` back to where the follower's log may match the leader's (Raft §5.3). Does nothing for an outdated
-    /// refusal whose cause has been repaired, or while a snapshot is sent.
+    /// Handles a refused append: moves `next` back to where the two logs may match (Raft §5.3). The refusal is ignored
+    /// if it is stale, or if a snapshot is being sent.
     pub(crate) fn back_off<C>(&mut self, previous: Index, hint: LogId, log: &Log<C>) {
         let is_outdated = previous <= self.matched || previous > log.last_index();
         if is_outdated || self.transfer().is_some() {
             return;
         }
         let start = hint.index.min(previous.previous()).0;
-        // Removed entries need not be searched: a follower that lacks any of them needs a snapshot.
+        // Stop the search at the last compacted entry. A follower that is further behind needs a snapshot anyway.
         let lowest = self.matched.max(log.base().index).0;
         let fits = (lowest..=start)
             .rev()

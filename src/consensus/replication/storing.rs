@@ -29,7 +29,7 @@ pub(crate) fn take_append<C: Command>(core: &mut Core<C>, leader: Id, append: Ap
                 );
             }
         };
-        // This log equals the leader's only through `matched`, so the leader's commit index applies only up to there.
+        // Do not commit beyond `matched`: later entries in this log may differ from the leader's.
         core.commit_at_least(append.commit.min(matched));
         // A replica that started empty may have lost earlier state, so it must not vote. Once it has all committed
         // entries, voting is safe again.
@@ -51,8 +51,10 @@ pub(crate) fn take_append<C: Command>(core: &mut Core<C>, leader: Id, append: Ap
     }
 }
 
-/// Skips the entries of an append that this log has already compacted. They are committed, so they must match. If the
-/// last of them does not, the append is invalid: it is returned unchanged, and refused later.
+/// Trims an append: drops the entries that this log has already compacted, and advances `previous` past them.
+///
+/// Compacted entries are committed, so a correct leader has the same ones. If the append disagrees with the last
+/// compacted entry, it is returned untrimmed, and refused later.
 fn behind_base<'a, C>(
     log: &Log<C>,
     previous: LogId,
@@ -69,8 +71,8 @@ fn behind_base<'a, C>(
     }
 }
 
-/// Makes the log equal to the leader's after `previous`, and returns the last matching index. If any entry cannot
-/// come from a correct leader, nothing is changed.
+/// Stores the leader's `entries` after `previous`, replacing any that conflict. Returns the last index known to match
+/// the leader's log. If an entry is invalid, returns an error and leaves the log unchanged.
 fn store<C: Command>(
     core: &mut Core<C>,
     previous: LogId,

@@ -1,8 +1,9 @@
 //! Sending a snapshot to one follower in parts. Each part is sent when the previous one has been acknowledged.
 //!
-//! A response may be late because the part is large and the network slow, or because the follower is still storing the
-//! whole snapshot. So the leader does not send the part again, but a reminder: a part without items that starts behind
-//! the last item. The follower responds with the number of items that it has, which shows whether the part was lost.
+//! A late response does not mean that the part was lost. The network may be slow for a large part, or the follower may
+//! still be storing the snapshot. So instead of resending the part, the leader sends a progress query: an empty part
+//! positioned past the snapshot's end. The follower replies with the number of items that it has. That number shows
+//! whether the part was lost.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -42,8 +43,8 @@ impl Transfer {
         self.snapshot.last
     }
 
-    /// The time of the next message. A new part is due immediately. If its response is late, a progress query follows;
-    /// that timeout doubles each time, up to `longest`.
+    /// The time at which the next message is due. A new part is due immediately. If the follower does not respond
+    /// within `patience`, the leader asks for its progress. The wait doubles after each query, up to `longest`.
     pub(crate) fn due(&self, patience: impl FnOnce() -> Duration, longest: Duration) -> Time {
         match self.sent_at {
             None => Time::ZERO,
@@ -54,8 +55,8 @@ impl Transfer {
         }
     }
 
-    /// Returns the next part and marks it as sent at `now`. If it was sent already, returns an empty part, which asks
-    /// for the follower's progress.
+    /// Returns the snapshot part to send at `now`. If the previous part is still unacknowledged, returns an empty part
+    /// instead, which asks the follower how many items it has.
     pub(crate) fn next_part(
         &mut self,
         now: Time,
@@ -97,14 +98,15 @@ impl Transfer {
         }
     }
 
-    /// Handles the follower's report of how many items it has, after which the next part can be sent. A stale response
-    /// is used only if it shows progress. A current one is always used, because a part may be lost or the follower
-    /// restarted.
+    /// Handles the follower's report of how many items it has. The next part starts from that count.
+    ///
+    /// A response to an older message is used only if the count has grown. A response to the latest message is used
+    /// even without growth, because a part may have been lost or the follower may have restarted.
     pub(crate) fn answered(&mut self, response: SnapshotResponse) {
         let is_latest = self.sent_at == Some(response.sent_at);
         let is_news = is_latest || response.have > self.have;
-        // `have` must be below the number of items, because a complete snapshot is acknowledged by an `AppendResponse`.
-        // The exception is an empty snapshot, where `have` is always 0.
+        // A follower that has all items replies with an `AppendResponse` instead, so a valid count here is below the
+        // total. `max(1)` allows a count of 0 for an empty snapshot.
         let is_possible = response.have < self.snapshot.state.items().max(1);
         if response.last == self.snapshot.last && is_news && is_possible {
             self.have = response.have;

@@ -77,7 +77,7 @@ pub(super) enum Event {
 }
 
 impl Event {
-    /// The member whose process handles the event; `None` if the event does not need a running process.
+    /// The index of the member whose process handles the event; `None` for others, such as client and disk events.
     pub(super) fn place(&self) -> Option<usize> {
         match self {
             Event::Message { to, .. } | Event::Introduced { to, .. } | Event::Notice { to, .. } => {

@@ -46,8 +46,8 @@ pub(super) fn break_something(cluster: &mut Cluster, operators: &mut Operators) 
         }
         4 => {
             cluster.tell(|| format!("{at} stands still for {for_a_while:?}"));
-            // Never shorten a pause in progress: events already postponed to its end would be overtaken by newer
-            // ones.
+            // Never shorten a pause in progress. Some events are already postponed to the end of the pause, and newer
+            // events would overtake them.
             let node = &mut cluster.nodes[at];
             node.paused_until = node.paused_until.max(cluster.now + for_a_while);
         }
@@ -78,7 +78,8 @@ pub(super) fn break_something(cluster: &mut Cluster, operators: &mut Operators) 
             });
         }
         8 => {
-            // The member will write more after its restart, so the copy becomes outdated.
+            // Crash the member and back up its directory. The member writes more after its restart, so a later fault
+            // can restore a stale backup.
             cluster.crash_for(at, for_a_while);
             let Cluster { nodes, rng, .. } = cluster;
             let node = &mut nodes[at];
@@ -113,7 +114,8 @@ fn replace_directory(
     let members = cluster.members();
     let others = cluster.nodes.iter().enumerate();
     let others = others.filter(|(other, node)| *other != at && node.has_forgotten);
-    // Use the smallest number of voters known to any voter, because that configuration may still take effect.
+    // During a membership change, voters may disagree on how many voters there are. Use the lowest count, because that
+    // configuration may still take effect.
     let voters = members.voters().iter().map(|id| cluster.node(*id).voters);
     let voters = voters.fold(members.voters().len(), usize::min);
     if 2 * (others.count() + 1) >= voters || !members.is_voter(id(at)) {
@@ -121,12 +123,13 @@ fn replace_directory(
     }
     operators.cancel_goals();
     cluster.crash_for(at, for_a_while);
-    // The old copy is used only if all other members will refuse it. They may accept a very recent copy, because
-    // they store each peer's write progress with a delay.
+    // Restore the backup only if all other members will detect that it is stale. They may not detect a very recent
+    // backup, because they record each peer's write progress with a delay.
     let copy = cluster.nodes[at].copy.take();
     let mut others = members.peers().iter().filter(|other| **other != id(at));
     let copy = copy.filter(|(_, kept)| others.all(|it| cluster.node(*it).refuses(id(at), kept)));
-    // Do not use a copy that may list this member as the only voter: it would serve even if the others refuse it.
+    // Skip the backup if it may list this member as the only voter. The member would then serve clients on its own,
+    // even though the other members reject it.
     let copy = copy.filter(|_| !cluster.nodes[at].was_alone);
     let is_empty = copy.is_none();
     cluster.tell(|| format!("{at}'s directory is replaced; by an empty one: {is_empty}"));
@@ -134,7 +137,8 @@ fn replace_directory(
     nodes[at].has_forgotten = true;
     match copy {
         Some((copy, _)) => nodes[at].disk.put_back(copy),
-        // With `--join`, an empty directory gets a new ID, so the old ID never returns.
+        // This member would restart with `--join`, and get a new ID because its directory is empty. So the member with
+        // the old ID stays off for good.
         None if at >= cluster.founders || cluster.founders == 1 => cluster.switch_off(at),
         None => nodes[at].disk.wipe(rng),
     }

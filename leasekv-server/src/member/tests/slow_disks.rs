@@ -1,5 +1,5 @@
-//! Tests of elections on slow disks. Votes and entries must be stored, so an outage takes the time of several syncs.
-//! Measured in syncs, the outage must not grow much as disks get slower.
+//! Tests of elections on slow disks. Votes and entries must be stored, so an outage lasts for several disk syncs. The
+//! tests check that slower disks do not need many more syncs.
 
 use std::time::Duration;
 
@@ -8,9 +8,11 @@ use super::event::Event;
 use super::world::{Plan, World};
 use leasekv::linearizability::Kind;
 
-/// The longest allowed outage, as a multiple of the duration of a disk sync. Recovery takes four writes in a row: the
-/// candidate's vote, the voters' votes, the leader's first entry, and a client's write. Each counts twice, because it
-/// may wait for a sync in progress. Four more syncs allow for one failed election.
+/// The longest allowed outage, in disk syncs:
+///
+/// - 4 for the writes of a recovery: the candidate's vote, the other votes, the leader's first entry, a client's write;
+/// - 4 because each of these writes may have to wait for a sync in progress;
+/// - 4 to allow for one failed election.
 const LONGEST_OUTAGE: u32 = 12;
 
 /// Creates a cluster without faults. `syncs` has the duration of a sync for each member, in milliseconds.
@@ -52,8 +54,8 @@ pub(super) fn await_write(world: &mut World) {
     }
 }
 
-/// Asserts that a write is soon acknowledged. `present` has the duration of a sync for each running member, in
-/// milliseconds. Only the fastest members that form a quorum determine the limit.
+/// Asserts that a write is acknowledged within a time limit. `present` lists each running member's sync time, in
+/// milliseconds. The limit depends on the slowest disk that a quorum needs: with five members, the third fastest.
 fn assert_short_outage(world: &mut World, present: &[u64], what: &str) {
     let mut syncs = present.to_vec();
     syncs.sort_unstable();

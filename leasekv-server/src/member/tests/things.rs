@@ -1,4 +1,5 @@
-//! Keys that are written only once, with any size and expiry time. So the right reply to a read is known at any time.
+//! Test keys with random sizes and expiry times. Each key is written only once, so the test always knows what a read
+//! should return.
 
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use super::event::Request;
 
 /// The maximum size of a value, in bytes.
 const MAX_BYTES: usize = 16 << 20;
-/// The tolerance when checking expiry times. The expiry clock falls behind at each election, because the new leader
-/// resumes it from the timestamp of an entry that arrived with a delay.
+/// The tolerance when checking expiry times. The clock that expires keys loses a little time at each election: the new
+/// leader restarts it from an entry's timestamp, which was already old when the entry arrived.
 const TOLERANCE: Duration = Duration::from_millis(2_000);
 /// The maximum staleness of a read from a follower.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(5);
