@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 NAME = "leasekv-server"
-# An option or a command, its value, and its description with the indented lines after it.
+# Matches one entry of `--help`. Groups: the option or command, its value, and its (possibly multi-line) description.
 ROW = re.compile(r"^  ([a-z-]+) ?(\S+(?: \S+)?)? {2,}(.*(?:\n {20,}.*)*)", re.MULTILINE)
 
 
@@ -50,7 +50,7 @@ def man_page(pages: dict[str, str]) -> str:
 
 
 def choices(pages: dict[str, str]) -> dict[str, list[Row]]:
-    """Returns the words that may follow each command. The empty command, which runs a server, is the last one."""
+    """Returns the completions for each subcommand. The last key is "": no subcommand, which runs a server."""
     server, member = rows(pages[""]), rows(pages["member"])
     shared = [row for row in server if row.name in ("--password-file", "--tls-ca", "--data")]
     commands = [Row(command, "", page.split(".")[0]) for command, page in pages.items() if command]
@@ -58,7 +58,7 @@ def choices(pages: dict[str, str]) -> dict[str, list[Row]]:
 
 
 def options(words: dict[str, list[Row]], are_paths: bool) -> str:
-    """Returns a shell pattern for the options that take a path (if `are_paths`) or any other value."""
+    """Returns a shell pattern for options with a value: those that take a path if `are_paths`, otherwise the rest."""
     valued = [row for some in words.values() for row in some if row.name.startswith("--") and row.value]
     return "|".join(sorted({row.name for row in valued if (row.value in ("FILE", "DIR")) == are_paths}))
 

@@ -24,7 +24,7 @@ from redis.retry import Retry
 
 CLIENTS = 32
 LONGEST_MS = 500
-# The time for which measuring continues after each procedure, to include delayed effects.
+# How long to keep measuring after each procedure, to catch delayed effects.
 SETTLING_SECONDS = 3
 FOUNDERS = (1, 2, 3)
 
@@ -50,7 +50,7 @@ class Cluster:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        # These ports are below those that the system chooses for outgoing connections.
+        # These ports are below the ephemeral range, so outgoing connections cannot take them.
         self.ports = dict(zip(range(1, 6), filter(is_free, range(9_100, 10_000))))
         self.running: dict[int, subprocess.Popen[bytes]] = {}
 

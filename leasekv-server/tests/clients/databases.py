@@ -1,4 +1,4 @@
-"""Databases of a single server in redis-py. Usage: databases.py PORT."""
+"""Tests numbered databases with redis-py against a single server. Usage: databases.py PORT."""
 
 import sys
 

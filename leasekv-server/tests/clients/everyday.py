@@ -24,7 +24,7 @@ def watch(client, key):
     def count_up(pipeline):
         count = int(pipeline.get(key) or 0)
         if not calls:
-            client.set(key, 10)  # Another client is faster, so redis-py calls this function again.
+            client.set(key, 10)  # Simulates a competing write, so redis-py calls this function again.
         calls.append(count)
         pipeline.multi()
         pipeline.set(key, count + 1)

@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 from typing import Any, Callable
 
-# The function of an example. It may be asynchronous.
+# The function that exercises one library. It may be asynchronous.
 Use = Callable[[], Any]
 
 PATIENCE_S = 30
@@ -21,7 +21,7 @@ loop = asyncio.new_event_loop()
 
 
 def call(use: Use) -> None:
-    """Calls the function of an example once."""
+    """Calls an example's function once, and awaits the result if necessary."""
     result = use()
     if inspect.isawaitable(result):
         loop.run_until_complete(result)

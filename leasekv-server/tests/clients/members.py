@@ -1,4 +1,4 @@
-"""The members of the test's cluster, from the command line, for the examples in `libraries`."""
+"""Reads the test cluster's ports from the command line, for the examples in `libraries`."""
 
 import sys
 

@@ -1,7 +1,7 @@
-"""Sets and gets keys by redis-py until stdin ends, and then reads all of them once more.
+"""Sets and gets keys with redis-py until stdin ends, and then reads all of them once more.
 
-Usage: redis_py.py cluster|sentinel PORT... The first argument selects RedisCluster or Sentinel. What it does is logged
-on stdout, as lines of a history. `embedded.rs` does the same.
+Usage: redis_py.py cluster|sentinel PORT... The first argument selects RedisCluster or Sentinel. The history of
+operations is printed on stdout. `embedded.rs` runs the same workload.
 """
 
 import json

@@ -1,5 +1,5 @@
-"""Scripts in redis-py: its Lock, the scripts of rate limiters, and scripts of users. Usage: scripts.py LEADER FOLLOWER,
-two ports."""
+"""Tests Lua scripts through redis-py: its own Lock, rate limiters, and user-written scripts.
+Usage: scripts.py LEADER_PORT FOLLOWER_PORT."""
 
 import sys
 

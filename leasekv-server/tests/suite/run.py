@@ -26,18 +26,18 @@ UNITS = [f"type/{name}" for name in TYPES] + KEYS + SERVER
 OPTIONS = ["--singledb", "--ignore-encoding", "--ignore-digest", "--durable", "--tags", "-needs:debug -needs:repl"]
 HOST = "127.0.0.1"
 WANTED_SHARE = 0.95
-# The longest time for the server's start or for one test, in seconds.
+# The timeout in seconds for starting the server, and for each test.
 PATIENCE = 600
 
 
 @dataclass
 class Results:
-    """The results of one or more units."""
+    """The results of one or more units (test files of the Redis suite)."""
 
     passed: int = 0
     # The name and message of each failed test.
     failed: list[str] = field(default_factory=list)
-    # The missing command and the name of each excluded test.
+    # Tests excluded because the server lacks a command, as (command, test name).
     excluded: list[tuple[str, str]] = field(default_factory=list)
     # Errors outside of tests. Each one skips an unknown number of tests.
     aborts: list[str] = field(default_factory=list)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Replicas that fail only now and then: $MISTAKE names the class."""
+"""Replicas with bugs that show only in some runs. $MISTAKE selects the class to run."""
 
 import os
 import random

@@ -8,7 +8,7 @@ import sys
 import time
 
 HEARTBEAT = 0.1
-# The others need a moment to start.
+# Extra seconds before the first election, so that the other replicas have time to start.
 START = 1.0
 
 
@@ -18,9 +18,9 @@ class Raft:
     def __init__(self):
         self.port, self.id, self.others = int(sys.argv[1]), sys.argv[2], sys.argv[3:]
         self.term, self.vote, self.leader, self.votes = 0, None, "FFFF", set()
-        # An entry is a term and a client's request; the first one is never used.
+        # A log entry is (term, client request). Index 0 is a placeholder.
         self.log, self.committed, self.applied, self.store = [(0, None)], 0, 0, {}
-        # The requests that clients have sent to this replica: the index of each entry, and its term.
+        # The requests that this replica has yet to answer: log index -> (request, term).
         self.asked = {}
         # Requests that wait for a leader.
         self.waiting = []
@@ -42,7 +42,7 @@ class Raft:
         self.raw(json.dumps({"src": self.id, "dst": dst, "leader": self.leader, "type": kind, **keys}))
 
     def raw(self, text):
-        """Sends a text."""
+        """Sends `text` unchanged as one datagram."""
         self.socket.sendto(text.encode(), ("localhost", self.port))
 
     def hello(self):
@@ -59,7 +59,7 @@ class Raft:
             self.tick(time.monotonic())
 
     def tick(self, now):
-        """Does what is due."""
+        """Sends a heartbeat or starts an election, if one is due."""
         if self.leader == self.id:
             if now >= self.beat:
                 self.replicate(self.others)
@@ -90,7 +90,7 @@ class Raft:
             entries = self.log[first : first + 50]
             before = (first - 1, self.log[first - 1][0])
             self.send(other, "append", term=self.term, before=before, entries=entries, committed=self.committed)
-            # The next append goes on from here. If this one gets lost, the follower refuses the next one.
+            # Advance without waiting for the reply. If this append is lost, the follower rejects the next one.
             self.next[other] += len(entries)
 
     def receive(self, message):
@@ -143,7 +143,7 @@ class Raft:
         self.send(message["src"], "stored", term=self.term, index=index, fits=True)
 
     def on_stored(self, message, current):
-        """Counts who has an entry."""
+        """Handles a follower's reply to an append: resends on a mismatch, or else advances the commit index."""
         if not current or self.leader != self.id:
             return
         src, index = message["src"], message["index"]
@@ -164,12 +164,12 @@ class Raft:
             self.apply(self.applied, *self.log[self.applied])
 
     def apply(self, index, term, request):
-        """Carries a request out, and answers it if its client has asked this replica."""
+        """Applies a committed request. Answers the client if the request was sent to this replica."""
         if request and request["type"] == "put":
             self.store[request["key"]] = request["value"]
         asked, asked_term = self.asked.pop(index, (None, 0))
         if asked and asked_term != term:
-            # Another leader's entry took its place.
+            # Another leader overwrote the request's log entry.
             self.answer(asked, "redirect")
         elif asked and self.leader == self.id:
             self.answer(asked, "ok")

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A replica with one ordinary mistake: $MISTAKE names its class here. `Raft` itself has none."""
+"""Replicas that each add one common mistake to the correct `Raft` class. $MISTAKE selects the class to run."""
 
 import json
 import os
@@ -39,21 +39,21 @@ class SpeaksAtOnce(Raft):
 
 
 class AnswersPort(Raft):
-    """Answers the port instead of the client."""
+    """Puts the port number in an answer's `dst`, instead of the client's ID."""
 
     def answer(self, request, kind):
         super().answer({**request, "src": str(self.port)}, kind)
 
 
 class AnswersItself(Raft):
-    """Answers with the request's own source and destination."""
+    """Addresses answers to itself: it copies the request's `dst` instead of its `src`."""
 
     def answer(self, request, kind):
         super().answer({**request, "src": request["dst"]}, kind)
 
 
 class WrongClient(Raft):
-    """Remembers only the last client that has asked."""
+    """Sends every answer to the client that asked most recently."""
 
     def request(self, request):
         self.last = request["src"]
@@ -138,7 +138,7 @@ class AnswersBeforeQuorum(Raft):
 
 
 class QuorumOfTwo(Raft):
-    """Takes an entry for committed when one follower has it."""
+    """Treats an entry as committed as soon as one follower has it."""
 
     def on_stored(self, message, current):
         quorum, self.quorum = self.quorum, lambda: 2
@@ -186,7 +186,7 @@ class LowerCaseClient(Raft):
 
 
 class SameTimeout(Raft):
-    """All replicas start their elections at the same moments, and read no message for 2 ms before they do."""
+    """All replicas time out together. Each then sleeps 2 ms, so it becomes a candidate before it hears of a rival."""
 
     def timeout(self):
         return 0.3 - time.monotonic() % 0.3
@@ -205,7 +205,7 @@ class StopsAnswering(AnswersBeforeQuorum):
 
 
 class ErrorInSecondElection(Raft):
-    """Has a typing error in a branch that is rarely taken."""
+    """Has a misspelled key in a branch that is rarely taken."""
 
     def on_elect(self, message, current):
         if self.committed > 0:
@@ -214,7 +214,7 @@ class ErrorInSecondElection(Raft):
 
 
 class Exits(Raft):
-    """Ends after some time without an error."""
+    """Exits with status 0 in the middle of the run."""
 
     def tick(self, now):
         super().tick(now)
@@ -232,7 +232,7 @@ class OneValue(Raft):
 
 
 class RepeatsPuts(Raft):
-    """Sends puts again without remembering that they were carried out."""
+    """Appends old puts to the log again, so that they are applied more than once."""
 
     def replicate(self, others):
         puts = [request for _, request in self.log if request and request["type"] == "put"]
@@ -242,7 +242,7 @@ class RepeatsPuts(Raft):
 
 
 class RareHeartbeats(Raft):
-    """Sends heartbeats less often than others wait for them."""
+    """Sends heartbeats so rarely that followers time out between them."""
 
     def replicate(self, others):
         super().replicate(others)

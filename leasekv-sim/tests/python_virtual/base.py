@@ -1,4 +1,4 @@
-"""Gives the replicas of this folder the one that they are variants of."""
+"""Re-exports `Replica` from `stand_ins`, the base class of the replicas in this folder."""
 
 import sys
 from pathlib import Path

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Computes without end after its first message."""
+"""Enters an endless loop after its first message."""
 
 import json
 

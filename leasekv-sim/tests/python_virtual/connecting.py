@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Keeps its socket in a class of its own, which is connected to the bench and has a time-out for each message."""
+"""Uses a subclass of `socket` that connects to the bench and sets a timeout before each receive."""
 
 import json
 import socket

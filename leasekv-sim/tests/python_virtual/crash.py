@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Fails at the first message from a client, after an error of its socket."""
+"""Crashes on the first client request, with an exception chained to a socket error."""
 
 import socket
 from typing import Any

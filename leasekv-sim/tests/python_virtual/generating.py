@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Reads messages from a generator around `select`, which also yields when nothing has arrived."""
+"""Reads messages from a generator that wraps `select`. The generator also yields when nothing has arrived."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Sends the address of an object, which no seed decides, and never answers a put."""
+"""Sends an object's memory address, which can differ between runs with the same seed. Never answers a put."""
 
 from typing import Any
 

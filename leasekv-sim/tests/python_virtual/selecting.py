@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Waits with the module `selectors`, and sends everything that depends on chance in the real world."""
+"""Waits with `selectors`. Its heartbeats carry values that normally vary: random numbers, UUIDs, hashes, its PID."""
 
 import json
 import os

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Starts a thread, which cannot be played in virtual time."""
+"""Starts a thread, which virtual time does not support."""
 
 import threading
 

@@ -1,8 +1,8 @@
-"""A replica that does most things right, for stand-ins that do one thing wrong.
+"""The base class of the test replicas in this folder. A subclass typically adds one bug.
 
-The replica with the lowest ID leads first. A leader sends heartbeats; whoever hears none for a while leads
-the next term. A put is acknowledged when more than half of all have it. There is no log and no vote: it is
-just enough to pass a short run, and by far not enough to be right.
+The replica with the lowest ID leads first and sends heartbeats. A replica that hears none for a while declares itself
+leader of the next term. A put is acknowledged when a majority has it. There is no log and no voting: this is
+enough to pass a short run, but far from correct.
 """
 
 import json
@@ -12,14 +12,14 @@ import sys
 import time
 
 HEARTBEAT = 0.1
-# How long the others are given to start before the first message.
+# Seconds before the first heartbeat, so that the other replicas have time to start.
 START = 4.5
-# How long a leader may be silent; the next in line waits the shortest.
+# Seconds without a heartbeat before a follower takes over. Followers with higher IDs wait a little longer.
 SILENCE = 0.5
 
 
 class Replica:
-    """A replica; the stand-ins override what they do wrong."""
+    """A minimal replica. Subclasses override methods to add their bugs."""
 
     def __init__(self):
         self.port, self.id, self.others = int(sys.argv[1]), sys.argv[2], sys.argv[3:]
@@ -36,16 +36,16 @@ class Replica:
         self.socket.sendto(json.dumps(message).encode(), ("localhost", self.port))
 
     def hello(self):
-        """Says that it is there."""
+        """Announces this replica to the bench."""
         self.socket.sendto(json.dumps({"src": self.id, "dst": "FFFF", "leader": "FFFF", "type": "hello"}).encode(),
                            ("localhost", self.port))
 
     def leads(self):
-        """Whether it takes itself for the leader."""
+        """Whether this replica believes that it is the leader."""
         return self.leader == self.id
 
     def run(self):
-        """Lives until it is killed."""
+        """Runs until the process is killed."""
         self.hello()
         while True:
             if select.select([self.socket], [], [], 0.02)[0]:
@@ -53,7 +53,7 @@ class Replica:
             self.tick(time.monotonic())
 
     def tick(self, now):
-        """Does what is due."""
+        """Sends a heartbeat if one is due, or takes over from a silent leader."""
         if now < self.began + START:
             self.heard = now
         elif self.leads():
@@ -69,7 +69,7 @@ class Replica:
         self.send("FFFF", "heartbeat", term=self.term)
 
     def receive(self, message):
-        """Takes a message in."""
+        """Handles a message."""
         kind = message["type"]
         if kind in ("get", "put"):
             return self.request(message)
@@ -102,7 +102,7 @@ class Replica:
         self.send(message["src"], "redirect", MID=message["MID"])
 
     def put(self, message):
-        """Stores a value and lets the others store it."""
+        """Records a put as pending, and sends it to the other replicas."""
         self.pending[message["MID"]] = (message, {self.id})
         self.send("FFFF", "append", MID=message["MID"], key=message["key"], value=message["value"], term=self.term)
 

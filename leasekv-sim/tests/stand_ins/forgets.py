@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Starts again with nothing, as if nobody had told it anything before."""
+"""Loses all its state when it restarts."""
 
 import os
 import time
@@ -12,7 +12,7 @@ class Forgets(common.Replica):
         super().__init__()
         mark = os.path.join(os.environ["REPLICA_DIRECTORY"], "was here")
         if os.path.exists(mark):
-            # The others are there already, or start again as well.
+            # This is a restart. Skip the startup delay: the other replicas are running, or are restarting too.
             self.began = time.monotonic() - common.START
             self.heard = time.monotonic() + 2
         with open(mark, "w", encoding="utf-8"):

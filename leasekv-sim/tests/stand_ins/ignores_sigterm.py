@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Remembers, but does not end when it is asked to."""
+"""Persists its state like `remembers.py`, but ignores SIGTERM."""
 
 import signal
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Replica 0002 says hello when the clients have long asked."""
+"""Replica 0002 sends its hello 8 seconds late, long after the clients have started."""
 
 import time
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Sends no heartbeats: only what clients ask for keeps it in office."""
+"""Sends no periodic heartbeats. Only traffic caused by clients keeps the followers from taking over."""
 
 import common
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Everybody takes the next one for the leader."""
+"""Each replica redirects clients to the next replica, in a circle."""
 
 import common
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Keeps all that it acknowledges in its directory, and goes on with it when it starts again."""
+"""Saves its state to disk before it acknowledges anything, and reloads the state after a restart."""
 
 import json
 import os
@@ -15,7 +15,7 @@ class Remembers(common.Replica):
         if os.path.exists(self.file):
             with open(self.file, encoding="utf-8") as file:
                 self.leader, self.term, self.store = json.load(file)
-            # The others are there already, or start again as well.
+            # This is a restart. Skip the startup delay: the other replicas are running, or are restarting too.
             self.began = time.monotonic() - common.START
             self.heard = time.monotonic() + 2
 
@@ -27,7 +27,7 @@ class Remembers(common.Replica):
         os.replace(self.file + ".new", self.file)
 
     def send(self, dst, kind, **keys):
-        # Whoever hears that it has something must be able to rely on it.
+        # These messages promise that data is stored, so save before sending them.
         if kind in ("append", "appended", "ok"):
             self.save()
         super().send(dst, kind, **keys)

@@ -1,4 +1,4 @@
-"""dogpile.cache: a function whose results are kept, and which only one process calls at a time."""
+"""dogpile.cache: a cached function, with a lock so that only one process computes it at a time."""
 
 import time
 

@@ -1,4 +1,4 @@
-"""Flask-Caching: a page and a function whose results are kept."""
+"""Flask-Caching: a cached page and a memoized function."""
 
 import time
 

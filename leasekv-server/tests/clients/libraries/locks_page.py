@@ -1,4 +1,4 @@
-"""The Python code of `docs/locks.md`, with the addresses of the test's members."""
+"""Runs the Python example from `docs/locks.md` against the test cluster."""
 
 import re
 from pathlib import Path

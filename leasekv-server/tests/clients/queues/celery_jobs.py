@@ -1,4 +1,4 @@
-"""Celery, with the members as its broker and as its backend for results."""
+"""Celery, with the cluster as both broker and result backend."""
 
 import jobs
 from celery import Celery

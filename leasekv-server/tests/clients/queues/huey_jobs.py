@@ -1,4 +1,4 @@
-"""huey."""
+"""The task queue huey."""
 
 import jobs
 from huey import RedisHuey

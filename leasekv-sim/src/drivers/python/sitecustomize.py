@@ -1,12 +1,12 @@
 """Runs a replica in the bench's virtual time.
 
-Python imports a module of this name before the program, so the program needs no change. This one replaces everything
-that depends on the real world: clocks, chance, UDP sockets, and waiting for them. The program and the bench take turns:
+Python imports `sitecustomize` at startup, so the replica's program needs no change. This module replaces everything
+that depends on the real world: clocks, randomness, UDP sockets, and blocking calls. Program and bench take turns:
 the program runs until it waits for something, then it tells the bench what it has sent and how long it waits. The bench
 answers with the new time and the datagrams that have arrived.
 
-The settings are in the variable LEASEKV_VIRTUAL_TIME: the port that the program is given, the replica's index, a seed,
-the time of the start, and the error of the clock's rate in parts per billion. Standard input is the connection.
+LEASEKV_VIRTUAL_TIME holds the settings: the port passed to the program, the replica's index, a seed, the start time,
+and the clock drift in parts per billion. Standard input is the connection to the bench.
 """
 
 from __future__ import annotations
@@ -34,27 +34,27 @@ if _SETTINGS:
     from collections.abc import Callable, Iterable
     from typing import Any, NoReturn
 
-    # A terminal sends Ctrl-C to all processes, but it is for the bench.
+    # The terminal sends Ctrl-C to the replicas too, but only the bench should handle it.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
 
     PORT, INDEX, SEED, START_NS, RATE_PPB = (int(word) for word in _SETTINGS.split())
     # The time of day and the monotonic clock at the start of a run.
     EPOCH_NS = 1_767_225_600 * 10**9
     BOOT_NS = 1_000 * 10**9
-    # Each look at the clock takes this long, so that a program which polls the clock makes progress.
+    # Each clock read advances virtual time by this much, so that a busy-wait on the clock ends.
     LOOK_NS = 1_000
-    # The first and the longest wait of a program that looks in vain for a datagram, without waiting for one.
+    # A non-blocking poll that finds nothing advances virtual time. The step doubles each time, within these limits.
     FIRST_POLL_NS = 10_000
     LONGEST_POLL_NS = 1_000_000
     FOREVER = 2**64 - 1
     MAX_DATAGRAM = 65_507
-    # The longest line of output; the rest of it is left out.
+    # Longer lines of output are truncated to this length.
     MAX_LINE = 4_096
-    # What a report to the bench is about.
+    # The kinds of report that this process sends to the bench.
     WAITS, ENDS, REFUSES, DEBUGS = range(4)
 
     class _Bench:
-        """The connection to the bench, which moves the time."""
+        """The connection to the bench. The bench decides how far virtual time advances during a wait."""
 
         def __init__(self) -> None:
             self.stream = _RealSocket(fileno=os.dup(0))
@@ -121,7 +121,7 @@ if _SETTINGS:
             return is_ready()
 
         def has(self, file: Any) -> bool:
-            """Whether a datagram waits at a socket, given as an object or a number."""
+            """Whether a socket has a datagram to read. `file` is the socket object or its file descriptor."""
             number = file if isinstance(file, int) else file.fileno()
             return number == self.home and bool(self.received)
 
@@ -136,7 +136,7 @@ if _SETTINGS:
 
         def __init__(self, family: int = -1, type: int = -1, proto: int = -1, fileno: Any = None) -> None:
             super().__init__(family, type, proto, fileno)
-            # An event loop has a pair of local sockets, through which other threads could wake it.
+            # Allow Unix socket pairs: an event loop creates one so that other threads can wake it.
             is_pair = fileno is not None and self.family == getattr(socket, "AF_UNIX", None)
             if self.type != socket.SOCK_DGRAM and not is_pair:
                 bench.refuse("it uses a socket that is not UDP")
@@ -169,7 +169,7 @@ if _SETTINGS:
                 raise OSError(errno.EMSGSIZE, os.strerror(errno.EMSGSIZE))
             self._own_port = self._own_port or 40_000 + INDEX
             if port == PORT:
-                # The bench answers to the address from which the first datagram came.
+                # The bench delivers all datagrams to the first socket that sends one.
                 bench.home = self.fileno() if bench.home is None else bench.home
                 bench.post(datagram)
             return len(datagram)
@@ -229,7 +229,7 @@ if _SETTINGS:
         def __init__(self, *_: Any, **__: Any) -> None:
             self.masks: dict[int, int] = {}
             if "asyncio" in sys.modules:
-                # An event loop looks up host names in a thread.
+                # asyncio resolves host names in a thread, and threads cannot run in virtual time.
                 sys.modules["asyncio"].BaseEventLoop.getaddrinfo = _getaddrinfo
 
         def register(self, file: Any, eventmask: int = 7) -> None:
@@ -296,7 +296,7 @@ if _SETTINGS:
             return len(text)
 
         def finish(self) -> None:
-            """Prints a last line without a line break."""
+            """Prints the last line if the program left it without a line break."""
             if self.part:
                 self.write("\n")
 
@@ -305,7 +305,7 @@ if _SETTINGS:
                 self.write(line)
 
         def flush(self) -> None:
-            """Does nothing: the text leaves when the program waits."""
+            """Does nothing: output is sent to the bench the next time the program waits."""
 
         def reconfigure(self, **_: Any) -> None:
             """Does nothing."""
@@ -317,7 +317,7 @@ if _SETTINGS:
             return self.stream
 
     class _Keyboard:
-        """Standard input: the terminal, for a debugger. Virtual time stands still while it waits."""
+        """Replaces stdin with the terminal, so that a debugger works. Virtual time stops during a read."""
 
         encoding, errors = "utf-8", "replace"
 
@@ -331,7 +331,7 @@ if _SETTINGS:
                     self.input, self.terminal = open("/dev/tty"), open("/dev/tty", "w")  # noqa: SIM115
                 except OSError:
                     return ""
-                # The debugger has already printed where the program is.
+                # Copy the buffered output to the terminal: it includes the debugger's report of where it stopped.
                 for entry in bench.printed:
                     self.terminal.write(entry[13:].decode() + "\n")
                 self.terminal.write(outputs[0].part)
@@ -370,7 +370,7 @@ if _SETTINGS:
             return cls.now()
 
     class _DateType(type):
-        """Makes every date an instance of the class that replaces `datetime.date`."""
+        """A metaclass that keeps `isinstance(x, datetime.date)` working after that class is replaced."""
 
         def __instancecheck__(cls, instance: Any) -> bool:
             return isinstance(instance, _RealDate)
@@ -410,7 +410,7 @@ if _SETTINGS:
         bench.tell(ENDS, 0)
 
     def _replace(module: Any, **values: Any) -> None:
-        """Replaces attributes of a module or class, as far as this version of Python has them."""
+        """Replaces attributes of a module or class. Skips those that this version of Python lacks."""
         for name, value in values.items():
             if hasattr(module, name):
                 setattr(module, name, value)
@@ -428,7 +428,7 @@ if _SETTINGS:
     for _name in ("kqueue", "devpoll"):
         if hasattr(select, _name):
             delattr(select, _name)
-    # The module `selectors` has kept the real functions.
+    # `selectors` saved references to the real `select` functions on import, so replace those too.
     for _selector, _class in (("PollSelector", _Poll), ("EpollSelector", _Epoll)):
         if hasattr(selectors, _selector):
             _replace(getattr(selectors, _selector), _selector_cls=_class)
@@ -464,7 +464,7 @@ if _SETTINGS:
         _seed(self, _chance.getrandbits(128) if a is None else a, version)
 
     _replace(random.Random, seed=_seeded)
-    # The functions of the module belong to this generator.
+    # `random.seed` is a bound method of a hidden global generator. Bind it again to pick up the patched method.
     _shared = random.random.__self__  # type: ignore[attr-defined]
     _replace(random, seed=_shared.seed)
     random.seed()

@@ -1,10 +1,10 @@
-// What stands for very much on the diagram: a band for messages that are alike, a tick for a line that a
-// replica printed. `frame` says where on the canvas which time and which lane is.
+// Draws the diagram's summaries: a band for each group of similar messages, and a tick for each line that a replica
+// printed. `frame` converts times and lanes to canvas coordinates.
 L.bands = (model, frame) => {
   const { LEFT, RIGHT, view, x, laneY, laneHeight } = frame;
   const { data, bands, printed } = model;
 
-  // From the way of the first message to that of the last.
+  // Returns a band's four corners. Its first message is the left edge, and its last message is the right edge.
   const corners = (band) => {
     const { messages, finish } = model;
     const [y0, to] = [laneY(model.lane(band.from)), laneY(model.lane(band.to))];
@@ -39,7 +39,7 @@ L.bands = (model, frame) => {
     context.font = "11px system-ui, sans-serif";
     context.textAlign = "center";
     context.textBaseline = "middle";
-    // Where many would stand on top of each other, none can be read.
+    // Skip a label that would overlap an earlier one, because neither could be read.
     const taken = [];
     for (const [text, px, py] of labels.slice(0, 2000)) {
       if (taken.length > 200 || taken.some(([a, b]) => Math.abs(a - px) < 44 && Math.abs(b - py) < 12)) continue;
@@ -55,7 +55,7 @@ L.bands = (model, frame) => {
     context.restore();
     return count;
   };
-  // The band at a point, the one that stands for most if there are several.
+  // Returns the band at a point. If several overlap there, the band with the most messages wins.
   const bandAt = (px, py, passes) => {
     let best = null;
     for (const band of bands) {

@@ -1,5 +1,5 @@
-// Why a run went as it did, what replicas printed, and what bands stand for: what is told in words beside
-// the diagram. `hooks` lead to it.
+// The texts beside the diagram: the causes of the run's result, the replicas' output, and the details of a band. Links
+// in these texts call `hooks` to move the diagram.
 L.causes = (model, hooks) => {
   const { data, end } = model;
   const { el } = L;
@@ -9,7 +9,7 @@ L.causes = (model, hooks) => {
   const request = (id) => (id !== undefined && model.requests.has(id)
     ? [" ", el("button", { class: "link", onclick: () => hooks.followRequest(id) }, `#${id}`)] : []);
 
-  // A cause with its evidence, as items of a list. What a replica said stands in whole.
+  // Builds the list item for a cause and its evidence. A quote from a replica is shown in full.
   const item = (cause, index) => {
     const evidence = (cause.evidence ?? []).map((it) => el("li", {},
       it.time_ns === undefined ? null : [link(it.time_ns, L.seconds(it.time_ns, 1e9), model.number.get(it.replica)), " "], it.text, request(it.request)));
@@ -20,13 +20,13 @@ L.causes = (model, hooks) => {
     const mark = !failed ? (cause.hint ? "Hint: " : "! ") : cause.hint ? "✗ probably: " : index === 0 ? "✗ " : "✗ and ";
     return el("li", { class: failed ? "bad cause" : "hint" }, `${mark}${cause.text}`, more);
   };
-  // Where nothing is sure but that a rule was broken, what is likely comes first.
+  // A hint is a cause that is only probable. If a failed run has no certain cause, its hints are shown first.
   const failed = data.end.complete && (!data.end.passed || data.violations.length > 0) && causes.length > 0;
   const leads = failed && causes[0].hint;
   const sure = causes.filter((cause) => leads || !cause.hint);
   const hints = causes.filter((cause) => !leads && cause.hint);
 
-  // What a missed tier was lost to, in full.
+  // Tables that break down the run's metrics, to show why it missed a performance tier.
   const table = (head, rows) => el("table", { class: "numbers" }, el("thead", {}, el("tr", {}, head.map((text) => el("th", { scope: "col" }, text)))),
     el("tbody", {}, rows.map((row) => el("tr", {}, row.map((cell) => el("td", {}, cell))))));
   const costs = () => {
@@ -52,7 +52,7 @@ L.causes = (model, hooks) => {
     return parts;
   };
 
-  // What a replica printed around a moment.
+  // The number of output lines shown before the selected time. Half as many are shown after it.
   const AROUND = 12;
   const printedAt = (replica, time) => {
     const lines = model.printed[replica] ?? [];

@@ -6,7 +6,7 @@ L.diagram = (model, canvas, hooks) => {
   const LEFT = 74;
   const RIGHT = 14;
   const AXIS = 46;
-  // With more lines than this dashes cannot be told apart any more, and markers cover each other.
+  // The number of message lines above which the view is crowded: dash patterns blur, and markers overlap.
   const many = () => Math.min(Math.max(width * 0.6, 300), 1500);
   const LEAST_SPAN = 20e3;
   const view = { from: 0, to: end };
@@ -32,7 +32,7 @@ L.diagram = (model, canvas, hooks) => {
     LEFT, RIGHT, laneHeight, view, x, laneY, width: () => width,
   });
 
-  // What the filters let through.
+  // For each message, 1 if it passes the filters.
   let passes = new Uint8Array(model.count);
   const refilter = () => {
     for (let n = 0; n < model.count; n += 1) {
@@ -87,7 +87,7 @@ L.diagram = (model, canvas, hooks) => {
     const broken = messages.fate[n] !== 0;
     if (messages.to[n] < 0) y1 = y0 + laneHeight * 0.4;
     if (broken) {
-      // It ends before its receiver.
+      // The message was not delivered, so its line stops short of the receiver's lane.
       const share = 0.72;
       x1 = x0 + (x1 - x0) * share;
       y1 = y0 + (y1 - y0) * share;
@@ -144,7 +144,7 @@ L.diagram = (model, canvas, hooks) => {
       for (let at = 0; at < lines.length; at += 4) {
         const [x0, y0, x1, y1] = [lines[at], lines[at + 1], lines[at + 2], lines[at + 3]];
         if (!few && x1 - x0 < 1.5) {
-          // Upright: a bar of whole pixels is drawn much faster than a line.
+          // The line is almost vertical. Draw it as a pixel-aligned rectangle, which is much faster.
           context.fillRect(Math.round(x0), Math.min(y0, y1), 1, Math.abs(y1 - y0));
           continue;
         }
@@ -218,8 +218,8 @@ L.diagram = (model, canvas, hooks) => {
       context.stroke();
       context.globalAlpha = 1;
     }
-    // Faults and violations above the axis: in words where there is room, else by their sign alone. What
-    // is worse comes first.
+    // Label the faults and violations above the axis, the most serious first. If there is no room for an event's text,
+    // show only its symbol.
     const taken = [];
     const there = model.events.filter((event) => event.kind !== "election" && event.time >= view.from && event.time <= view.to);
     const badness = (event) => (event.kind === "violation" ? 0
@@ -240,7 +240,7 @@ L.diagram = (model, canvas, hooks) => {
         const at = x(other.time);
         return at > px + 1 && at < least ? at : least;
       }, Infinity);
-      // A long text must not take the room of the next one's; its first word is as good.
+      // A label must leave room for the next one. Try the full text, then the part before the comma, then the symbol.
       const brief = text.split(",")[0];
       for (const words of [text, brief, text.slice(0, 1)]) {
         const w = context.measureText(words).width;
@@ -300,7 +300,7 @@ L.diagram = (model, canvas, hooks) => {
     const chrome = L.theme.chrome();
     drawPartitions(context, chrome);
     drawAxis(context, chrome);
-    // Among few messages their ends matter, among many the lanes.
+    // Messages are normally drawn over the lanes, so that their ends show. In a crowded view, the lanes go on top.
     const [first, last] = model.visible(view.from, view.to);
     const crowd = last - first > many();
     const banded = drawBands(context, chrome, passes);
@@ -353,7 +353,7 @@ L.diagram = (model, canvas, hooks) => {
     return lane >= 0 && lane < model.lanes ? lane : null;
   };
 
-  // Wheel and drag.
+  // The mouse wheel zooms, and dragging pans.
   let drag = null;
   canvas.addEventListener("wheel", (event) => {
     event.preventDefault();
@@ -398,7 +398,7 @@ L.diagram = (model, canvas, hooks) => {
     const found = messageAt(event.offsetX, event.offsetY);
     const lane = laneAt(event.offsetY);
     const band = found === null ? bandAt(event.offsetX, event.offsetY, passes) : null;
-    // On the lane itself the state is meant, unless a message begins just there.
+    // A click directly on a lane shows the replica's state, unless a message starts at that point.
     const onLane = lane > 0 && Math.abs(event.offsetY - laneY(lane)) < 7;
     if (found !== null && !(onLane && Math.abs(x(messages.sent[found]) - event.offsetX) > 6)) {
       hooks.messageClicked?.(found);
@@ -413,7 +413,7 @@ L.diagram = (model, canvas, hooks) => {
   L.theme.onChange(draw);
   passes.fill(1);
 
-  // The next message that is shown after the selected one, or before it.
+  // Returns the message after the selected one (`step` is 1) or before it (-1). Skips filtered and dimmed messages.
   const neighbour = (step) => {
     let place = selected === null
       ? model.visible(view.from, view.to)[step > 0 ? 0 : 1] - (step > 0 ? 1 : 0)

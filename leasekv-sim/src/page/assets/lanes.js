@@ -1,5 +1,5 @@
-// The replicas' lanes in the space-time diagram: roles, leases, commits, pauses and deaths, and who is cut
-// off from whom. `frame` says where on the canvas which time and which lane is.
+// Draws the replicas' lanes in the space-time diagram: roles, leases, commits, pauses, crashes and partitions. `frame`
+// converts times and lanes to canvas coordinates.
 L.lanes = (model, frame) => {
   const { LEFT, RIGHT, AXIS, laneHeight, view, x, laneY } = frame;
 
@@ -43,7 +43,7 @@ L.lanes = (model, frame) => {
     }
   };
 
-  // Texts stand above everything else.
+  // Labels are collected here and drawn last, so that nothing covers them.
   let labels = [];
   let tags = [];
   const drawLabels = (context, chrome) => {
@@ -92,7 +92,7 @@ L.lanes = (model, frame) => {
           const text = leads ? `leads term ${stretch.term}` : `${stretch.role} · term ${stretch.term}`;
           const room = context.measureText(text).width + 12;
           if (w > room && a > labelled) {
-            // Below the thin band there are no ticks, and the lease is above.
+            // A non-leader's label goes below its lane, where it covers neither commit ticks nor the lease.
             labels.push([text, a + 6, leads ? y : y + laneHeight * 0.36, leads ? colour : null]);
             labelled = a + room;
           }
@@ -143,7 +143,7 @@ L.lanes = (model, frame) => {
           if (w > 60) tags.push(["paused", a + w / 2, y]);
         });
       }
-      // While it was down nothing is left of what it was, and its lane is as that of the dead.
+      // Where the replica was down until a restart, erase its lane and draw it dotted, as for a dead replica.
       for (const [from, to] of model.lives[replica].downs) {
         if (to < view.from || from > view.to) continue;
         band(context, lane, from, to, (a, w) => {

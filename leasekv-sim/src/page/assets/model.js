@@ -1,4 +1,5 @@
-// The run as the page knows it: what stood where when, and what belongs together. Draws nothing.
+// Indexes a run's data, so that other scripts can look up a replica's state at any time, or the messages of a request.
+// Draws nothing.
 const FATES = ["delivered", "lost", "cut", "dead", "not ready", "overflow", "under way"];
 const FATE_TEXTS = [
   "arrived", "lost by the network", "cut by a partition", "its receiver was dead",
@@ -14,10 +15,10 @@ L.model = (data) => {
   const number = new Map(data.parties.map((id, index) => [id, index]));
   const isReplica = (party) => party >= 0 && party < replicas;
   const name = (party) => (party < 0 ? "nobody" : data.parties[party]);
-  // The lane of a party: the clients share the first.
+  // Returns the lane of a replica or client. All clients share lane 0.
   const lane = (party) => (isReplica(party) ? party + 1 : 0);
 
-  // Where lines end: what never arrived ends a moment after the simulator dealt with it.
+  // The time at which each message's line ends. If the simulator dropped the message, the line ends shortly after that.
   const finish = new Float64Array(count);
   const lasts = [];
   for (let n = 0; n < count; n += 1) {
@@ -29,8 +30,8 @@ L.model = (data) => {
     const at = messages.end[n];
     finish[n] = at >= 0 ? at : Math.max(-at, messages.sent[n]) + usual / 2;
   }
-  // By the time of sending; `until` is the latest end so far, so that both ends of what is visible
-  // can be found by halving.
+  // `order` sorts the messages by send time, and `until` is the running maximum of their end times. Binary searches in
+  // `until` and `sent` then find the first and last visible message.
   const order = Array.from({ length: count }, (_, n) => n);
   order.sort((a, b) => messages.sent[a] - messages.sent[b] || a - b);
   const sent = Float64Array.from(order, (n) => messages.sent[n]);
@@ -49,7 +50,7 @@ L.model = (data) => {
   };
   const visible = (from, to) => [firstAtLeast(until, from), firstAtLeast(sent, to + 1)];
 
-  // What each replica told of itself, in order.
+  // For each replica, the state changes that it reported, as indexes into `states`, oldest first.
   const byReplica = Array.from({ length: replicas }, () => []);
   states.time.forEach((time, index) => {
     if (isReplica(states.replica[index])) byReplica[states.replica[index]].push(index);
@@ -63,7 +64,7 @@ L.model = (data) => {
     for (const [key, value] of Object.entries(change)) {
       if (key === "log") {
         state.log.length = Math.min(state.log.length, value.from - 1);
-        // What a snapshot covers was not told.
+        // A replica does not report the entries that a snapshot covers. Fill the gap with placeholders.
         while (state.log.length < value.from - 1) state.log.push([value.covered ?? 0, "snapshot", "FFFF", ""]);
         for (const entry of value.entries) state.log.push(entry);
       } else {
@@ -71,7 +72,7 @@ L.model = (data) => {
       }
     }
   };
-  // Every so many changes the whole state is kept, so that any moment is a few changes away.
+  // A replica's full state is copied every `STRIDE` changes, so a lookup replays at most that many.
   const STRIDE = 256;
   const kept = byReplica.map((list) => {
     const state = nothing();
@@ -83,7 +84,7 @@ L.model = (data) => {
     return copies;
   });
   const times = byReplica.map((list) => Float64Array.from(list, (index) => states.time[index]));
-  // The state after everything that happened until then; with `before`, without what happened then.
+  // Returns a replica's state at `time`. If `before` is set, changes at exactly that time are left out.
   const stateAt = (replica, time, before = false) => {
     const list = byReplica[replica];
     if (!list || !toldAnything) return null;
@@ -97,7 +98,7 @@ L.model = (data) => {
     return state;
   };
 
-  // Roles, leases, commits and lives as stretches for the lanes.
+  // Build the timelines that the lanes show: downtime, pauses, partitions, roles, leases and commits.
   const lives = Array.from({ length: replicas }, () => ({ dead: Infinity, downs: [], pauses: [] }));
   const splits = [];
   const cuts = [];
@@ -168,32 +169,32 @@ L.model = (data) => {
     commits.push(ticks);
   });
 
-  // The terms that messages of each replica bear, if they bear any, and the first that one bore in a stretch.
+  // For each replica, `[send time, term]` of all its messages that carry a term.
   const termsOf = Array.from({ length: replicas }, () => []);
   (messages.term ?? []).forEach((term, n) => {
     if (term >= 0 && isReplica(messages.from[n])) termsOf[messages.from[n]].push([messages.sent[n], term]);
   });
   const termAt = (replica, from, to) => termsOf[replica].find(([time]) => time >= from && time <= to)?.[1] ?? null;
 
-  // Whom the simulator believed to lead.
+  // The periods during which the simulator regarded one replica as the leader.
   const reigns = [];
   data.leaders.forEach((change, index) => {
     const leader = number.get(change.leader);
-    // Whoever is dead does not lead, whatever the others still say.
+    // The period ends when the leader dies, even if other replicas still name it as leader.
     const stop = lives[leader]?.downs.find(([from]) => from >= change.time_ns)?.[0] ?? lives[leader]?.dead ?? end;
     const to = Math.min(data.leaders[index + 1]?.time_ns ?? end, stop);
     if (leader === undefined || to <= change.time_ns) return;
-    // The colour says the term, as on the lanes.
+    // Find the leader's term, because the term determines the colour, here as on the lanes.
     const stretch = toldAnything && roles[leader]?.findLast((it) => it.role === "leader" && it.from < to);
-    // Of replicas that tell nothing, the term that the leader's messages bear.
+    // If the replicas do not report their state, use the term in the leader's messages.
     const told = termAt(leader, change.time_ns, to);
     const [term, last] = [stretch ? stretch.term : told ?? leader, reigns.at(-1)];
-    // A word that was not believed for a moment is no change.
+    // Merge two periods with the same leader and term if the gap between them is short.
     if (last && last.leader === leader && last.term === term && change.time_ns - last.to < end / 400) last.to = to;
     else reigns.push({ from: change.time_ns, to, leader, term, told });
   });
 
-  // What users asked for, with all attempts.
+  // The clients' requests by ID, each with all its attempts.
   const requests = new Map();
   attempts.mid.forEach((_, attempt) => {
     const id = attempts.request[attempt];
@@ -218,9 +219,9 @@ L.model = (data) => {
       relatedOf.get(attempt).push(Number(n));
     }
   }
-  // Whether a replica has started again between two times: then what it tells of its log is no news.
+  // Whether a replica restarted between two times. After a restart, it reports its old log entries again.
   const restarted = (replica, from, to) => lives[replica].downs.some(([, up]) => up > from && up <= to);
-  // Where in which log each put stood.
+  // For each put attempt, where it was appended to a log: the time, the replica and the log index.
   const stored = new Map();
   const byMid = new Map(attempts.mid.map((mid, attempt) => [mid, attempt]));
   states.change.forEach((change, index) => {
@@ -235,8 +236,9 @@ L.model = (data) => {
     });
   });
 
-  // Acknowledgements name an index, not a MID: `matched` the sender's own, or `receipts` those of all
-  // on a route, `[[replica, ..., {"matched": index}], ...]`. What carries entries as well is still under way.
+  // Returns the `[replica, log index]` pairs that message `n` acknowledges. Acknowledgements carry no MID. A direct
+  // reply has the sender's index in `matched`. A relayed one has a receipt from each replica on its route:
+  // `[replica, ..., {"matched": index}]`. A message that still carries entries is outbound and does not count yet.
   const acknowledged = (n) => {
     const { matched, receipts, entries } = messages.data[n] ?? {};
     if (typeof matched === "number") return [[messages.from[n], matched]];
@@ -253,13 +255,14 @@ L.model = (data) => {
     acknowledged(n).forEach(([party, index]) => acksOf[party].push([n, index]));
   }
 
-  // Everything that belongs to one attempt, in the order of time.
+  // Returns the timeline of one attempt: its messages and the related state changes.
   const stepsOfAttempt = (attempt) => {
     const steps = [];
     const request = attempts.message[attempt];
     const put = attempts.put[attempt] === 1;
     const step = (time, text, more = {}) => steps.push({ time, text, ...more });
-    // Of real processes it is not known when they sent and took something, only when it was passed on.
+    // The travel time is shown only in virtual time. With real processes, the simulator knows when it forwarded a
+    // message, but not when the message was sent or received.
     const arrived = (n) => {
       if (messages.fate[n] !== 0) return `: ${FATE_TEXTS[messages.fate[n]]}`;
       return data.start.options?.virtual ? `, arrives after ${L.duration(messages.end[n] - messages.sent[n])}` : "";
@@ -282,7 +285,7 @@ L.model = (data) => {
         if (acked.has(to) || messages.sent[n] < place.time - 1e3) continue;
         if (index >= place.index) {
           acked.add(to);
-          // What comes much later acknowledges other things.
+          // An acknowledgement more than 3 s after the append is taken to be for later entries.
           if (messages.sent[n] > place.time + 3e9) continue;
           const all = acknowledged(n).map(([party]) => name(party));
           const on = all.length > 1 ? ` for ${all.join(" and ")}` : "";
@@ -327,7 +330,7 @@ L.model = (data) => {
     });
     return { steps: unique, messages: new Set(unique.flatMap((step) => step.message ?? [])) };
   };
-  // Attempts that a text means: a MID, a key (or the beginning of either), or the number of a request.
+  // Returns the attempts that match a search text: a request number, a MID, a key, or a prefix of a MID or key.
   const find = (text) => {
     const wanted = text.trim();
     if (!wanted) return [];
@@ -345,8 +348,8 @@ L.model = (data) => {
     return exact.length || wanted.length < 3 ? exact : matching((value) => value.startsWith(wanted));
   };
 
-  // What a message changed: the changes of state in the very step that took it in. Where replicas do
-  // not tell what brought a change about, the next change at the receiver, if it comes soon.
+  // For each message, the state changes that it caused at its receiver. If the replicas do not report causes,
+  // `effectsOf` guesses: it takes the receiver's next change, provided that it follows soon.
   const causedBy = new Map();
   states.causes.forEach((causes, index) => {
     causes?.forEach((n) => {
@@ -368,7 +371,8 @@ L.model = (data) => {
     return { known: false, states: [next] };
   };
 
-  // What stands for messages that are in the trace only. All that is in a band looks alike.
+  // A band summarises messages that the page does not list one by one. They all have the same sender, receiver, type
+  // and fate, so these are taken from the first message.
   const bands = (data.bands ?? []).map((band) => ({
     ...band, from: messages.from[band.first], to: messages.to[band.first], kind: messages.kind[band.first],
     fate: messages.fate[band.first], begin: messages.sent[band.first], stop: finish[band.last],
@@ -384,7 +388,7 @@ L.model = (data) => {
     return output.text.flatMap((said, line) => (said.toLowerCase().includes(wanted) ? [line] : []));
   };
 
-  // What is worth going to.
+  // The events that the user can jump to: faults, elections and violations.
   const events = [];
   for (const fault of data.faults) {
     const after = [...requests.values()].filter((r) => r.made < fault.time_ns + 2e8
@@ -419,7 +423,7 @@ L.model = (data) => {
   data.violations.forEach((violation, index) => {
     const operations = violation.operations ?? [];
     const mids = [...new Set(violation.text.match(/[0-9A-Za-z]+/g) ?? [])].filter((mid) => byMid.has(mid));
-    // A wrong answer is told by its key: then it is the answer that came wrong just then.
+    // The violation's text may name only a key and no MID. Find the wrong answer for that key at that time.
     if (violation.kind === "incorrect" && !mids.length) {
       const wrong = wrongs.find((n) => Math.abs(messages.end[n] - violation.time_ns) < 1e6
         && violation.text.includes(attempts.key[messages.attempt[n]]));

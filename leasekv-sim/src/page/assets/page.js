@@ -1,4 +1,4 @@
-// Everything around the diagram: filters, details, keys. Begins when it is loaded.
+// The entry point of a run's page. Builds everything around the diagram: filters, details and keyboard shortcuts.
 (() => {
   const data = JSON.parse(document.getElementById("data").textContent);
   const model = L.model(data);
@@ -59,7 +59,7 @@
   });
   const { story, verdict, metrics, whoLed } = L.story(model, plots, words, { goTo, followAttempts });
 
-  // Details.
+  // Replaces the contents of the details panel.
   const fill = (title, ...content) => {
     panel.replaceChildren(el("h2", {}, title), ...content.flat(Infinity).filter((part) => part));
     panel.scrollTop = 0;
@@ -143,7 +143,7 @@
   };
 
   function showLane(replica, at, before = false) {
-    // Before the run there was nothing, and after it nothing more is known.
+    // Clamp the time, because states are known only between the start and the end of the run.
     const time = Math.min(Math.max(at, 0), end);
     state.lane = { replica, time };
     state.selected = null;
@@ -201,7 +201,7 @@
 
   function followAttempts(list, bring = true) {
     const { steps, messages: set } = model.follow(list);
-    // What matters of a request that was never completed is the silence after it.
+    // If a request never completed, extend its timeline to the end of the run, to show that nothing more happened.
     const isOpen = list.some((attempt) => requestOf(attempt).done === null);
     if (isOpen && steps.length) steps.push({ time: end, text: "not completed when the run ended", kind: "removed" });
     state.followed = { attempts: list, steps };
@@ -210,7 +210,7 @@
     diagram.mark(null);
     if (!steps.length) return;
     const times = steps.flatMap((s) => [s.time, s.message === undefined ? s.time : model.finish[s.message]]);
-    // To the answer: that others learn of the commit with the next append may come much later.
+    // End the view at the client's answer. Followers may learn of the commit much later, with the next append.
     const dones = list.map((a) => requestOf(a).done);
     const last = dones.every((done) => done !== null) ? Math.max(...dones) : Math.max(...times);
     const begin = Math.min(...times);
@@ -287,7 +287,7 @@
     if (event && lane !== undefined) canvas.title = "";
   }
 
-  // Filters; their swatches are the legend.
+  // Draws a sample line for a message type's filter. These samples also serve as the legend.
   const swatch = (kind, shape) => {
     const image = el("canvas", { width: 34, height: 14, "aria-hidden": "true", class: "swatch" });
     const paint = () => {
@@ -374,7 +374,7 @@
       el("span", { "aria-hidden": "true" }, `${mark} `), el("small", {}, L.seconds(event.time, 3e10)), ` ${event.text}`);
   };
 
-  // Numbers behind the plots.
+  // Builds a collapsible table with the numbers behind a plot.
   const numbers = (head, body) => el("details", {}, el("summary", {}, "Numbers"), el("div", { class: "scroll" },
     el("table", { class: "numbers" }, el("thead", {}, el("tr", {}, head.map((text) => el("th", { scope: "col" }, text)))),
       el("tbody", {}, body.map((row) => el("tr", {}, row.map((cell) => el("td", {}, cell))))))));
@@ -410,7 +410,7 @@
     followRequest: (id) => { if (model.requests.has(id)) followAttempts(model.requests.get(id).attempts); },
   });
   const violationEvents = model.events.filter((event) => event.kind === "violation");
-  // Replicas that contradict each other "take turns" with every answer.
+  // Limits the event list. If replicas disagree about who leads, every answer can look like a change of leader.
   const MOST_EVENTS = 200;
   const others = model.events.filter((event) => event.kind !== "violation");
   const zoomButtons = [["−", "Zoom out", () => diagram.zoom(2)], ["+", "Zoom in", () => diagram.zoom(0.5)],
@@ -470,7 +470,8 @@
       keys[event.key]();
     }
   });
-  // What a click on a lane does, one replica after the other, in the middle of the view.
+  // Shows the state of the next or previous replica, like a click on its lane. Keeps the selected time if it is in
+  // view, and otherwise uses the middle of the view.
   const nextLane = (by) => {
     const { from, to } = diagram.view;
     const { replica, time } = state.lane ?? { replica: by > 0 ? -1 : model.replicas };
@@ -496,6 +497,6 @@
   } else {
     diagram.setView(0, end);
   }
-  // For tests, and for the curious.
+  // Exposes the internals to tests and to the browser's console.
   window.leasekv = { data, model, diagram, plots, state, showMessage, showBand, showLane, followAttempts, goTo, unfollow, style: L.theme.style };
 })();

@@ -5,7 +5,7 @@ L.plots = (model, hooks) => {
   const RIGHT = 14;
   const scale = (width) => (time) => LEFT + (time / end) * (width - LEFT - RIGHT);
   const registered = [];
-  // What does not move with the diagram's view is painted once and kept.
+  // Sets up a plot and caches its image. When the diagram moves, only the frame that marks its range is redrawn.
   const plot = (canvas, height, framed, paint) => {
     canvas.style.height = `${height}px`;
     let wanted = false;
@@ -77,7 +77,7 @@ L.plots = (model, hooks) => {
     context.strokeRect(a - 1, 1, Math.max(b - a, 1) + 2, height - 2);
   };
 
-  // Who led, what was done, who waited: at a glance. Dragging in it chooses what the diagram shows.
+  // The overview shows leaders, faults and slow requests for the whole run. Dragging in it sets the diagram's range.
   const slow = [...model.requests.values()].filter((request) => (request.done ?? end) - request.made >= 50e6);
   const overview = (canvas) => {
     const height = 92;
@@ -124,11 +124,11 @@ L.plots = (model, hooks) => {
         if (!last || from >= last.from + wide(last.text) + (isDeath(fault) ? 12 : 6)) {
           labels.push({ from, text, kind: fault.kind });
         } else if (isDeath(fault) && last.kind === fault.kind) {
-          // Deaths that are too close for a label each share one, behind the last cross.
+          // There is no room to label both deaths. Merge the labels, and put the result after the later cross.
           last.text = fault.kind === "kill" ? `${last.text}, ${fault.replica}` : `${fault.replica}, ${last.text}`;
           last.from = from;
         } else if (isDeath(fault)) {
-          // A death is more than what is not fatal.
+          // There is room for only one label, and a death takes priority over the earlier fault.
           labels.splice(-1, 1, { from, text, kind: fault.kind });
         }
       }
@@ -184,7 +184,7 @@ L.plots = (model, hooks) => {
     });
   };
 
-  // Every answered attempt.
+  // The points of the latency plot, one for each answered attempt.
   const points = [];
   model.answers.forEach((list, attempt) => {
     const made = messages.sent[model.attempts.message[attempt]];
@@ -253,7 +253,7 @@ L.plots = (model, hooks) => {
     });
   };
 
-  // Messages between replicas by type, in bins of a round length.
+  // Count the messages between replicas by type and time bin. The bin width is a round number.
   const step = L.step(end, 75, 1);
   const bins = Math.ceil(end / step);
   const peerKinds = data.kinds.map((_, kind) => kind);
@@ -264,7 +264,7 @@ L.plots = (model, hooks) => {
     rates[messages.kind[n]][Math.min(Math.floor(messages.sent[n] / step), bins - 1)] += 1e9 / step;
     totals[messages.kind[n]] += 1;
   }
-  // What is in bands only, spread evenly over them.
+  // Add the messages that bands summarise. Their send times are not in the page, so spread them evenly over the band.
   for (const band of model.bands) {
     if (!model.isReplica(band.from) || !model.isReplica(band.to)) continue;
     const last = messages.sent[band.last];
@@ -308,7 +308,7 @@ L.plots = (model, hooks) => {
           const { colour } = L.theme.style(data.kinds[kind]);
           context.fillStyle = colour;
           context.fillRect(a, base - h, w, h);
-          // Every second one is hatched, and in turn to either side.
+          // Hatch every second layer of the stack, alternating the direction of the hatching.
           if (index % 2) L.hatch(context, a, base - h, w, h, chrome.back, 5, index % 4 === 3);
           base -= h;
         });
@@ -317,7 +317,7 @@ L.plots = (model, hooks) => {
     });
   };
 
-  // How long after each kill of a leader no put was acknowledged by another.
+  // Returns the outage after each kill of a leader: the time until another replica acknowledged a put.
   const outageList = () => {
     const kills = data.faults.filter((fault) => fault.kind === "kill" && fault.leader);
     const lasted = [];

@@ -1,4 +1,5 @@
-// The verdict in words, and what to look at first. `told` are the causes, `hooks` lead to it.
+// Explains the verdict in words, and says what to look at first. `told` holds the causes from `causes.js`. Links in the
+// text call `hooks` to move the diagram.
 L.story = (model, plots, told, hooks) => {
   const { data, end } = model;
   const { el } = L;
@@ -8,10 +9,10 @@ L.story = (model, plots, told, hooks) => {
   const requestCount = (requests) => `${plural(requests.length, "request")} ${requests.length === 1 ? "was" : "were"}`;
   const list = (items) => (items.length > 1 ? `${items.slice(0, -1).join(", ")} and ${items.at(-1)}` : items[0] ?? "");
   const story = () => {
-    // First why it failed.
+    // Start with the reasons why the run failed.
     const lines = [...told.sure];
     const go = (event) => el("button", { class: "link", onclick: () => hooks.goTo(event) }, L.seconds(event.time, 3e10));
-    // The first stands in full just below.
+    // Skip the first violation, because the page shows it in full just below this list.
     data.violations.slice(0, 4).forEach((violation, index) => {
       if (index === 0) return;
       const event = model.events.find((e) => e.kind === "violation" && e.index === index);
@@ -19,7 +20,7 @@ L.story = (model, plots, told, hooks) => {
     });
     if (data.violations.length > 4) lines.push(el("li", { class: "bad" }, `✗ and ${data.violations.length - 4} more violations`));
     if (!data.end.complete && !data.violations.length) {
-      // What it lacks of a whole run is no fault.
+      // List no errors for an interrupted run: they may only mean that it ended early.
       lines.push(el("li", { class: "bad" }, `‖ The run was interrupted at ${L.seconds(end, 3e10)} and is not judged.`));
     } else if (!data.violations.length) {
       const texts = told.causes.flatMap((cause) => [cause.text, ...(cause.evidence ?? []).map((it) => it.text)]);
@@ -74,7 +75,7 @@ L.story = (model, plots, told, hooks) => {
     const parts = [...led].filter(([, time]) => time >= 5e7).map(([leader, time]) => `${model.name(leader)} ${L.seconds(time, 3e10)}`);
     const turns = model.events.filter((event) => event.kind === "election").length;
     if (!parts.length) return "Nobody led.";
-    // Of replicas that tell nothing of themselves, only what their answers said is known.
+    // If the replicas do not report their state, the leader can only be inferred from their answers.
     return model.toldAnything ? `Led: ${list(parts)}; ${plural(turns, "election")}.`
       : `Believed to lead, by the answers: ${list(parts)}; ${plural(turns, "turn")}.`;
   };

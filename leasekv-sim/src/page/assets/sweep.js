@@ -1,5 +1,5 @@
-// A sweep: how each metric is spread over the seeds, the tiers' thresholds, the worst seeds and what
-// failed, each with the command that shows it again.
+// The page for a sweep (runs with many seeds). Shows each metric's distribution with the tier thresholds. Lists the
+// worst seeds and the failed runs, each with a command that reproduces it.
 (() => {
   const data = JSON.parse(document.getElementById("data").textContent);
   const { el } = L;
@@ -26,7 +26,8 @@
       try {
         await navigator.clipboard.writeText(command);
       } catch {
-        // A page from disk may not be allowed to: then it is selected, to be copied by hand.
+        // A page opened from disk may lack clipboard access. Select the text and try the older API. If that fails too,
+        // the user can copy the selection by hand.
         getSelection().selectAllChildren(button.previousElementSibling);
         done = document.execCommand("copy");
       }
@@ -36,7 +37,7 @@
     return [el("code", {}, command), " ", button];
   };
 
-  // A histogram with the thresholds as lines. Where values are spread over powers of ten, so is the axis.
+  // Draws a histogram with a line for each threshold. The axis is logarithmic if the values span a wide range.
   const histogram = ({ values: spread, thresholds, unit, name }) => {
     const [width, height, left, right, top] = [560, 162, 14, 14, 42];
     const bottom = height - 22;
@@ -51,11 +52,11 @@
     const whole = !unit;
     if (!log && least >= 0 && least < most / 2) least = 0;
     if (least === most) [least, most] = [least && least * 0.9, least ? least * 1.1 : 1];
-    // A threshold that the greatest value just misses needs room for that value's bar beyond it.
+    // If the largest value equals a threshold, its bar lies to the right of that line. Extend the axis by one bar.
     if (most === list.at(-1) && limits.some(({ value }) => value === most)) most = back(to(most) + (to(most) - to(least)) / BINS);
     const x = (value) => left + ((to(value) - to(least)) / (to(most) - to(least))) * (width - left - right);
-    // Each threshold is an edge between two bars, so that no bar has values of two tiers. Edges of the regular grid
-    // give way to thresholds that are near.
+    // Each threshold is an edge between two bars, so that no bar mixes two tiers. The other edges are evenly spaced,
+    // but are dropped where they come too close to a threshold.
     const step = (width - left - right) / BINS;
     const exact = limits.map(({ value }) => value).filter((value) => value > least && value < most);
     const grid = Array.from({ length: BINS - 1 }, (_, index) => back(to(least) + ((index + 1) / BINS) * (to(most) - to(least))));
@@ -74,14 +75,14 @@
       const text = `${TIERS[tier]} < ${number(value, unit)}`;
       const w = text.length * 6;
       const at = Math.min(Math.max(x(value), left), width - right - w);
-      // Labels that would touch go to the second line, or are left to the table.
+      // If a label does not fit in the first row, try the second. Otherwise omit it: the table has the threshold too.
       const row = at >= free[0] ? 0 : at >= free[1] ? 1 : -1;
       if (row >= 0) free = free.map((end, index) => (index === row ? at + w + 8 : end));
       return [svg("line", { class: "threshold", x1: x(value), x2: x(value), y1: top - 4, y2: bottom,
         "stroke-dasharray": ["", "6 3", "2 3"][tier] }),
       row < 0 ? null : svg("text", { x: at, y: 10 + 12 * row }, text)];
     });
-    // Thresholds that lie beyond the values stand where they would be, so that none is missing.
+    // Labels the thresholds that are off the axis, with an arrow at the left or right edge.
     const beyond = (side, list) => {
       if (!list.length) return null;
       const names = list.map(({ value, tier }) => `${TIERS[tier]} < ${number(value, unit)}`).join(", ");
@@ -92,11 +93,11 @@
       free = free.map((end, index) => (index === row ? at + w + 8 : end));
       return svg("text", side > 0 ? { x: width - right, y: 10 + 12 * row, "text-anchor": "end" } : { x: left, y: 10 + 12 * row }, text);
     };
-    // How high the bars are. Of very many values only some are here.
+    // Label the tallest bar to give a scale. Use a percentage if the page has only a sample of the values.
     const highest = svg("text", { x: width - right, y: top - 8, "text-anchor": "end" }, list.length === spread.count
       ? `highest bar: ${plural(tallest, "value")}` : `highest bar: ${Math.round((tallest / list.length) * 100)} %`);
     const outside = [beyond(-1, limits.filter(({ value }) => value < least)), beyond(1, limits.filter(({ value }) => value > most))];
-    // Round values on the axis.
+    // Put the axis ticks at round values.
     const values = [];
     if (log) {
       for (let power = 10 ** Math.floor(Math.log10(least)); power <= most; power *= 10) values.push(power, 2 * power, 5 * power);
@@ -119,7 +120,7 @@
     bars, svg("line", { x1: left, x2: width - right, y1: bottom, y2: bottom, stroke: "currentColor" }), lines.flat(), outside, highest, marks.flat());
   };
 
-  // Times of runs that shared the machine are marked.
+  // Parallel runs slow each other down, so the caption of a time metric says how many ran at once.
   const most = Math.max(...data.sweeps.map((sweep) => sweep.at_a_time), 1);
   const shared = (unit) => (most > 1 && unit === "ms" ? `, ${most} runs at a time` : "");
   const way = data.sweeps.every((sweep) => sweep.virtual) ? "in virtual time" : `of real processes${most > 1 ? `, ${most} at a time` : ""}`;
@@ -150,7 +151,7 @@
     sweep.failed > sweep.failures.length ? el("p", {}, `and ${sweep.failed - sweep.failures.length} more`) : null) : null);
 
   const tone = violations ? ["bad", `✗ ${violations} VIOLATION${violations === 1 ? "" : "S"}`] : total < data.planned ? ["bad", "‖ INTERRUPTED"] : passed < total ? ["bad", `${total - passed} FAILED`] : ["good", "✓ ALL PASSED"];
-  // Where to look first.
+  // Builds the links to the configs that have failed runs.
   const wrong = () => {
     const list = data.sweeps.filter((sweep) => sweep.failed > 0);
     return list.length ? el("p", { id: "wrong", class: "bad" }, "Look at: ", list.flatMap((sweep) => [

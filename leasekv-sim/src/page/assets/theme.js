@@ -1,6 +1,5 @@
-// Colours, dashes and shapes. Nothing is told by colour alone: types differ in dash and in the shape
-// at their end, roles in the band's height, what failed by a cross. The colours are Okabe and Ito's,
-// darker where they would be pale on white.
+// Colours, dashes and shapes. Nothing relies on colour alone: message types also differ in dash pattern and end marker,
+// roles differ in height, and failures get a cross. The palette is Okabe-Ito, darkened where it would be pale on white.
 const L = {};
 
 L.theme = (() => {
@@ -44,7 +43,7 @@ L.theme = (() => {
   };
   const KEY = "leasekv-theme";
   let chosen = null;
-  try { chosen = localStorage.getItem(KEY); } catch { /* a page from disk may not be allowed to */ }
+  try { chosen = localStorage.getItem(KEY); } catch { /* a page opened from disk may have no storage */ }
   const system = matchMedia("(prefers-color-scheme: dark)");
   const listeners = [];
   const dark = () => (chosen ? chosen === "dark" : system.matches);
@@ -55,8 +54,8 @@ L.theme = (() => {
   system.addEventListener("change", apply);
   apply();
   const known = new Map();
-  // Types that are not ours each get the next look that nobody has, in the order in which they are met, so
-  // that no two look alike before all looks are used up.
+  // A message type that is not in `KINDS` gets the next unused style when it first appears. Styles repeat only after
+  // all have been used.
   let met = 0;
   const ours = new Set(Object.values(KINDS).map(String));
   const next = () => {
@@ -65,11 +64,11 @@ L.theme = (() => {
     const colours = OTHER_COLOURS[at % OTHER_COLOURS.length];
     const turn = Math.floor(at / OTHER_COLOURS.length);
     const look = [...colours, OTHER_DASHES[(at + turn) % OTHER_DASHES.length], OTHER_SHAPES[(at + 2 * turn) % OTHER_SHAPES.length]];
-    // A replica that is not ours may have some of our types beside its own.
+    // Skip the styles in `KINDS`, because a third-party replica may use those types alongside its own.
     return ours.has(String(look)) ? next() : look;
   };
   const style = (name) => {
-    // Any text may be a type, that of a built-in property, too.
+    // Use `hasOwn`, because a message type may be named like a built-in property, such as "constructor".
     if (!known.has(name)) known.set(name, Object.hasOwn(KINDS, name) ? KINDS[name] : next());
     const [light, black, dash, shape] = known.get(name);
     return { colour: dark() ? black : light, dash, shape };
@@ -80,14 +79,14 @@ L.theme = (() => {
     term: (term) => TERMS[((term % 6) + 6) % 6][dark() ? 1 : 0],
     toggle: () => {
       chosen = dark() ? "light" : "dark";
-      try { localStorage.setItem(KEY, chosen); } catch { /* it lasts as long as the page */ }
+      try { localStorage.setItem(KEY, chosen); } catch { /* without storage, the choice lasts until a reload */ }
       apply();
     },
     onChange: (listener) => listeners.push(listener),
   };
 })();
 
-// A small element: L.el("button", { class: "x", onclick: f }, "text", other)
+// Creates a DOM element, for example `L.el("button", { class: "x", onclick: f }, "text", child)`.
 L.el = (name, attributes = {}, ...children) => {
   const element = document.createElement(name);
   for (const [key, value] of Object.entries(attributes)) {
@@ -99,7 +98,7 @@ L.el = (name, attributes = {}, ...children) => {
   return element;
 };
 
-// Times are in nanoseconds.
+// Formats nanoseconds as seconds. The shorter the displayed `span`, the more decimals.
 L.seconds = (time, span = 1e9) => {
   const digits = span >= 2e10 ? 1 : span >= 2e8 ? 3 : span >= 2e6 ? 5 : 6;
   return `${(time / 1e9).toFixed(digits)} s`;
@@ -111,7 +110,7 @@ L.duration = (time) => {
   return `${(time / 1e3).toFixed(size >= 1e5 ? 0 : 1)} µs`;
 };
 
-// A canvas as sharp as the screen; returns its context in CSS pixels.
+// Clears a canvas and matches it to the screen's pixel density. Returns a context that draws in CSS pixels.
 L.sharp = (canvas, width, height) => {
   const ratio = window.devicePixelRatio || 1;
   const [w, h] = [Math.round(width * ratio), Math.round(height * ratio)];
@@ -125,7 +124,7 @@ L.sharp = (canvas, width, height) => {
   return context;
 };
 
-// Hatching, for what must be told apart without colour.
+// Fills a rectangle with diagonal lines, so that it can be recognised without colour.
 L.hatch = (context, x, y, width, height, colour, gap = 7, falling = false) => {
   if (width <= 0) return;
   context.save();
@@ -145,7 +144,7 @@ L.hatch = (context, x, y, width, height, colour, gap = 7, falling = false) => {
   context.restore();
 };
 
-// A shape around a point.
+// Adds a marker centred on (x, y) to the current path.
 L.shape = (context, shape, x, y, size) => {
   switch (shape) {
     case "dot": case "ring":
@@ -176,14 +175,14 @@ L.shape = (context, shape, x, y, size) => {
   }
 };
 
-// A round step of an axis, so that so many pixels lie between two marks.
+// Returns a round interval between axis ticks (such as 1, 2, 5 or 10) that keeps them at least `apart` pixels apart.
 L.step = (span, width, apart) => {
   const least = (span * apart) / Math.max(width, 1);
   const power = 10 ** Math.floor(Math.log10(least));
   return [1, 2, 5, 10].map((factor) => factor * power).find((step) => step >= least);
 };
 
-// A foreign replica may nest so deeply that no browser writes it.
+// Formats a value as JSON. A third-party replica's message may be nested so deeply that `JSON.stringify` throws.
 L.asText = (value, indent) => {
   try {
     return JSON.stringify(value, null, indent);
@@ -193,6 +192,6 @@ L.asText = (value, indent) => {
 };
 L.pretty = (value) => {
   const text = L.asText(value, 1);
-  // Short lists on one line.
+  // Collapse each short array onto one line.
   return text.replace(/\[\s*([^[\]{}]{0,60}?)\s*\]/g, (_, inside) => `[${inside.replace(/\s*\n\s*/g, " ")}]`);
 };

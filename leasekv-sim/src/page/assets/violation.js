@@ -1,7 +1,7 @@
-// What went wrong, side by side: the operations that no order explains, or the replicas' logs.
+// Shows the evidence for a violation: the operations that are not linearizable, or the replicas' logs side by side.
 L.violations = (model, hooks) => {
   const { data } = model;
-  // How many entries are shown around each place that matters, before and behind it.
+  // The numbers of log entries shown before and after each index of interest.
   const BEFORE = 1;
   const BEHIND = 1;
   const short = (text, length = 12) => (text.length > length ? `${text.slice(0, length)}…` : text);
@@ -43,7 +43,7 @@ L.violations = (model, hooks) => {
         L.el("tbody", {}, rows)));
   };
 
-  // The logs of all replicas, around where they differ or what the sentence names.
+  // Shows the replicas' logs side by side, around the first difference and the entry that the violation mentions.
   const logs = (violation, mids) => {
     if (!model.toldAnything) return null;
     const states = Array.from({ length: model.replicas }, (_, replica) => model.stateAt(replica, violation.time_ns));
@@ -53,11 +53,12 @@ L.violations = (model, hooks) => {
       const entries = states.map((state) => at(state, index)).filter(Boolean);
       return entries.every((entry) => JSON.stringify(entry) === JSON.stringify(entries[0]));
     };
-    // Of many replicas those that the sentence names come first, for the others are out of sight.
+    // With many replicas, not all columns fit on screen. Put the replicas that the violation mentions first.
     const columns = states.map((_, replica) => replica);
     const isNamed = (replica) => new RegExp(`\\b${model.name(replica)}\\b`).test(violation.text);
     if (columns.length > 7) columns.sort((a, b) => isNamed(b) - isNamed(a) || a - b);
-    // Where the logs part, and what the sentence names: an index, or the last attempt among its MIDs.
+    // Choose the indexes to show. One is where the logs first differ. The other is the index in the violation's text
+    // or, failing that, the last entry with a MID from that text.
     const places = new Set();
     for (let index = 1; index <= longest && !places.size; index += 1) {
       if (!same(index)) places.add(index);
