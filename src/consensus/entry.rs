@@ -9,14 +9,14 @@ use super::configuration::Configuration;
 use super::members::Members;
 use super::types::{Index, Term};
 
-/// A replicated command. Consensus only stores, sends and compares commands.
+/// A command for the replicated state machine. The Raft code stores, sends and compares commands, but never interprets
+/// them.
 pub trait Command: Clone + Debug + PartialEq + Eq + Hash {
-    /// An upper bound for the command's encoded size in a message, in bytes. The size of appends is limited by these
-    /// bounds, so that the limit does not depend on the encoding.
+    /// An upper bound for the command's encoded size in a message, in bytes. The leader adds up these bounds to decide
+    /// how many entries fit into an append, so it need not know the encoding.
     fn size_bound(&self) -> usize;
 
-    /// Checks that a correct leader can have this command at `index` of its log. It is called for commands that come
-    /// from other replicas.
+    /// Validates a command received from another replica: could a correct leader have put it at `index`?
     ///
     /// # Errors
     ///
@@ -67,7 +67,7 @@ impl<C: Command> Entry<C> {
         }
     }
 
-    /// Checks that a correct leader can have this entry at `index` of its log.
+    /// Validates the entry: could a correct leader have put it at `index`?
     ///
     /// # Errors
     ///

@@ -2,7 +2,7 @@
 
 use crate::id::Id;
 
-/// The maximum number of replicas in a cluster. The size limit of a message allows for this many replica IDs.
+/// The maximum number of replicas in a cluster. A message has room for this many replica IDs.
 pub const MAX_MEMBERS: usize = 21;
 
 /// The members of a cluster, from the point of view of one of them.
@@ -110,7 +110,8 @@ impl Members {
     }
 }
 
-/// The `needed`-th highest of the values; zero if there are fewer values.
+/// The highest value that at least `needed` of the values reach. For example, 2 of `[5, 3, 9]` reach 5. Zero if there
+/// are fewer than `needed` values.
 pub(super) fn reached_by<T: Copy + Ord + Default>(
     needed: usize,
     values: impl Iterator<Item = T> + Clone,

@@ -95,7 +95,7 @@ pub struct Receipt {
     pub follower: Id,
     /// The follower's incarnation, which changes if the follower loses its state.
     pub incarnation: Incarnation,
-    /// The result.
+    /// Whether the follower accepted or rejected the append.
     pub outcome: AppendOutcome,
 }
 
@@ -104,9 +104,9 @@ pub struct Receipt {
 pub enum AppendOutcome {
     /// The follower's log equals the leader's through this index.
     Matched(Index),
-    /// The follower's log does not contain the entry before the append's entries.
+    /// Raft's consistency check failed: the follower's log does not contain the entry `Append::previous`.
     Refused {
-        /// The index of the entry before the append's entries.
+        /// The index of `previous` in the rejected append (Raft's `prevLogIndex`).
         previous: Index,
         /// The last entry of the follower's log that may match the leader's.
         hint: LogId,
@@ -123,11 +123,11 @@ pub struct SnapshotPart {
     pub start: u64,
     /// The number of the first item after this part.
     pub end: u64,
-    /// Only in the last part: the first entry of each term that the snapshot covers; see
-    /// [`Spans`](super::spans::Spans).
+    /// The log IDs at which the snapshot's recent terms begin; see [`Spans`](super::spans::Spans). Only the last part
+    /// has this list, so it also marks the end of the snapshot.
     pub whole: Option<Vec<LogId>>,
-    /// Only in the last part: the snapshot's configuration, if it has one. The driver encodes this field separately,
-    /// after the message, so that programs that do not support configurations can still decode the message.
+    /// The snapshot's cluster configuration, if it has one. Only the last part carries it. The driver encodes this
+    /// field after the message, so that versions without membership changes can still decode the message.
     #[serde(skip)]
     pub configuration: Option<Box<Configuration>>,
     /// Whether the leader doubts that it can reach a quorum, as in [`Append`].

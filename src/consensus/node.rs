@@ -80,8 +80,8 @@ impl<C: Command> Consensus<C> {
     ///
     /// Times are not stored, so everything that depends on them starts again at `now`:
     /// - The replica has no lease.
-    /// - All entries count as held since `now`. If it becomes the leader, it therefore waits long enough for earlier
-    ///   leases to end.
+    /// - It treats all entries as received at `now`. A new leader uses the age of its entries to tell when earlier
+    ///   leases have ended, so this errs on the safe side.
     /// - It refuses pre-votes as if the leader's last message had arrived at `now`.
     ///
     /// The commit index is not stored either. The replica receives it from the leader, or determines it when it leads
@@ -166,11 +166,11 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Sets whether this replica may take part in the very first election of a cluster, in which all logs are empty.
-    /// The default is `true`.
+    /// Sets whether this replica may take part in a cluster's very first election, in which all logs are empty. The
+    /// default is `true`. With `false`, an empty replica neither votes nor campaigns, but still follows a leader.
     ///
-    /// Forbid it while another member may [have a log](Self::has_log): this replica may then be empty only because it
-    /// has lost its storage. An empty replica then neither votes nor campaigns, but still follows a leader.
+    /// Pass `false` while another member may [have a log](Self::has_log). In that case the cluster may not be new, and
+    /// this replica may be empty because it has lost its storage.
     pub fn allow_founding(&mut self, is_allowed: bool) {
         let core = &mut self.core;
         let is_news = core.may_found != is_allowed;
@@ -214,8 +214,8 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Appends a no-op if all entries are committed, so that a later commit renews the lease and shows that this
-    /// replica still leads.
+    /// Starts to renew the lease. Renewal takes a commit, which proves that this replica still leads. So this appends a
+    /// no-op, unless an entry is already waiting to be committed.
     ///
     /// # Errors
     ///
@@ -313,7 +313,7 @@ impl<C: Command> Consensus<C> {
     pub fn deadline(&self) -> Time {
         let core = &self.core;
         let latest = core.now + core.options.timing.election_timeout;
-        // Until this replica's vote is durable, the replica does nothing without an input.
+        // Timers do not fire while this replica's vote is being written to disk.
         if core.is_storing_vote() {
             return latest;
         }
@@ -325,8 +325,8 @@ impl<C: Command> Consensus<C> {
         self.core.log.take_truncation()
     }
 
-    /// Whether to accept a message. The sender must be a possible member that has not lost its state, and the term must
-    /// be plausible.
+    /// Whether to accept a message. It is ignored if the sender cannot be a member, if the sender has lost its state,
+    /// or if the term is implausibly high.
     fn welcomes(&mut self, from: Id, message: &Message<C>) -> bool {
         let core = &mut self.core;
         if !core.listens_to(from) {
@@ -419,8 +419,8 @@ impl<C: Command> Consensus<C> {
             return leader.replicator.note_seeks_leader(from);
         }
         if core.is_storing_vote() {
-            // Stay silent until this replica's vote is durable. A response would spread the new term while its election
-            // cannot proceed, and could trigger further elections.
+            // The election cannot proceed until this replica's vote is durable, so stay silent until then. A response
+            // would spread the new term, and could trigger further elections.
             return;
         }
         let refusal = core.vote_response(false);
@@ -445,8 +445,8 @@ impl<C: Command> Consensus<C> {
 
     /// Handles an append of this term's leader, which may have been forwarded by other followers on its route.
     fn on_append(&mut self, leader: Id, append: Append<C>) {
-        // The leader itself doubts that it can reach a quorum. So store its entries, but continue a campaign that is
-        // under way or about to start.
+        // If the leader doubts that it can reach a quorum, its append must not stop a campaign that is running or about
+        // to start. This replica then stores the entries without following the leader.
         if self.core.leader.is_none() && append.in_doubt && self.seeks_leader() {
             self.core.leader = Some(leader);
             storing::take_append(&mut self.core, leader, append);

@@ -49,9 +49,8 @@ pub struct LogId {
     pub index: Index,
 }
 
-/// A random number that identifies one uninterrupted existence of a replica's state. A replica draws it when it
-/// starts without stored state. If a replica returns with the same ID but another incarnation, it has lost its state,
-/// and with it its earlier votes.
+/// A random number that reveals whether a replica has lost its state. A replica draws a new one whenever it starts
+/// without stored state. So a replica that returns with another incarnation has forgotten its log and its votes.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -1,20 +1,22 @@
 //! The leader's estimate of how often messages get through. It tells whether a silent replica has probably failed or
 //! its messages were only lost.
 //!
-//! All decisions about silence use this estimate, so the same rules work in every network. Without loss, two missing
-//! responses mean a failure; if a third of all messages is lost, ten mean nothing.
+//! All decisions about silent replicas use this estimate, so the same rules work in every network. On a network without
+//! loss, a replica counts as failed after two missing responses. If a third of all messages is lost, even ten missing
+//! responses are not enough.
 
-/// The assumed probability that a replica has failed or is disconnected. A silent replica is regarded as failed once
-/// the probability that message loss alone explains its silence falls below this value.
+/// The assumed probability that a replica has failed or is disconnected. A silent replica counts as failed once the
+/// other explanation, a run of lost messages, is less likely than this.
 pub(crate) const DEATH: f64 = 0.003;
 
-/// Message loss is ruled out as the cause of a follower's silence once its probability falls below this threshold. The
-/// threshold is very low for two reasons: a wrong conclusion may give a client a duplicate answer, and the fault may
-/// lie with another follower that should have forwarded the messages.
+/// A follower may seem silent only because of a run of lost messages. The leader rules that out once such a run is less
+/// likely than this threshold. The threshold is very low for two reasons:
+/// - If the leader is wrong, a client may get a duplicate answer.
+/// - The fault may lie with another follower, which did not forward the messages.
 const NO_CHANCE: f64 = 1e-5;
 
-/// The fraction of entries whose first transmission succeeds. It is the plain average of the first attempts, and then
-/// an exponentially weighted one.
+/// The estimated fraction of entries that are acknowledged without a retry. With few samples, the estimate is their
+/// plain average. Later it is an exponential moving average.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Delivery {
     rate: u32,
@@ -23,12 +25,12 @@ pub(crate) struct Delivery {
 
 const ALWAYS: u32 = 1 << 16;
 
-/// The rate of success that is assumed before the first attempt. It counts like the result of one attempt.
+/// The success rate that is assumed before anything is measured. It enters the average as the first sample.
 const GUESS: u32 = ALWAYS / 4 * 3;
 
 impl Delivery {
-    /// The estimate before the first attempt. `remembered` is the number of recent attempts on which later estimates
-    /// are based. If it is 0, the estimate never changes, and all attempts are assumed to succeed.
+    /// Creates the initial estimate. Later estimates will average about the last `remembered` attempts. A `remembered`
+    /// of 0 turns estimation off: every attempt is then assumed to succeed.
     pub(crate) fn unknown(remembered: u32) -> Delivery {
         let rate = match remembered {
             0 => ALWAYS,
@@ -37,7 +39,8 @@ impl Delivery {
         Delivery { rate, attempts: 1 }
     }
 
-    /// Records whether a first transmission succeeded. About the last `remembered` ones count.
+    /// Records whether an append was acknowledged without a retry. The moving average covers about the last
+    /// `remembered` results.
     pub(crate) fn note(&mut self, success: bool, remembered: u32) {
         if remembered == 0 {
             return;
@@ -49,27 +52,29 @@ impl Delivery {
         }
     }
 
-    /// The probability that an attempt is acknowledged, clamped away from 0 and 1. At 0, no number of missing responses
-    /// would indicate a failed replica; at 1, a single one would.
+    /// The probability that an attempt is acknowledged. It is clamped, because the extremes would break failure
+    /// detection. With 0, a replica would never count as failed. With 1, it would after one missing response.
     pub(crate) fn success(self) -> f64 {
         (f64::from(self.rate) / f64::from(ALWAYS)).clamp(0.1, 0.985)
     }
 
-    /// Whether the observed loss rate is so high that a single missing response may well be a lost message. The rate
-    /// that was assumed before the first observation is left out.
+    /// Whether the network is lossy: more than 3% of the attempts fail, so one missing response may well be a lost
+    /// message. Only measured attempts count, not the initial `GUESS`.
     pub(crate) fn loses_much(self) -> bool {
         let seen = f64::from(self.attempts - 1);
         let succeeded = f64::from(self.rate) * f64::from(self.attempts) - f64::from(GUESS);
         succeeded < 0.97 * f64::from(ALWAYS) * seen
     }
 
-    /// The probability that this many replication attempts in a row fail through message loss alone. It also serves for
-    /// a single follower's unanswered appends, because most appends likewise pass through several followers.
+    /// The probability that message loss alone makes this many replication attempts in a row fail.
+    ///
+    /// Callers may also pass the number of appends that one follower has not answered. Such an append is about as
+    /// likely to be lost as an attempt, because both usually pass through several followers.
     pub(crate) fn chance_of_silence(self, attempts: u32) -> f64 {
         power(1.0 - self.success(), attempts)
     }
 
-    /// Whether a failed replica is a more likely explanation for this many failed attempts than lost messages.
+    /// Whether this many failed attempts point to a dead replica rather than to lost messages.
     pub(crate) fn is_death(self, attempts: u32) -> bool {
         attempts > 0 && self.chance_of_silence(attempts) < DEATH
     }
@@ -95,8 +100,8 @@ impl Delivery {
     }
 }
 
-/// The probability that an event with probability `chance` happens `times` times in a row. Results below 1e-9 are not
-/// exact, because no caller distinguishes them.
+/// The probability `chance` to the power of `times`. The loop stops early below 1e-9, because for all callers that is
+/// as good as zero.
 pub(crate) fn power(chance: f64, times: u32) -> f64 {
     const NEVER: f64 = 1e-9;
     let mut all = 1.0;

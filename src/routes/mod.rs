@@ -54,33 +54,33 @@ pub struct Routes {
     is_announced: bool,
     attempt: Option<Attempt>,
     delivery: Delivery,
-    /// The send time of the last append that was presumed lost, and the loss estimate from before that presumption. If
-    /// the response arrives after all, this estimate is restored.
+    /// Undo information in case an append that was counted as lost is only late: the send time of the last such append,
+    /// and the value of `delivery` to restore if its response arrives.
     taken_for_lost: Option<(Time, Delivery)>,
     gaps: Gaps,
-    /// The follower assigned to answer the clients of pending puts, and the first index that it has yet to report as
-    /// applied.
+    /// The follower that answers the pending puts in place of the leader, and a log index. The leader is waiting to
+    /// hear that the follower has applied this index.
     awaited: Option<(Id, Index)>,
     /// The number of reads that wait for a lease or a commit.
     reads: usize,
-    /// The follower chosen to be last in the forwarding chain (route) of the next append; `None` if none is chosen yet.
+    /// The last follower that the next append will be forwarded to; `None` if it is not chosen yet.
     next_end: Option<Id>,
     /// The followers whose response is outstanding, as `(follower, since when, whether the network was lossy then)`.
     silent: Vec<(Id, Time, bool)>,
 }
 
-/// A follower's overdue responses, as its leader sees them.
+/// What the leader knows about a follower that may have stopped responding.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Silence {
-    /// The time since which a response has been due; `None` if none is due.
+    /// When the leader began to wait for the follower's response; `None` if the leader is not waiting.
     pub since: Option<Time>,
     /// Whether the silence is too long to be explained by lost messages.
     pub is_no_chance: bool,
     /// Whether the follower has not responded to the leader at all, not even during the leader's election.
     pub is_missing: bool,
-    /// Whether many messages were already being lost when the silence began. The follower may then have received
-    /// everything, and only its responses were lost. This is determined at the beginning, because later the silence
-    /// itself would count as loss.
+    /// Whether the network was already lossy when the follower stopped responding. If so, the follower may have
+    /// received everything, and only its responses were lost. The current loss rate would not do, because the
+    /// follower's own silence raises it.
     pub may_have_heard: bool,
 }
 
@@ -91,8 +91,8 @@ enum Way {
     Route,
     /// Send the entries directly to every follower that lacks them.
     Everybody,
-    /// Ask this follower for its applied index, to learn whether it has answered the clients assigned to it. A quorum
-    /// already holds all entries.
+    /// Only ask this follower how far it has applied the log. A quorum already holds all entries, but the leader does
+    /// not know yet whether this follower has answered the clients.
     Ask(Id),
 }
 
@@ -159,7 +159,7 @@ impl Routes {
         }
         let is_it = |(at, _): &mut (Time, _)| *at == sent_at;
         if let Some((_, known_before)) = self.taken_for_lost.take_if(is_it) {
-            // The response was late, not lost, so the failure is removed from the estimate.
+            // The append was counted as lost, but its response was only late. Restore the earlier loss estimate.
             self.delivery = known_before;
             if let Some(attempt) = &mut self.attempt {
                 attempt.has_failed = false;
@@ -181,9 +181,9 @@ impl Routes {
     /// Records what the leader's store is waiting for. `reads` is the number of reads that wait for a lease or a
     /// commit.
     ///
-    /// `awaited` is the follower assigned to answer the clients of pending puts, with the first index that it has yet
-    /// to report as applied. Appends are forwarded so that they reach this follower last. The leader keeps asking it
-    /// for its report, unless it seems to have failed.
+    /// A follower can answer puts in place of the leader, and then reports them as applied. `awaited` is the follower
+    /// that owes such a report, and the first index that it has not reported. Forwarded appends reach this follower
+    /// last. The leader keeps asking for the report, unless the follower seems to have failed.
     pub fn set_awaited<C: Command>(
         &mut self,
         consensus: &Consensus<C>,
@@ -193,8 +193,8 @@ impl Routes {
         if reads > self.reads
             && let Some(attempt) = &mut self.attempt
         {
-            // A retry that was postponed to save messages may now be worth sending. So decide again as soon as the
-            // response to the current attempt is late.
+            // More reads are waiting now, so a postponed retry may have become worth its messages. Reconsider it as
+            // soon as the response to the current attempt is late.
             let late = attempt.sent_at + consensus.patience();
             attempt.retry_at = attempt.retry_at.min(late);
         }
@@ -229,14 +229,15 @@ impl Routes {
         self.note_silence(consensus);
     }
 
-    /// The time at which [`flush`](Self::flush) must be called next, if it is earlier than the deadline of consensus.
+    /// When [`flush`](Self::flush) must be called to consider a retry. `Consensus::deadline` applies as well, and may
+    /// be earlier.
     pub fn deadline(&self) -> Option<Time> {
         self.attempt.map(|attempt| attempt.retry_at)
     }
 
-    /// The time from which the leader suspects that it has lost its quorum; `None` if there is no sign of that. A false
-    /// alarm may cause an election. So a leader that seems to be cut off first retries with all followers, and the
-    /// suspicion begins only if that fails too.
+    /// When the leader starts to suspect that it has lost its quorum; `None` if there is no sign of that.
+    ///
+    /// A false alarm may cause an election. So the suspicion starts only after a retry to all followers has failed too.
     pub fn doubts_from<C: Command>(&self, consensus: &Consensus<C>) -> Option<Time> {
         if self.options.plan == Plan::Star {
             return consensus.doubts_from();
@@ -256,8 +257,8 @@ impl Routes {
         from.is_some_and(|from| consensus.now() >= from)
     }
 
-    /// A follower's overdue responses. `None` if this replica does not lead, or `follower` is not one of its
-    /// followers.
+    /// Tells since when `follower` has owed a response, and whether message loss can explain that. `None` if this
+    /// replica does not lead, or has no such follower.
     pub fn silence<C: Command>(&self, consensus: &Consensus<C>, follower: Id) -> Option<Silence> {
         let progress = consensus.replicator()?.find(follower)?;
         Some(Silence {
@@ -268,7 +269,7 @@ impl Routes {
         })
     }
 
-    /// Whether many messages were being lost when the follower's current silence began.
+    /// Whether the network was already lossy when the follower stopped responding.
     fn was_lossy(&self, id: Id, progress: &Progress) -> bool {
         let is_it = |it: &&(Id, Time, bool)| it.0 == id && Some(it.1) == progress.contact.awaiting;
         self.silent.iter().find(is_it).is_some_and(|it| it.2)
@@ -287,7 +288,9 @@ impl Routes {
         self.silent = silent.collect();
     }
 
-    /// The time since which entries have lacked a quorum without any progress; `None` if a quorum holds all entries.
+    /// When replication stalled; `None` if a quorum holds all entries. This is the later of two times:
+    /// - when a quorum last acknowledged new entries
+    /// - when the oldest entry without a quorum was appended
     fn stalled_since<C: Command>(&self, consensus: &Consensus<C>) -> Option<Time> {
         let first_lacking = consensus.held_by_quorum().next();
         let created_at = consensus.log().held_since(first_lacking)?;
@@ -300,8 +303,8 @@ impl Routes {
         self.attempt.as_ref().is_some_and(is_death)
     }
 
-    /// The follower that should be last in an append's forwarding chain: the one assigned to answer the clients of
-    /// pending puts. `None` if there is no such follower, or if it seems to have failed (`is_worth_asking`).
+    /// The follower that a forwarded append should reach last, because it is to answer the pending puts. `None` if no
+    /// follower has that task, or if the follower is receiving a snapshot or seems to have failed.
     fn route_end<C: Command>(&self, consensus: &Consensus<C>) -> Option<Id> {
         let (awaited, _) = self.awaited?;
         let progress = consensus.replicator()?.find(awaited)?;
@@ -309,9 +312,11 @@ impl Routes {
         (can_hold && self.is_worth_asking(awaited, progress)).then_some(awaited)
     }
 
-    /// Whether to keep asking a silent follower for its applied index. On a lossy network, the leader stops once the
-    /// follower has probably failed. Otherwise it stops once message loss is ruled out, which takes at most one more
-    /// message. After that, another replica may answer the clients that were assigned to the follower.
+    /// Whether the leader should keep asking a silent follower for its applied index. Once the leader gives up, another
+    /// replica may answer that follower's clients.
+    ///
+    /// If the network was lossy or the follower has never responded, the leader gives up when a failure is probable.
+    /// Otherwise it asks until message loss is ruled out, which typically takes just one more message.
     fn is_worth_asking(&self, id: Id, progress: &Progress) -> bool {
         match progress.contact.missing || self.was_lossy(id, progress) {
             true => !choice::seems_gone(progress, self.delivery),
@@ -354,7 +359,7 @@ impl Routes {
         choice::lacking(replicator.followers(), last, count, self.delivery)
     }
 
-    /// Sends the next entries to each follower that is being brought up to date and has responded.
+    /// Sends the next batch of entries to each lagging follower that has responded to its previous batch.
     fn catch_up<C: Command>(&self, consensus: &mut Consensus<C>) {
         let Some(replicator) = consensus.replicator() else {
             return;
@@ -375,8 +380,8 @@ impl Routes {
         }
     }
 
-    /// Sends the commit index at once to the follower assigned to answer the clients of pending puts. This is needed if
-    /// the puts are committed but that follower cannot know it yet.
+    /// The follower in `awaited` can answer the pending puts only once it knows that they are committed. If they are,
+    /// and the follower cannot know it yet, this sends it the commit index at once.
     fn tell_awaited<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let commit = consensus.log().commit();
         let Some((awaited, _)) = self.awaited.filter(|(_, from)| *from <= commit) else {
@@ -396,8 +401,11 @@ impl Routes {
         self.send(consensus, &[awaited], true);
     }
 
-    /// Sends new entries along a route, or to all followers that lack them if the leader seems to be cut off. The first
-    /// entries of a term also go to all other followers, which need not respond, so that they know the new leader.
+    /// Sends new entries. Normally a chain of followers forwards them. If the leader seems to be cut off, it sends them
+    /// directly to each follower that lacks them.
+    ///
+    /// A term's first entries also go to the remaining followers, to announce the new leader. Those followers need not
+    /// respond.
     fn dispatch<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let last = consensus.log().last_index();
         if self.dispatched >= last {
@@ -408,8 +416,8 @@ impl Routes {
         let (now, patience) = (consensus.now(), consensus.patience());
         self.gaps.note(now);
         let began = self.stalled_since(consensus).unwrap_or(now);
-        // An append with new entries also repeats all earlier ones that lack a quorum, so it postpones their retry.
-        // But a steady stream of new entries must not postpone the retry for ever.
+        // The new append repeats all entries that a quorum has not acknowledged, so their retry can be postponed. Once
+        // they are overdue, stop postponing: a steady stream of new entries would prevent the retry for ever.
         let seems_cut_off = self.seems_cut_off();
         let is_overdue = now.since(began) >= consensus.options().timing.overdue();
         let attempt = self.attempt.get_or_insert(Attempt::new(now, patience));
@@ -448,7 +456,7 @@ impl Routes {
         }
     }
 
-    /// Whether a follower that seems to be alive has been sent nothing in this step.
+    /// Whether any follower is left to send to: one that seems alive and has not been sent a message in this step.
     fn has_unserved<C: Command>(&self, consensus: &Consensus<C>) -> bool {
         let is_unserved = |progress: &Progress| {
             progress.contact.sent_at != consensus.now()
@@ -458,16 +466,16 @@ impl Routes {
         replicator.is_some_and(|it| it.followers().any(|(_, progress)| is_unserved(progress)))
     }
 
-    /// Decides whether to resend entries once a response is late. The leader may be waiting for a quorum, or for a
-    /// follower's report that it has applied the entries and answered their clients.
+    /// Decides what to send when a response is late. The leader waits either for a quorum, or for one follower to
+    /// report that it has answered the clients.
     ///
-    /// Everything is resent if the expected time saving is worth the messages. Otherwise the leader may send backup
-    /// copies to single followers, if these are worth their cost, and decides again later.
+    /// A full retry saves time but costs messages, so the leader weighs the two. If the retry does not pay, the leader
+    /// decides again later. Meanwhile it sends backup copies of the entries to single followers, if those pay.
     fn retry<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let lacks_quorum = consensus.held_by_quorum() < consensus.log().last_index();
-        // The leader may be waiting for a follower to report puts as applied. Asking for that report is pointless while
-        // nothing can be committed. Once the follower seems to have failed, `route_end` is `None` and only heartbeats
-        // ask it.
+        // A follower may still have to report that it has applied some puts. Do not ask it here in two cases:
+        // - The leader may not commit yet, so there is nothing to report.
+        // - The follower seems to have failed (`route_end` is `None`). Heartbeats still ask it.
         let awaited = self.route_end(consensus);
         let may_commit = |now| {
             let replicator = consensus.replicator();
@@ -513,8 +521,8 @@ impl Routes {
         self.attempt = Some(attempt);
     }
 
-    /// Whether the follower in `awaited` fell silent before `time`, while the network was losing few messages. If so,
-    /// it has probably failed, and its missing responses say nothing about message loss.
+    /// Whether the follower in `awaited` stopped responding before `time`, although the network was reliable. Such a
+    /// follower has probably failed, so its missing responses must not count as lost messages.
     fn is_old_silence<C: Command>(&self, consensus: &Consensus<C>, time: Time) -> bool {
         let silence = self.awaited.and_then(|(id, _)| self.silence(consensus, id));
         silence.is_some_and(|it| !it.may_have_heard && it.since.is_some_and(|since| since < time))
@@ -530,8 +538,8 @@ impl Routes {
             route,
             failures: attempt.failures,
             copies: attempt.copies,
-            // Count at least one entry. Even if all are committed, the leader still waits for a follower to report them
-            // as applied.
+            // With no uncommitted entries, the leader is still waiting for a follower's applied index. Count that wait
+            // as one entry.
             entries: u32::try_from(uncommitted).unwrap_or(u32::MAX).max(1),
             reads: u32::try_from(self.reads).unwrap_or(u32::MAX),
             gap: self.gaps.expected(),
@@ -555,8 +563,8 @@ impl Routes {
         }
     }
 
-    /// Sends entries that lack a quorum to one more follower, so that they can survive if this leader fails. The
-    /// follower need not respond.
+    /// Sends one more follower a backup of the entries that a quorum has not acknowledged, so that they can survive if
+    /// this leader fails. The follower need not respond.
     fn send_copy<C: Command>(&self, consensus: &mut Consensus<C>) {
         let replicator = consensus.replicator();
         let next = replicator.and_then(|it| choice::next_in_turn(it.followers(), self.delivery));
@@ -575,14 +583,15 @@ impl Routes {
         let Routes {
             options,
             term,
-            // The followers' progress, which the fingerprint of consensus contains, determines `held`.
+            // `held` is derived from the followers' progress, which `Consensus::fingerprint` already hashes.
             held: _,
             progress_at,
             dispatched,
             is_announced,
             attempt,
             delivery,
-            // The model checker runs with 0 `remembered_attempts`, so the estimate of losses never changes.
+            // This only serves to undo a change of the loss estimate. In the model checker the estimate never changes,
+            // because `remembered_attempts` is 0.
             taken_for_lost: _,
             gaps,
             awaited,
@@ -599,8 +608,8 @@ impl Routes {
         lossy.for_each(|it| it.hash(hasher));
         (term, measure.age(*progress_at, doubt), dispatched).hash(hasher);
         (is_announced, delivery, awaited, reads, next_end).hash(hasher);
-        // If `message_price` is 0, a retry never waits for the next entry, so the intervals between entries need no
-        // hashing.
+        // The intervals between entries matter only if retries may be postponed to save messages. That never happens if
+        // `message_price` is 0.
         if !options.message_price.is_zero() {
             let last = gaps.last().map(|at| measure.age(at, Duration::MAX));
             (last, gaps.expected()).hash(hasher);
@@ -609,8 +618,8 @@ impl Routes {
         if let Some(attempt) = attempt {
             attempt.fingerprint(measure, consensus.patience(), options, hasher);
         }
-        // The choice of followers for an append depends on which were contacted and heard from most recently. So hash
-        // both orders, however old the timestamps are.
+        // To choose followers for an append, the leader ranks them by `sent_at` and by `heard_at`. So hash both
+        // rankings, even if the timestamps are very old.
         let followers = replicator.followers();
         hash_order(
             followers.clone().map(|(_, it)| it.contact.sent_at).zip(0..),
@@ -623,7 +632,7 @@ impl Routes {
     }
 }
 
-/// The time at which the leader sent the append that a message responds to; `None` for other messages.
+/// If `message` acknowledges or rejects an append, returns the time at which the leader sent that append.
 pub fn responds_to<C>(message: &Message<C>) -> Option<Time> {
     match &message.body {
         Body::AppendResponse(response) if !response.receipts.is_empty() => Some(response.sent_at),

@@ -14,7 +14,8 @@ use leasekv::id::Id;
 /// The largest number of messages that are kept. Further messages are only counted.
 const MAX_MESSAGES: usize = 1_000_000;
 
-/// The number of a message in the journal, starting at 0. Messages beyond the limit are numbered as well.
+/// The number of a message in the journal, starting at 0. A message gets a number even if the journal is too full to
+/// keep it.
 pub type Number = usize;
 
 /// The messages of a run, in the order in which the simulation processed them.
@@ -124,8 +125,8 @@ impl<D> Message<D> {
     }
 }
 
-/// The fate of a message. The names of the variants are part of the trace format. Their order must be the same as in
-/// the list `FATES` of the HTML page's script `model.js`.
+/// What happened to a message. The variant names are part of the trace format. Keep the variants in the same order as
+/// `FATES` in `model.js`, the HTML page's script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fate {
@@ -137,7 +138,8 @@ pub enum Fate {
     Cut,
     /// The receiver was dead, or died before the message arrived.
     Dead,
-    /// The receiver had not sent its first message, `hello`, yet, or the client knew no living replica.
+    /// No receiver was ready. Either the replica had not announced itself with `hello` yet, or the client knew no
+    /// living replica to send to.
     NotReady,
     /// Too many messages were waiting for the paused receiver.
     Overflow,
@@ -145,8 +147,8 @@ pub enum Fate {
     UnderWay,
 }
 
-/// The effect of an answer on its client. The names of the variants are part of the trace format. Their order must be
-/// the same as in the list `EFFECTS` of the HTML page's script `model.js`.
+/// The effect of an answer on its client. The variant names are part of the trace format. Keep the variants in the same
+/// order as `EFFECTS` in `model.js`, the HTML page's script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Effect {
@@ -154,7 +156,7 @@ pub enum Effect {
     Completed,
     /// The client tries again.
     Retry,
-    /// The attempt had been answered with `ok` before.
+    /// The client had already received an `ok` for the same message ID.
     Duplicate,
     /// The request is completed, but the value is wrong.
     Wrong,
@@ -188,7 +190,7 @@ impl<P> Journal<P> {
         self.messages.len() + self.left_out
     }
 
-    /// Sets the time of sending for all messages of the sender `from`, beginning with message number `first`.
+    /// Records `time` as the send time of every message that comes from `from` and is numbered `first` or higher.
     pub fn sent(&mut self, first: Number, from: Id, time: Duration) {
         for message in self.messages.iter_mut().skip(first) {
             if message.from == from {

@@ -1,10 +1,11 @@
 //! The times of the users' requests, of the events, and of the run's end.
 //!
-//! The simulator of the university course uses floating-point numbers for Unix times in seconds. When a request and an
-//! event are planned for the same time, rounding decides which comes first. This module reproduces that. The time of
-//! each request is the previous one plus a constant step, rounded each time. An event comes after all requests whose
-//! time is not later than its own. In a *punctual* run, which a config can request, the times are exact, and the event
+//! A request and an event may be planned for the same time. In the university course's simulator, rounding errors then
+//! decide which comes first, because it keeps Unix times as floating-point seconds. This module reproduces those
+//! errors: it adds a constant step for each request, and rounds each sum. If the times are still equal, the request
 //! comes first.
+//!
+//! A config can ask for a *punctual* run instead. Then the times are exact, and the event comes first.
 //!
 //! This module must not depend on what a request or an event does, nor on any clock.
 
@@ -12,8 +13,8 @@ use std::time::Duration;
 
 use crate::config::Config;
 
-/// The assumed Unix time of every run's start, in seconds. It only affects floating-point rounding, which is the same
-/// for all dates from 2004 to 2038.
+/// The Unix time at which every run is assumed to start, in seconds. It only determines how times are rounded in an
+/// `f64`. Any date from 2004 to 2038 would give the same rounding.
 const START: f64 = 1.8e9;
 
 /// A request, an event, or the end of the run, whose time has come.
@@ -50,7 +51,7 @@ enum Times {
         /// The time between two requests.
         step: f64,
     },
-    /// Exact times.
+    /// Each request's time is calculated from its number, so rounding errors do not add up.
     Punctual {
         start_wait: Duration,
         lifetime: Duration,
@@ -147,8 +148,8 @@ impl Schedule {
     }
 }
 
-/// Converts a Unix time to the time since the start. The subtraction is exact. Rounding to nanoseconds keeps different
-/// times different, because they are at least 238 ns apart.
+/// Converts a Unix time to the time since the start of the run. Different times stay different: the subtraction is
+/// exact, and an `f64` of this size has steps of 238 ns, much coarser than a `Duration`.
 fn since_start(time: f64) -> Duration {
     Duration::from_secs_f64((time - START).max(0.0))
 }
@@ -181,8 +182,8 @@ mod tests {
         }))
     }
 
-    /// Requests are spread evenly over the time after `start_wait`. The times of events count from the end of
-    /// `start_wait`.
+    /// In the example, `start_wait` is 1 s, and then one request follows per second. Event times also count from the
+    /// end of `start_wait`, so the event with `"time": 2` coincides with the request at 3 s.
     #[test]
     fn of_what_coincides_the_request_comes_first_and_in_a_punctual_run_the_event() {
         let first = [(3, Due::Request(2)), (3, Due::Event(0))];
@@ -223,8 +224,8 @@ mod tests {
         assert_eq!(of(500, 250), 19_999_985_695);
     }
 
-    /// In some of the university course's seventeen tests, an event is planned for the same time as a request. All
-    /// other events are at least 19 ms away from any request.
+    /// A tie is an event that is planned for the same time as a request. Some of the university course's seventeen test
+    /// configs have ties. All other events are at least 19 ms away from any request.
     #[test]
     fn at_every_tie_of_the_seventeen_the_request_comes_first() {
         let mut ties = Vec::new();

@@ -26,7 +26,7 @@ struct Standing {
     /// Whether the replica's process has ended. This stays `true` after a restart until the replica has sent a new
     /// hello.
     dead: bool,
-    /// Whether a message was sent to the replica before its hello, so that it counts as dead.
+    /// Whether the replica counts as dead because it started too late: a message was sent to it before it said `hello`.
     taken_for_dead: bool,
     /// The end of the replica's pause, if it is paused.
     paused_until: Option<Duration>,
@@ -57,12 +57,12 @@ impl Standings {
         &self.alive
     }
 
-    /// Whether clients and events may choose this replica.
+    /// Whether the replica counts as alive, and so can be the target of a request or a fault.
     pub fn is_alive(&self, replica: usize) -> bool {
         self.alive[replica]
     }
 
-    /// The number of replicas that clients and events may choose.
+    /// The number of replicas that count as alive, and so can be the target of a request or a fault.
     pub fn count_alive(&self) -> usize {
         self.alive.iter().filter(|alive| **alive).count()
     }
@@ -97,7 +97,7 @@ impl Standings {
         self.all[replica].silenced
     }
 
-    /// Handles the end of a replica's process. Messages that it sent before still count.
+    /// Marks a replica as dead because its process has exited. Messages that it had already sent are still accepted.
     pub fn note_exit(&mut self, replica: usize) {
         self.alive[replica] = false;
         self.all[replica].dead = true;
@@ -115,8 +115,8 @@ impl Standings {
         self.all[replica].starts = Some((at, wiped));
     }
 
-    /// Restarts a replica if its time has come, and accepts its messages again. Returns whether its directory is empty,
-    /// or `None` if it is not restarted now.
+    /// If the replica's restart is due, marks it as restarted and accepts its messages again. Returns `None` if no
+    /// restart is due, and otherwise whether the replica restarts with an empty data directory.
     pub fn start_in_time(&mut self, replica: usize, now: Duration) -> Option<bool> {
         let standing = &mut self.all[replica];
         let (_, wiped) = standing.starts.take_if(|(at, _)| *at <= now)?;
@@ -154,8 +154,8 @@ impl Standings {
         self.deaths.iter().any(|(dead, _)| *dead == replica)
     }
 
-    /// Returns one text for each replica that died, or that counts as dead because a message was sent to it before its
-    /// hello.
+    /// Returns a description of each unplanned death. A replica also counts as dead if a message was sent to it before
+    /// it said `hello`.
     pub fn into_deaths(self, roster: Roster) -> Vec<String> {
         let taken = self.all.iter().enumerate();
         let taken = taken.filter(|(replica, it)| it.taken_for_dead && !self.has_died(*replica));

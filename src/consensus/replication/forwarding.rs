@@ -26,7 +26,8 @@ pub(super) fn pass_on<C: Command>(
     mut append: Append<C>,
 ) {
     match outcome {
-        // The append does not wait for the disk. The acknowledgement goes directly to the leader after the sync.
+        // The entries are not durable yet. Forward the append without this follower's acknowledgement, and send that
+        // directly to the leader after the sync.
         AppendOutcome::Matched(matched) if receipts::awaited_write(core).is_some() => {
             let owed = OwedReceipt {
                 response_wanted: append.response_wanted,
@@ -50,9 +51,10 @@ pub(super) fn pass_on<C: Command>(
     core.send(next, Body::Append(append));
 }
 
-/// Commits on a follower, one hop before the leader would, if a forwarded append has collected acknowledgements from a
-/// quorum. With stable storage the leader's own copy does not count, because it may not be durable yet. Only entries of
-/// the current term count (Raft §5.4.2).
+/// Lets a follower commit without waiting for the leader, if a forwarded append has collected acknowledgements from a
+/// quorum. Only entries of the current term are committed this way (Raft §5.4.2).
+///
+/// If logs are stored on disk, the leader does not count towards the quorum, because its copy may not be durable yet.
 pub(super) fn commit_on_route<C: Command>(
     core: &mut Core<C>,
     leader: Id,

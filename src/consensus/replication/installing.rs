@@ -1,8 +1,9 @@
 //! Receiving a snapshot: what a follower does if it needs entries that the leader has removed (Raft §7).
 //!
-//! A snapshot must never replace a log that contains the snapshot's last entry or has committed that far. The covered
-//! entries count as held since the installation, because their real age is unknown here. If this replica becomes the
-//! leader, it therefore waits long enough for earlier leases to end.
+//! A snapshot must never replace a log that contains the snapshot's last entry or has committed that far.
+//!
+//! A new leader uses the age of its entries to tell when earlier leases have ended. The age of a snapshot's entries is
+//! unknown, so to be safe they count as received when the snapshot is installed.
 
 use ::log::{error, info};
 
@@ -52,7 +53,7 @@ pub(crate) fn take_part<C: Command>(core: &mut Core<C>, leader: Id, part: &Snaps
     }
 }
 
-/// Whether this log lacks entries that a snapshot through `last` covers.
+/// Whether this replica's log lacks any entry up to `last`, the snapshot's last entry.
 fn is_needed<C: Command>(core: &Core<C>, last: LogId) -> bool {
     let is_new = last.index > core.log.commit() && !core.log.holds(last);
     is_new || core.options.makes(Mistake::InstallOverNewer)
@@ -85,7 +86,7 @@ pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn State>) -> 
         }
         core.snapshot = Some(snapshot);
         core.follow_configuration();
-        // The next write of the log contains the snapshot, so it need not be stored separately.
+        // The driver need not store this snapshot separately, because the next log write includes it.
         core.is_snapshot_new = false;
     }
     if let Some(leader) = core.leader

@@ -71,7 +71,7 @@ impl Replicator {
         }
     }
 
-    /// The progress of the followers that count for a quorum.
+    /// The progress of each voting follower. Learners are left out.
     fn voters<C: Command>(&self, core: &Core<C>) -> impl Iterator<Item = &Progress> + Clone {
         let all_count = core.members.voters().len() > self.followers.len()
             || core.options.makes(Mistake::LearnersCount);
@@ -126,8 +126,8 @@ impl Replicator {
         reached_by(core.members.quorum(), matched.chain([own]))
     }
 
-    /// The last index that all live followers have, so that the log can be compacted through it. A follower that has
-    /// been silent for an election timeout does not count as live.
+    /// How far the log can be compacted without removing entries that a follower still needs. Followers that have been
+    /// silent for an election timeout are ignored.
     pub(crate) fn needed_by_none(&self, now: Time, timing: &Timing) -> Index {
         let living = self
             .followers()
@@ -142,8 +142,8 @@ impl Replicator {
         late.min(timing.overdue()).max(timing.retry_min)
     }
 
-    /// The time at which the leader will suspect that it has lost its quorum. That is `quorum_doubt` after it began to
-    /// wait for responses that a quorum depends on. `None` if it waits for no such response.
+    /// When the leader will suspect that it has lost its quorum: once too many voters have owed a response for the
+    /// duration `quorum_doubt`. `None` if the voters that owe no response form a quorum with the leader.
     pub(in crate::consensus) fn doubts_from<C: Command>(&self, core: &Core<C>) -> Option<Time> {
         let due = self.voters(core);
         let due = due.map(|progress| progress.contact.awaiting.unwrap_or(Time::NEVER));
@@ -170,9 +170,11 @@ impl Replicator {
         self.send_heartbeats(core, true, in_doubt);
     }
 
-    /// Sends a heartbeat to each follower that has been sent nothing for a heartbeat interval, and the next part to
-    /// each follower that is receiving a snapshot. With `resends`, entries are sent again as soon as their response is
-    /// late. `in_doubt` tells whether the leader doubts that it can reach a quorum.
+    /// Sends the heartbeats that are due. A follower that is receiving a snapshot gets the next part instead.
+    ///
+    /// A heartbeat is due when a follower has been sent nothing for a heartbeat interval. If `resends` is set, entries
+    /// are also sent again as soon as their acknowledgement is late. `in_doubt` tells whether the leader doubts that it
+    /// can reach a quorum.
     pub(in crate::consensus) fn send_heartbeats<C: Command>(
         &mut self,
         core: &mut Core<C>,
@@ -212,8 +214,9 @@ impl Replicator {
         heartbeats.min().unwrap_or(none)
     }
 
-    /// Sends all entries that any follower on `route` is known to lack, or a heartbeat if there are none. An append
-    /// can be forwarded along a route only if it requires a response.
+    /// Sends one append, which the followers in `route` forward from one to the next. It starts at the first entry that
+    /// any of them is known to lack; if they lack none, it is a heartbeat. With more than one follower,
+    /// `response_wanted` must be `true`.
     pub(in crate::consensus) fn send_along<C: Command>(
         &mut self,
         core: &mut Core<C>,
@@ -236,7 +239,8 @@ impl Replicator {
         for &id in route {
             start = start.min(self.follower(id).start(now, patience));
         }
-        // A follower that needs removed entries will refuse this append, and is then sent a snapshot.
+        // Compacted entries cannot be sent. A follower that needs them will reject this append, and then get a
+        // snapshot.
         start = start.max(core.log.base().index.next());
         let entries = core.log.batch(start, &core.options.limits);
         let previous = core
@@ -286,8 +290,8 @@ impl Replicator {
         core.send(id, Body::Snapshot(part));
     }
 
-    /// Handles an append response, which may contain the results of several followers. Returns the commit index that it
-    /// reports, or 0 if that is implausible or not higher than the leader's.
+    /// Handles an append response, which may contain the results of several followers. Returns the sender's commit
+    /// index if that index is ahead of the leader's and plausible; otherwise 0.
     pub(in crate::consensus) fn on_response<C: Command>(
         &mut self,
         core: &mut Core<C>,
@@ -326,7 +330,7 @@ impl Replicator {
         self.committed_as_told(core, from, response.commit)
     }
 
-    /// Starts to send a snapshot to a follower if it needs removed entries.
+    /// Starts to send a snapshot if the follower needs entries that the leader has already compacted.
     fn begin_transfer<C: Command>(&mut self, core: &Core<C>, id: Id) {
         let progress = self.follower(id);
         if progress.transfer().is_some() || progress.next > core.log.base().index {
@@ -358,26 +362,26 @@ impl Replicator {
         self.round_trips.note(core.now.since(response.sent_at));
     }
 
-    /// Records that a follower has responded to a vote request, although too late for its vote to count. It is then no
-    /// longer regarded as missing.
+    /// Records that a follower is alive, because its vote response has arrived after the election was won.
     pub(crate) fn note_present(&mut self, id: Id) {
         if let Some(progress) = self.find_mut(id) {
             progress.contact.missing = false;
         }
     }
 
-    /// Records that a follower does not know this leader. Instead of a refusal, it will get an append, which announces
-    /// the leader and carries the missing entries.
+    /// Records that a follower has sent a request which shows that it does not know this leader. The leader does not
+    /// reject the request. Instead it will send an append, which announces the leader and carries the missing entries.
     pub(crate) fn note_seeks_leader(&mut self, id: Id) {
         if let Some(progress) = self.find_mut(id) {
             progress.contact.seeks_leader = true;
         }
     }
 
-    /// The commit index reported by a follower, if it is higher than the leader's; otherwise zero. Followers also
-    /// commit entries themselves, once the receipts in a forwarded append show that a quorum holds them. So a follower
-    /// can be ahead of the leader if receipts were lost on their way to the leader. An index beyond what the leader has
-    /// sent to a quorum is ignored.
+    /// Validates `told`, the commit index that a follower reports. Returns `told` if it is ahead of the leader's and
+    /// plausible; otherwise zero. For example, an index is implausible if the leader has not sent it to a quorum.
+    ///
+    /// A follower can be ahead because it commits by itself when a forwarded append has collected acknowledgements from
+    /// a quorum. Those acknowledgements may then be lost on their way to the leader.
     fn committed_as_told<C: Command>(&self, core: &Core<C>, from: Id, told: Index) -> Index {
         if told <= core.log.commit() {
             return Index::ZERO;

@@ -47,9 +47,9 @@ impl Follower {
         }
     }
 
-    /// The state of a replica that restarts from stable storage. It may have received a message from a leader just
-    /// before it stopped, so it behaves as if one had arrived now. In a cluster of one there can be no other leader,
-    /// so it need not wait.
+    /// Creates the follower state after a restart from stable storage. The replica may have heard from a leader just
+    /// before it stopped, so it acts as if a heartbeat had arrived now. A sole voter skips this, because no other
+    /// replica can lead.
     pub(crate) fn at_restart<C: Command>(core: &mut Core<C>) -> Follower {
         if core.term == Term(0) || core.members.votes_alone() {
             return Follower::at_start(core);
@@ -65,9 +65,9 @@ impl Follower {
         Follower::waiting(core, false, election_at)
     }
 
-    /// A former pre-candidate that has left the election to another one. It tries again after two to four times
-    /// `campaign_timeout`, so that the other one has the first chance. `suspected` tells whether the leader is
-    /// suspected to have failed.
+    /// Creates the follower state for a pre-candidate that gives way to a rival. To give the rival time to win, the
+    /// follower waits two to four times `campaign_timeout` before it campaigns again. `suspected` tells whether the
+    /// leader is suspected to have failed.
     pub(crate) fn yielding<C: Command>(core: &mut Core<C>, suspected: bool) -> Follower {
         let patience = 2 * core.options.timing.campaign_timeout;
         let election_at = core.now + core.random_duration(patience, 2 * patience);
@@ -121,10 +121,11 @@ impl Follower {
         self.suspected = false;
     }
 
-    /// Regards the leader as failed, and starts a campaign soon unless a message from it arrives. The follower first
-    /// waits until the leader has been silent for `suspicion_patience`. This usually costs no time, because a new
-    /// leader could not commit anything before the old leader's lease has ended. It also avoids repeated campaigns
-    /// against a leader that only lacks a quorum.
+    /// Regards the leader as failed. Unless the leader is heard again, a campaign starts once it has been silent for
+    /// `suspicion_patience` (four times as long for further suspicions in the term).
+    ///
+    /// The wait avoids repeated campaigns against a leader that is alive but lacks a quorum. It usually delays no
+    /// commit, because a new leader must wait for the old lease to end anyway.
     pub(crate) fn suspect_leader<C: Command>(&mut self, core: &mut Core<C>) {
         let patience = core.options.timing.suspicion_patience * 4u32.pow(core.suspicions.min(1));
         let heard_at = self.heard_at.take().unwrap_or(core.now);
@@ -160,8 +161,8 @@ impl Follower {
             && !core.options.makes(Mistake::NoPreVoteRefusal);
         let suffices = voter::suffices(core, request.last);
         if !hears_leader && request.last < core.log.last() {
-            // The candidate has lost contact with the leader, but its log is too short for this replica's vote. So this
-            // replica starts a campaign itself.
+            // Neither the candidate nor this replica hears from a leader. This replica has the more up-to-date log, so
+            // it cannot vote for the candidate and campaigns itself.
             self.suspected |= request.leader_suspected;
             let soon = core.now + moment(core);
             core.timers.hasten(Timer::Election, soon);

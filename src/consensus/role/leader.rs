@@ -1,8 +1,8 @@
 //! The leader role: committing entries (Raft §5.3, §5.4.2), the lease, changes of members, and handing over.
 //!
 //! There are two departures from Raft:
-//! - A new leader commits nothing until its inherited entries are older than the lease of its predecessors.
-//!   Committing an entry renews its own lease (`lease.rs`).
+//! - A new leader commits nothing until the leases of earlier leaders have ended. It tells that from the age of the
+//!   entries in its log. Each commit then renews the new leader's own lease (`lease.rs`).
 //! - A leader that cannot reach a quorum does not step down, because that would not help any replica. Instead it
 //!   marks its appends as `in_doubt`, and such appends do not keep followers from electing another leader (compare
 //!   check-quorum, thesis §6.2).
@@ -70,7 +70,7 @@ impl Leader {
         own
     }
 
-    /// Commits entries that had to wait until no deposed leader could have a lease any more.
+    /// Commits the entries that were held back while a previous leader's lease might still be valid.
     pub(crate) fn advance<C: Command>(&mut self, core: &mut Core<C>) {
         core.timers.take_end(Timer::Commit, core.now);
         self.commit(core, Index::ZERO);
@@ -87,8 +87,9 @@ impl Leader {
         self.commit(core, told);
     }
 
-    /// Commits entries that are durable on a quorum, or that a follower reports as committed (`told`). They must be
-    /// of this term (Raft §5.4.2), and no deposed leader may still have a lease.
+    /// Advances the commit index to the last entry that is durable on a quorum, or to a follower's commit index `told`
+    /// if that is higher. Does nothing if that entry is from an earlier term (Raft §5.4.2), or while a previous
+    /// leader's lease might still be valid.
     fn commit<C: Command>(&mut self, core: &mut Core<C>, told: Index) {
         let held = self.replicator.durable_on_quorum(core).max(told);
         let may_count = core.is_of_this_term(held) || core.options.makes(Mistake::CommitOlderTerms);
@@ -141,9 +142,9 @@ impl Leader {
         id
     }
 
-    /// Hands the leadership over to a voter that holds the whole log, if there is one (thesis §3.10). That follower
-    /// starts an election immediately. As the new leader it need not wait for this leader's lease to end, because this
-    /// leader gives its lease up. Returns whether a follower was asked.
+    /// Transfers the leadership: asks a voter that holds the whole log to start an election immediately (thesis §3.10).
+    /// This leader gives up its lease, so the successor need not wait for the lease to end. Returns whether a voter was
+    /// asked.
     pub(crate) fn hand_over<C: Command>(&mut self, core: &mut Core<C>) -> bool {
         let last = core.log.last_index();
         if !self.lease.was_held() || core.log.commit() < last {

@@ -64,7 +64,7 @@ pub(super) enum Act {
     Look(Look),
     /// Watches the list [`COUNTED`].
     Watch,
-    /// Reads the length of the list [`COUNTED`]. The field is the preceding `WATCH` request.
+    /// Reads the length of the list [`COUNTED`]. Carries the preceding `WATCH` request, which the later `EXEC` needs.
     Count(Request),
     /// Appends the length of the list [`COUNTED`] to it, unless the list has changed.
     PushCount,
@@ -102,8 +102,8 @@ pub(super) struct Client {
     /// Whether the client only reads, on `READONLY` connections that followers may answer.
     pub(super) is_readonly: bool,
     waiting: VecDeque<Act>,
-    /// The length that the client has read from the list [`COUNTED`], and the `WATCH` request that preceded the read on
-    /// this connection.
+    /// What the client's next `EXEC` on the list [`COUNTED`] needs: the list's length as last read, and the `WATCH`
+    /// request sent before that read on this connection.
     counted: Option<(String, Request)>,
     made: u32,
     /// The time of the last successful reply.
@@ -182,7 +182,8 @@ impl Client {
     }
 }
 
-/// Whether the client's member uses log format 2 or later. Before that, it refuses transactions and scripts.
+/// Whether the client is connected to a member that uses log format 2 or later. Transactions and scripts need that
+/// format.
 fn has_second_version(cluster: &Cluster, client: usize) -> bool {
     let node = &cluster.nodes[cluster.client_links[client].member];
     node.member

@@ -98,8 +98,8 @@ fn members_agree(world: &World) -> Result<(), String> {
         if *states.entry(through).or_insert_with(|| state.clone()) != state {
             return Err(format!("different keyspaces through {through}"));
         }
-        // Exempt a member that has lost its directory, because it may lag behind. Even peers that accept its connection
-        // may ignore its Raft messages, since they remember its state from before the loss.
+        // A member that has lost its data directory is allowed to lag behind. Peers that remember its old state may
+        // ignore its Raft messages, even if they accept its connection.
         if !node.has_forgotten {
             applied.push(through.0);
         }
@@ -111,8 +111,8 @@ fn members_agree(world: &World) -> Result<(), String> {
     }
 }
 
-/// Checks that each acknowledged element is in its list exactly once, and that refused elements are not. On each
-/// connection, the executed requests must be a prefix of those sent, in the same order.
+/// Checks that each acknowledged element is in its list exactly once, and that refused elements are absent. Also checks
+/// that each connection's requests were executed in the order sent, without gaps.
 fn lists_are_right(world: &World) -> Result<(), String> {
     let keyspace = most_advanced(world)?.keyspace();
     let mut places: BTreeMap<(String, String), usize> = BTreeMap::new();
@@ -145,9 +145,9 @@ fn lists_are_right(world: &World) -> Result<(), String> {
             }
         }
     }
-    // For each connection, the position of its last element in each list, and its first element that was not
-    // appended.
+    // For each connection and list: the position of the latest element that was appended.
     let mut last: BTreeMap<(Connection, &str), usize> = BTreeMap::new();
+    // For each connection: the first element that got no reply and is not in its list.
     let mut ended: BTreeMap<Connection, &str> = BTreeMap::new();
     for it in pushed() {
         let Pushed {
@@ -160,7 +160,7 @@ fn lists_are_right(world: &World) -> Result<(), String> {
         match (fate, place) {
             (Fate::Done, None) => return Err(format!("{element} was acknowledged and is gone")),
             (Fate::NotDone, Some(_)) => return Err(format!("{element} was refused and is there")),
-            // The client may have lost its lock before this write.
+            // This need not be a lost request: the write may have been refused because the client had lost its lock.
             (Fate::Unknown, None) if locks::is_guarded(list) => {}
             (Fate::Unknown, None) => {
                 ended.entry(*connection).or_insert(element);

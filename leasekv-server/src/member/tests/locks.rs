@@ -47,14 +47,14 @@ pub(super) struct Lock {
     /// The number of the lock, below [`LOCKS`].
     name: u32,
     token: String,
-    /// The time after which the lock expires.
+    /// The lock's time to live.
     lives: Duration,
     /// The time of the first request for the lock.
     asked_at: Duration,
     /// The fencing number, and the time at which it arrived; `None` until then.
     number: Option<(u64, Duration)>,
-    /// The time since which expiry has been independent of wall clocks, and so reliable; `None` if it is not. Copied
-    /// from `Cluster::trusted_since` when the lock is granted.
+    /// The value of `Cluster::trusted_since` when the lock was granted. Expiry can only be checked for locks
+    /// requested after `trusted_since`. `None` if expiry depended on wall clocks, which may be wrong.
     trusted_since: Option<Duration>,
     /// The time of the first request that releases the lock.
     released_at: Option<Duration>,
@@ -114,7 +114,8 @@ fn eval(script: &str, keys: [&str; 2], args: [&str; 2]) -> Request {
     words.map(|word| word.as_bytes().to_vec()).to_vec()
 }
 
-/// Returns a client's next request that concerns a lock; `None` if it has to wait for the reply to the last one.
+/// Returns the client's next request: to take a lock, to write under it, or to release it. `None` while a take or a
+/// release is unanswered.
 pub(super) fn next_request(client: &mut Client, cluster: &mut Cluster) -> Option<Request> {
     let (now, rng) = (cluster.now, &mut cluster.rng);
     if client.locker.is_waiting {
@@ -158,14 +159,14 @@ pub(super) fn next_request(client: &mut Client, cluster: &mut Cluster) -> Option
     Some(request)
 }
 
-/// Whether clients append to this list only with a lock. If another client has taken the lock, the write is refused.
+/// Whether a lock protects this list. An append to such a list is refused if another client has taken the lock since.
 pub(super) fn is_guarded(list: &str) -> bool {
     list.starts_with(GUARDED)
 }
 
 impl Lock {
-    /// Whether this lock was still held (neither expired nor released) when `next`, a later lock with the same name,
-    /// was granted. Returns `false` if the expiry time is not reliable.
+    /// Whether two holders of a lock overlapped: `next` was granted before `self` had expired or been released. Returns
+    /// `false` if the expiry time is not reliable.
     fn lasts_until(&self, next: &Lock) -> bool {
         let Some((_, taken_at)) = next.number else {
             return false;
@@ -202,7 +203,7 @@ pub(super) fn locks_are_exclusive(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-/// If clients append to this list only with a lock, checks that the elements are in the order of the fencing numbers.
+/// Checks that the fencing numbers in a list's elements never decrease. Skips lists that no lock protects.
 pub(super) fn holders_are_in_order<'e>(
     list: &str,
     elements: impl Iterator<Item = &'e str>,

@@ -77,7 +77,8 @@ impl Operators {
         let (before, commit) = (log.configured_at(), log.commit());
         let has_committed = log.id_at(commit).is_some_and(|it| it.term == term);
         let outcome = member.pursue(goal, &node.peers);
-        // Check the preconditions of a change directly: violating them loses data only in rare sequences of elections.
+        // If the leader has changed the membership, check that Raft's rules allowed it. A premature change rarely loses
+        // data, so the checks of the data would usually miss it.
         if member.consensus().log().configured_at() != before {
             if !has_committed {
                 cluster.break_promise(format!(
@@ -100,8 +101,8 @@ impl Operators {
         outcome
     }
 
-    /// Cancels all pending membership changes except `Join`, because the loss of a directory may have made them
-    /// impossible.
+    /// Cancels all pending membership changes except `Join`. Called when a member loses its data directory, which may
+    /// make those changes impossible.
     pub(super) fn cancel_goals(&mut self) {
         for operator in &mut self.all {
             operator
@@ -110,9 +111,13 @@ impl Operators {
         }
     }
 
-    /// Checks, some time after the last fault, that no membership change is pending, that completed changes still hold,
-    /// and that removed members have exited. A removed member that knows no present member cannot learn of its removal,
-    /// and is switched off.
+    /// Checks, some time after the last fault, that:
+    /// - no membership change is pending
+    /// - no completed change has been undone
+    /// - removed members have exited
+    ///
+    /// A removed member cannot learn of its removal if it knows no current member. That is no error, and this function
+    /// switches it off.
     pub(super) fn finish_changes(&mut self, cluster: &mut Cluster) {
         if let Some(Operator { goal, reason }) = self.all.iter().find(|it| it.goal.is_some()) {
             cluster.break_promise(format!("all is well, but {goal:?} waits: {reason}"));

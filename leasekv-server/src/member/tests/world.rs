@@ -21,8 +21,8 @@ pub(super) struct Plan {
     pub(super) lease: Option<Duration>,
     /// Whether there are random faults.
     pub(super) has_faults: bool,
-    /// Whether the log version supports membership changes from the start. If `has_faults` is also set, operators make
-    /// random changes.
+    /// Whether the cluster always starts with a log format that supports membership changes. If `has_faults` is also
+    /// set, simulated operators change the membership at random.
     pub(super) has_changes: bool,
     /// Whether reads on `READONLY` connections are checked.
     pub(super) judges_followers: bool,
