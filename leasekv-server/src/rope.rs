@@ -49,11 +49,10 @@ fn dropped() -> MutexGuard<'static, Vec<Box<dyn Send>>> {
     DROPPED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Dropped ropes are freed a little at a time. This call frees up to `branches` of their subtrees, with at most 1,024
-/// elements each.
+/// Frees part of the memory of dropped ropes: up to `branches` subtrees, each with at most 1,024 elements.
 pub fn free_some(branches: usize) {
     for _ in 0..branches {
-        // Release the lock before dropping the children, because dropping them may add to the list.
+        // Release the lock before `children` is dropped, because their destructors may take it again.
         let children = dropped().pop();
         if children.is_none() {
             return;
@@ -316,7 +315,8 @@ impl<T: Element> Tree<T> {
         old
     }
 
-    /// Removes a range of elements, and returns whether any are left. If not, the caller must drop the tree.
+    /// Removes a range of elements. Returns `false` if the range covers the whole tree, which the caller must then
+    /// drop.
     fn remove(&mut self, range: Range<usize>) -> bool {
         let mut range = range.start..range.end.min(self.len);
         if range.is_empty() || range.len() == self.len {

@@ -15,7 +15,7 @@ pub(super) enum Timer {
     Request,
     /// Pre-candidate: stop waiting for the response of a leader that is suspected to have failed.
     LeaderResponse,
-    /// Pre-candidate: stop waiting for the responses of replicas that are not needed for a quorum.
+    /// Pre-candidate: stop waiting for all voters to respond. From now on, a quorum of pre-votes is enough.
     OtherResponses,
     /// Candidate: give up the candidacy, and ask for pre-votes again.
     Candidacy,

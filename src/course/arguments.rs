@@ -57,7 +57,7 @@ pub enum Command {
 /// The arguments for running a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arguments {
-    /// The simulator's port for this replica.
+    /// The port on which the simulator listens for this replica.
     pub port: u16,
     /// The replica's own ID.
     pub id: Id,
@@ -135,7 +135,7 @@ pub fn parse_options(value: Option<OsString>) -> Result<Options, String> {
     Options::from_text(text).map_err(|error| format!("{OPTIONS_VARIABLE}: {error}"))
 }
 
-/// Warnings about an accepted value of [`OPTIONS_VARIABLE`], one sentence each.
+/// Returns one warning for each obsolete option name in `value`, which must be valid for [`OPTIONS_VARIABLE`].
 pub fn option_warnings(value: Option<OsString>) -> Vec<String> {
     let value = value.unwrap_or_default();
     let warnings = options::warnings(value.to_str().unwrap_or_default());

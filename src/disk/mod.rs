@@ -11,19 +11,19 @@
 //! | [`simulated`] | a simulated disk that loses data, tears writes and fails, controlled by a seed |
 //! | [`errors`] | errors with their messages |
 //! | [`settings`] | the settings of a directory |
-//! | `access` | the file system with these errors; after the first one nothing more is written |
+//! | `access` | file access that names the file in errors, and stops writing after a failed write |
 //! | `names`, `listing` | the names and kinds of files |
 //! | `frame` | the unit of a sync, with a checksum; distinguishes torn from damaged frames |
 //! | [`item`] | the contents of frames |
 //! | [`batch`] | changes that are made durable together |
 //! | [`header`] | the directory's owner and format |
-//! | [`found`] | the data that is handed over when a directory is opened |
+//! | [`found`] | the state that is recovered when a directory is opened |
 //! | [`snapshot`] | writing and reading snapshots |
 //! | [`log`] | reading the log |
 //! | [`directory`] | the whole directory: opening, writing, removing old files |
 //! | [`writer`] | a thread that writes, so that other threads need not wait for the disk |
 //! | [`inspect`] | a description of a directory's contents, for people |
-//! | `mistakes` | classic mistakes that can be built in, to test the tests |
+//! | `mistakes` | classic bugs that can be injected, to test the tests |
 
 mod access;
 pub mod batch;

@@ -11,60 +11,59 @@ pub struct Options {
     pub timing: Timing,
     /// Size limits.
     pub limits: Limits,
-    /// A classic implementation mistake that the replica makes deliberately, to test that the checks find it; `None`
-    /// outside of tests.
+    /// A bug to inject into the replica, to test that the checks find it. `None` outside of tests.
     pub mistake: Option<Mistake>,
 }
 
 /// Durations.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Timing {
-    /// The minimum time that a request waits for a leader before its client is redirected to another replica. The wait
-    /// grows the longer there is no leader, up to `client_hold_max`.
+    /// The minimum time that a replica holds a request while it waits for a leader. Afterwards it redirects the client.
+    /// During a long outage, the time grows up to `client_hold_max`.
     pub client_hold: Duration,
-    /// The maximum time that a request waits for a leader. A replica that hears from a quorum can expect a leader soon,
-    /// so it always allows the full time.
+    /// The maximum time that a replica holds a request while it waits for a leader. A replica in contact with a quorum
+    /// always waits up to this limit, because an election should succeed soon.
     pub client_hold_max: Duration,
     /// If a client was redirected to the leader and returns with the same request within this time, the replica
     /// suspects that the leader has failed.
     pub suspicion_window: Duration,
-    /// How long the leader waits for a silent follower when message loss is low. Each put is assigned to a follower,
-    /// which answers the client. After this time, the leader answers instead. With low loss, the follower has probably
-    /// failed, so a duplicate answer is unlikely.
+    /// Each put is answered by a follower, its *answerer*. If the answerer is silent for this long, the leader answers
+    /// the client instead.
+    ///
+    /// This timeout applies when few messages are lost. Silence then suggests a crash, so the client is unlikely to get
+    /// two answers.
     pub answerer_patience: Duration,
-    /// Replaces `answerer_patience` when message loss is high. A silent follower may then have answered its clients
-    /// already. To avoid duplicate answers, the leader waits longer than many partitions last. Meanwhile the follower's
-    /// puts wait, and so do gets of their keys.
+    /// How long the leader waits for a silent follower to answer a put when many messages are lost. The follower may
+    /// have answered unnoticed, and the client should not get a second answer. So this timeout is long enough to
+    /// outlast many partitions. Meanwhile, gets of the put's key wait too.
     pub answerer_doubt: Duration,
-    /// Replaces `answerer_patience` for puts from earlier terms. The wait is long, because the silent follower has
-    /// probably answered these puts already.
+    /// How long the leader waits for a silent follower to answer a put from an earlier term. The follower has probably
+    /// answered already, so the timeout is long, to avoid a second answer.
     pub answerer_return: Duration,
 }
 
 /// Size limits.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limits {
-    /// The maximum number of waiting requests in each queue. Further requests are answered with `fail`.
+    /// The maximum length of each of a replica's request queues. Further requests are answered with `fail`.
     pub max_held_requests: usize,
     /// The maximum total size of the requests in each queue, in bytes. Only their strings count, such as keys and
     /// values. Further requests are answered with `fail`.
     pub max_held_bytes: usize,
-    /// The maximum number of clients whose last redirect is remembered. When it is reached, all of them are
-    /// forgotten.
+    /// The maximum number of clients in the table of recent redirects. A full table is cleared.
     pub max_remembered_clients: usize,
     /// The number of latest puts that are remembered, to detect puts that the network delivers twice.
     pub max_remembered_puts: usize,
-    /// The maximum number of logged puts whose clients may still be waiting for an answer. Further puts are queued
-    /// instead of being appended.
+    /// The maximum number of puts that are in the log but not yet known to be answered. Further puts wait in a queue.
     pub max_unsettled: usize,
     /// The maximum encoded size of a put, in bytes; the size is estimated conservatively. A larger put is answered with
     /// `fail`, because no datagram could carry it to the followers.
     pub max_put_bytes: usize,
-    /// The size in bytes below which the log is never compacted. Such a log takes little memory, yet the university
-    /// course's tests stay far below this size.
+    /// The size in bytes below which the log is never compacted. The default costs little memory, and is high enough
+    /// that the university course's tests never cause a compaction.
     pub log_floor: usize,
-    /// The compaction threshold for the log, in percent of the store's size. `log_floor` applies instead if it is
-    /// higher. The threshold grows with the store because larger snapshots cost more.
+    /// The log is compacted when it exceeds both `log_floor` and this percentage of the store's size. So a large store,
+    /// whose snapshots are expensive, takes them less often.
     pub log_percent: u32,
 }
 

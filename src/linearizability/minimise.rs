@@ -8,14 +8,14 @@ use std::collections::{HashMap, HashSet};
 
 use super::register::{Decision, INITIAL, RegisterOperation, Search};
 
-/// The budget of search states for the whole minimisation, enough for a few seconds. Once it is used up, the remaining
-/// operations are returned, even if fewer would prove the violation.
+/// The maximum number of search states for the whole minimisation, a few seconds of work. At this limit, shrinking
+/// stops even if the result is not minimal yet.
 const MAX_STATES: u64 = 10_000_000;
 /// The maximum number of operations examined during the whole minimisation. It bounds the running time.
 const MAX_OPERATIONS: u64 = 50_000_000;
 
-/// Shrinks a non-linearizable `history` to a minimal set of operations that proves the violation. To make the report
-/// readable, it then adds the puts that the values came from. Returns indices in ascending order.
+/// Shrinks a non-linearizable `history` to a minimal set of operations that proves the violation. For a readable
+/// report, each get also keeps the put that wrote its value. Returns indices in ascending order.
 pub(super) fn minimise(history: &[RegisterOperation], search: &mut Search) -> Vec<usize> {
     let mut minimiser = Minimiser {
         history,
@@ -26,7 +26,7 @@ pub(super) fn minimise(history: &[RegisterOperation], search: &mut Search) -> Ve
     };
     minimiser.start = minimiser.first_violation();
     let mut smallest = minimiser.start.clone();
-    // Try both orders of removing operations, because the result depends on the order.
+    // The result depends on the order of removal, so try both earliest first and latest first.
     for latest_first in [false, true] {
         let kept = minimiser.leave_out(minimiser.start.clone(), false, latest_first);
         let kept = minimiser.leave_out(kept, true, latest_first);
@@ -41,8 +41,8 @@ pub(super) fn minimise(history: &[RegisterOperation], search: &mut Search) -> Ve
 struct Minimiser<'a> {
     history: &'a [RegisterOperation],
     search: &'a mut Search,
-    /// The starting point for shrinking, as indices into `history`: a prefix that already contains the violation. Its
-    /// gets cannot have read any put outside the prefix.
+    /// The operations to shrink, as indices into `history`. They form a prefix that contains the violation. Later puts
+    /// began too late for any of these gets to read them.
     start: Vec<usize>,
     states_left: u64,
     operations_left: u64,
@@ -60,8 +60,8 @@ impl Minimiser<'_> {
             .collect();
         instants.sort_unstable();
         instants.dedup();
-        // Binary search works: once a prefix has a violation, all longer prefixes have it too. A get cannot have read a
-        // put that began after the get returned.
+        // A get cannot read a put from the future, so later operations never repair a violation. That allows a binary
+        // search for the first bad prefix.
         let first = instants.partition_point(|&instant| !self.is_violation(&self.until(instant)));
         let last = instants.get(first).or(instants.last());
         match last.map(|&instant| self.until(instant)) {
@@ -70,7 +70,7 @@ impl Minimiser<'_> {
         }
     }
 
-    /// The puts that had begun and the gets that had returned at a given time.
+    /// The prefix of the history up to `instant_ns`. A put is included once it has begun, a get once it has returned.
     fn until(&self, instant_ns: u64) -> Vec<usize> {
         let is_in = |operation: &RegisterOperation| match operation.returned_ns {
             Some(returned) if !operation.is_put => returned <= instant_ns,
@@ -81,8 +81,8 @@ impl Minimiser<'_> {
             .collect()
     }
 
-    /// Removes as many operations from `kept` as the proof can spare. One call removes either only puts (if `puts` is
-    /// set) or only gets. It tries large groups first, and single operations last.
+    /// Removes operations from `kept` as long as the rest still proves the violation. Removes only puts if `puts` is
+    /// set, and only gets otherwise. Tries large groups first, and single operations last.
     fn leave_out(&mut self, mut kept: Vec<usize>, puts: bool, latest_first: bool) -> Vec<usize> {
         let mut candidates: Vec<usize> = kept
             .iter()
@@ -135,8 +135,8 @@ impl Minimiser<'_> {
     /// Whether the subset `kept` includes every put that one of its gets could have read.
     fn is_closed(&self, kept: &[usize]) -> bool {
         let kept_operations = || kept.iter().map(|&index| &self.history[index]);
-        // A completed put has overwritten all puts that ended before it began. So build a sorted table of pairs
-        // `(t, begun)`, each meaning: at time `t`, all puts that ended before `begun` are overwritten.
+        // Find out when old values become unreadable. Say a put runs from time 5 to 8. After 8, all puts that ended
+        // before 5 are overwritten. The table records this as `(8, 5)`.
         let mut overwritten: Vec<(u64, u64)> = kept_operations()
             .filter(|operation| operation.is_put)
             .filter_map(|put| Some((put.returned_ns?, put.invoked_ns)))
@@ -171,8 +171,8 @@ impl Minimiser<'_> {
         })
     }
 
-    /// A get in `kept` may return a value that no put in `kept` writes. This adds the put that probably wrote the
-    /// value, if there is one. The proof does not need these puts, but they make the report easier to follow.
+    /// Adds context for the reader of the report: if no put in `kept` explains a get's value, adds the put that
+    /// probably wrote it. The violation holds without these puts.
     fn add_origins(&self, kept: &mut Vec<usize>) {
         let (puts, gets): (Vec<usize>, Vec<usize>) =
             kept.iter().partition(|&&index| self.history[index].is_put);

@@ -23,7 +23,7 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// The names for the values of these operations.
+    /// Assigns a short, unique label to each value in `operations`.
     pub(super) fn of(operations: &[Operation]) -> Self {
         let mut names = HashMap::new();
         let mut given: HashMap<String, usize> = HashMap::new();
@@ -53,7 +53,7 @@ impl Names {
         self.text(&operation.value)
     }
 
-    /// A get as the beginning of a sentence: `get by 0017 returned "v"`.
+    /// Describes a get, for the start of a sentence: `get by 0017 returned "v"`.
     pub(super) fn sentence(&self, get: &Operation) -> String {
         format!("get by {} returned {}", get.client, self.value(get))
     }

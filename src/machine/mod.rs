@@ -1,5 +1,5 @@
-//! A simulated computer that runs one replica in virtual time. The replica can be of any kind, and uses its real code
-//! and file formats. The clocks and the disk are simulated, and tests can make them fail.
+//! A simulated computer that runs one replica in virtual time. Any replica implementation can run on it, with its real
+//! code and file formats. The clocks and the disk are simulated, and tests can make them fail.
 //!
 //! Both the simulator and the server's tests use this module. They provide the random numbers, the network and the
 //! clients.

@@ -1,6 +1,8 @@
 //! The leader's retry state for replication. An *attempt* starts when the leader sends entries, and lasts until a
-//! quorum has acknowledged them. Sometimes a follower has the job of answering the clients (`Routes::set_awaited`). The
-//! attempt then also waits for that follower to report that it has applied the entries.
+//! quorum has acknowledged them.
+//!
+//! The leader can delegate answering the clients to a follower (`Routes::set_awaited`). The attempt then also waits
+//! until that follower reports the entries as applied.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -10,9 +12,8 @@ use super::worth::{Offer, Unanswered};
 use crate::consensus::Time;
 use crate::consensus::fingerprint::Measure;
 
-/// The retry state for all entries that were sent but still lack a quorum. New entries join the current attempt.
-/// Whenever a quorum acknowledges some entries, a new attempt starts for the rest. There is no attempt while the leader
-/// has nothing to wait for.
+/// The leader's retry state, shared by all entries that were sent but still lack a quorum. It is reset whenever a
+/// quorum acknowledges some of them. It exists only while the leader waits for a response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attempt {
     /// When the leader began to wait, either for a quorum or for a follower to report the entries as applied.
@@ -23,7 +24,7 @@ pub(crate) struct Attempt {
     pub retry_at: Time,
     /// The time to wait for a response after the next transmission.
     pub delay: Duration,
-    /// A count of unanswered sends: each send adds one, and each response subtracts one.
+    /// The number of unanswered transmissions. Each transmission adds one, and each response subtracts one.
     pub failures: u32,
     /// The number of extra copies of the entries, each sent to a single follower in case the original was lost.
     pub copies: u32,
@@ -31,15 +32,14 @@ pub(crate) struct Attempt {
     pub has_failed: bool,
 }
 
-/// The next step for an attempt that is not acknowledged.
+/// What the leader does when an acknowledgement is overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Send everything again.
+    /// Resend all unacknowledged entries.
     Again,
-    /// Send the unacknowledged entries to one more follower. Then decide again, without waiting for a response.
+    /// Send the unacknowledged entries to one more follower, as a backup. The leader then picks its next step at once.
     Copy,
-    /// Send nothing yet: a retry would save too little time to justify its messages. That may change as the entries
-    /// wait longer.
+    /// Send nothing yet. So far, a retry is not worth the extra messages.
     Wait,
 }
 
@@ -89,8 +89,7 @@ impl Attempt {
         after.failures = self.failures.saturating_add(1);
         after.copies = 0;
         after.sent_at = now;
-        // While lost messages can explain the missing responses, the delay stays the same. It grows only if a replica
-        // has probably failed.
+        // Back off only if a replica has probably failed, and not for mere message loss.
         if facts.is_death() {
             after.delay = (4 * self.delay).min(facts.longest);
         }
@@ -117,8 +116,8 @@ impl Attempt {
         } = self;
         measure.age(*sent_at, patience).hash(hasher);
         (measure.until(*retry_at), delay, failures, copies).hash(hasher);
-        // Leave out fields that cannot affect retries: `began` if `message_price` is 0, and `has_failed` if
-        // `remembered_attempts` is 0.
+        // Hash only what can affect retries. `began` matters only if messages have a price. `has_failed` matters only
+        // if past attempts are remembered.
         let is_dear = !options.message_price.is_zero();
         let waited = is_dear.then(|| measure.age(*began, Duration::MAX));
         let has_failed = *has_failed && options.remembered_attempts > 0;

@@ -1,4 +1,4 @@
-//! Decides whether a retransmission is worth its messages. No other module trades messages against latency.
+//! Decides whether a retransmission saves enough time to justify the traffic. Only this module makes that trade-off.
 //!
 //! Each message has a price, expressed as the waiting time that it must save. The leader retransmits as soon as the
 //! expected saving covers the price:
@@ -19,33 +19,34 @@ use std::time::Duration;
 
 use super::delivery::{DEATH, Delivery, power};
 
-/// The penalty, in seconds of waiting, for each second in which an entry exists only on the leader. If the leader fails
-/// then, the request is never answered, which counts as a wait of 180 s. A leader is assumed to fail every 10 s, so the
-/// penalty is 180 / 10.
+/// The cost of the risk while an entry exists only on the leader: each such second is as bad as 18 s of latency.
+///
+/// The model assumes that a leader fails every 10 s, and that a lost request is as bad as a wait of 180 s. That gives
+/// 180 / 10 = 18.
 const SINGLE_COPY_COST: f64 = 18.0;
 
-/// The cost of delaying a read, where delaying an entry costs 1. A read costs more because it exists only on the
-/// leader: if the leader fails, the read is never answered.
+/// How many times worse it is to delay a read than a log entry. A waiting read exists only on the leader, so it is lost
+/// if the leader fails.
 const READ: f64 = 1.0 + SINGLE_COPY_COST;
 
 /// The inputs for deciding whether to resend entries that have not been acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Unanswered {
-    /// The estimated probability that an attempt to replicate entries is acknowledged.
+    /// The estimated probability that an append is acknowledged.
     pub delivery: Delivery,
     /// The probability that a single message arrives.
     pub arrival: f64,
-    /// The length of a route: the number of followers that form a quorum with the leader.
+    /// The number of followers that an append is relayed through: just enough to form a quorum with the leader.
     pub route: u32,
-    /// The number of failed attempts.
+    /// How often the leader has sent the entries without getting a response.
     pub failures: u32,
-    /// The number of additional followers that have been sent a copy of the entries.
+    /// The number of followers that were sent a backup copy of the unacknowledged entries.
     pub copies: u32,
-    /// The number of entries that wait for this attempt to succeed; at least 1.
+    /// The number of uncommitted entries, but at least 1.
     pub entries: u32,
-    /// The number of reads that are waiting for a quorum to acknowledge the entries.
+    /// The number of reads that are waiting for the leader to hear from a quorum.
     pub reads: u32,
-    /// The expected time until the next entry, if it is known.
+    /// The expected time until the leader appends another entry, if known.
     pub gap: Option<Duration>,
     /// The maximum wait before anything is sent again.
     pub longest: Duration,
@@ -56,9 +57,9 @@ pub(crate) struct Unanswered {
 pub(crate) struct Offer {
     /// The expected number of messages, responses included.
     pub messages: f64,
-    /// The benefit for each waiting entry. For example, 0.5 is worth as much as halving the entry's remaining wait.
+    /// The expected benefit per waiting entry, as a multiple of its remaining wait. 0.5 means saving half of the wait.
     pub for_entry: f64,
-    /// The benefit for each waiting read: the probability that the transmission ends the wait, weighted by `READ`.
+    /// The expected benefit per waiting read: `READ` times the probability that this transmission unblocks the read.
     pub for_read: f64,
 }
 
@@ -68,8 +69,8 @@ impl Unanswered {
         self.delivery.is_death(self.failures)
     }
 
-    /// The probability that the entries never reached the last follower on the route, given that no response came. The
-    /// alternative is that only the response was lost.
+    /// Entries are relayed along a chain of followers, and the last one responds. Given that no response came, this is
+    /// the probability that the entries were lost, and not just the response.
     fn chance_unserved(&self) -> f64 {
         let arrival = self.arrival;
         let reached = power(arrival, self.route);
@@ -85,7 +86,7 @@ impl Unanswered {
             * power(1.0 - arrival, self.copies)
     }
 
-    /// The cost and benefit of sending everything along the whole route again.
+    /// The cost and benefit of resending the entries along the route, that is, relayed from follower to follower.
     pub(crate) fn route(&self) -> Offer {
         let arrival = self.arrival;
         let messages = (0..=self.route).map(|hop| power(arrival, hop)).sum();
@@ -96,7 +97,7 @@ impl Unanswered {
         }
     }
 
-    /// The cost and benefit of sending a separate append directly to each of this many followers.
+    /// The cost and benefit of sending each follower its own append, without relaying.
     pub(crate) fn directly(&self, followers: usize) -> Offer {
         let arrival = self.arrival;
         Offer {
@@ -116,8 +117,8 @@ impl Unanswered {
         }
     }
 
-    /// How long requests must be expected to wait before the transmission `offer` is worth its messages. `price` is the
-    /// waiting time that each message must save.
+    /// The break-even point of a retransmission: `offer` pays off if requests would otherwise wait at least this long.
+    /// `price` is the waiting time that one message must save.
     pub(crate) fn pays_from(&self, offer: Offer, price: Duration) -> Duration {
         let saves =
             f64::from(self.entries) * offer.for_entry + f64::from(self.reads) * offer.for_read;

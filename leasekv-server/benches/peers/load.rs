@@ -13,7 +13,7 @@ use crate::language::{Answer, Language, VALUE, key};
 
 /// The timeout for connecting, and for the next response. It is long enough for any machine.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The time at the beginning of a load in which responses are not counted.
+/// The warm-up period of a benchmark run. Responses during this period are not counted.
 pub(crate) const WARM_UP: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ pub(crate) enum Until {
     EachKey,
 }
 
-/// The results of a load.
+/// The throughput, latency and CPU cost measured in one benchmark run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Measured {
     /// The number of responses per second.

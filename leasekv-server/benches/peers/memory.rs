@@ -7,7 +7,7 @@ use crate::systems::{Kind, System};
 use crate::table::Table;
 
 const KEYS: u64 = 1_000_000;
-/// A pause in which the servers finish their work in the background.
+/// How long to wait before measuring memory, so that the servers can finish their background work.
 const REST: Duration = Duration::from_secs(5);
 
 /// Fills each system with keys, and reports the memory of its largest server.

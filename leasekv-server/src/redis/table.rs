@@ -1,4 +1,4 @@
-//! The description of a command. Finds commands by name, and checks the number of their arguments.
+//! The command table: describes each command, finds commands by name, and checks their argument counts.
 
 use super::database::split;
 use super::errors::Error;
@@ -120,7 +120,7 @@ pub enum Command {
     Watch,
 }
 
-/// The part of the server that handles a command.
+/// A command's class, which decides where in the server the command is handled.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {
     /// The command reads the keyspace.
@@ -145,7 +145,7 @@ pub(super) enum Run {
 pub struct Spec {
     /// The name in lower case. The name of a subcommand has the form `client|id`.
     pub name: &'static str,
-    /// The tag that code matches on to treat this command specially; `Plain` if there is no need.
+    /// The command as an enum variant, if it needs special handling; otherwise `Plain`.
     pub command: Command,
     /// The command's class: a read, a write, or a command about the connection or the server.
     pub kind: Kind,
@@ -217,8 +217,8 @@ pub fn all() -> &'static [Spec] {
     SPECS
 }
 
-/// Looks up a command by name, but only among those that can occur in the log: writes, `exec` and `watch`. The last two
-/// have a special encoding in the log: see [transaction](super::transaction).
+/// Like `find`, but only for commands that can occur in the log: writes, `exec` and `watch`. See
+/// [transaction](super::transaction) for how `exec` and `watch` are encoded there.
 pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
     let spec = find(name)?;
     match (spec.kind, spec.command) {
@@ -285,7 +285,7 @@ impl Spec {
         }
     }
 
-    /// The keys in a request. For `ONCE`, these are the keys of the command that it runs.
+    /// The keys in a request. For the wrapper `ONCE token command …`, these are the inner command's keys.
     pub fn keys<'a>(&self, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let (spec, args) = self.inner(args);
         let (first, last, step) = spec.keys;
@@ -358,8 +358,8 @@ impl Spec {
         ))
     }
 
-    /// Whether the command dates from log version `TYPES_VERSION` or later. That version added hashes, sets, sorted
-    /// sets and streams.
+    /// Whether the command needs at least log version `TYPES_VERSION`, which added hashes, sets, sorted sets and
+    /// streams.
     pub fn is_typed(&self) -> bool {
         self.version >= TYPES_VERSION
     }
@@ -387,7 +387,7 @@ impl Spec {
     }
 }
 
-/// Whether the text of a script or one of its arguments names a command that may increase the memory for keys.
+/// Whether a script's source or arguments mention a command that can grow the keyspace, such as SET.
 fn may_need_memory(script: &[u8], args: &[&[u8]]) -> bool {
     let words = script.split(|byte| !byte.is_ascii_alphanumeric());
     words

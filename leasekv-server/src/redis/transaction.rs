@@ -3,7 +3,7 @@
 //!
 //! `COMMANDS` holds the commands, packed one after another. Each has its own [database](super::database) prefix.
 //!
-//! `WATCHES` is present if the client watches keys. It holds the client's packed `WATCH` requests in their log form,
+//! `WATCHES` is present if the client watches keys. It holds the client's `WATCH` requests. Each is packed as
 //! `watch KEY … NUMBER`, where `NUMBER` is a random ID of the request. The commands run only if none of these keys has
 //! changed since it was watched.
 
@@ -37,7 +37,7 @@ fn requests<'a>(packed: Option<&&'a [u8]>) -> impl Iterator<Item = Args<'a>> + u
 /// Checks a transaction that another member has sent.
 ///
 /// # Errors
-/// A description of the problem if the requests are incomplete, or this program does not know one of them.
+/// A description of the problem if the transaction is malformed or contains an unknown command.
 pub fn check(args: &[&[u8]]) -> Result<(), String> {
     if !(2..=3).contains(&args.len()) {
         return Err(format!("a transaction of {} words", args.len()));

@@ -22,8 +22,8 @@ pub struct Identity {
     pub cluster: u128,
     /// The seed for the hashes of keys. It is a hash of the founding members' IDs.
     pub seed: u64,
-    /// The cluster's original members and their addresses, used until the log has a configuration. They come from the
-    /// options. If the options list a different set of members, this map is empty.
+    /// The founding members and their addresses, taken from the options. They are used until the log has a
+    /// configuration. Empty if the options do not list exactly the members that founded the cluster.
     pub founders: BTreeMap<Id, String>,
 }
 
@@ -46,8 +46,8 @@ impl Identity {
         let mut founders = settings.peers.clone();
         founders.insert(id, settings.own_address(id, None));
         let derived = opening::whose(id, member::founders(id, &founders).peers()).cluster;
-        // Directories from older releases store neither a seed nor the membership. For them, as for a new directory,
-        // derive the cluster ID and the seed from the options, which must list the cluster's members.
+        // A directory has no stored seed if it is new or was written by an older release. In that case, derive the
+        // cluster ID and the seed from the member list in the options.
         let stored = stored.and_then(|it| Some((it.cluster, it.seed?)));
         let (cluster, seed) = stored.unwrap_or((derived, derived as u64));
         if seed != derived as u64 {

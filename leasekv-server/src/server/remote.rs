@@ -108,8 +108,8 @@ impl Server {
             None => server.ask(&["PING"]),
         };
         match asked {
-            // The error `ERR AUTH` means that the server has no password. That is no failure: the environment variable
-            // with the password may be set although the server was started without it.
+            // `ERR AUTH` means that we sent a password, but the server needs none. Ignore the error: the password may
+            // just happen to be set in our environment.
             Err(Trouble::Reply(problem)) if problem.starts_with("ERR AUTH") => Ok(server),
             Err(Trouble::Reply(problem)) => Err(Trouble::Reply(match &settings.no_password {
                 Some(reason) => format!("{problem} {reason}"),
@@ -165,7 +165,8 @@ impl Server {
         }
     }
 
-    /// Copies the bulk string that begins with `line` to `to`, and returns its length, which is at most `max_bytes`.
+    /// Reads a bulk string into `to`, and returns its length. `line` is its header, such as `$5`. Fails if the string
+    /// is longer than `max_bytes`.
     pub(super) fn copy_bulk(
         &mut self,
         line: &str,

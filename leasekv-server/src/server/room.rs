@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The disk space that must stay free by default, in bytes. [`RESERVE_PER_DISK`] lowers it for small disks.
 const RESERVE_BYTES: u64 = 128 << 20;
-/// The divisor that caps the default reserve: at most an eighth of the disk is kept free.
+/// By default, at most `disk size / RESERVE_PER_DISK` bytes are kept free.
 const RESERVE_PER_DISK: u64 = 8;
 
 /// The free space on the disk that contains the data directory.
@@ -32,16 +32,16 @@ pub struct Room {
 /// The results of the last check of the file system.
 #[derive(Debug)]
 struct Seen {
-    /// The free space in bytes, plus the size of the snapshot files that are unfinished or will soon be removed.
+    /// The free space in bytes. Unfinished and obsolete snapshot files count as free space.
     free_bytes: AtomicU64,
     /// Whether the directory is empty or does not exist.
     is_emptied: AtomicBool,
 }
 
 impl Room {
-    /// Starts a thread that watches a directory. A separate thread is needed, because the calls to the file system may
-    /// take as long as a write. `reserve_bytes` is the space that must stay free in addition to the space for the next
-    /// snapshot; `None` chooses the default.
+    /// Starts watching a directory. The checks run in their own thread, because they can block on the disk.
+    ///
+    /// The disk must have room for the next snapshot plus `reserve_bytes`. `None` selects the default reserve.
     ///
     /// # Errors
     ///
@@ -65,8 +65,8 @@ impl Room {
         })
     }
 
-    /// Checks that the files in the directory were not removed. Writes to removed files still succeed, but their data
-    /// would be lost with the end of this process.
+    /// Checks that nobody has deleted the data files. Writes to a deleted file still succeed, but the data is lost when
+    /// the process exits.
     ///
     /// # Errors
     ///
@@ -83,7 +83,7 @@ impl Room {
         }
     }
 
-    /// Whether disk space is low, that is, less than the reserve plus `snapshot_bytes` is free.
+    /// Whether the disk lacks room for a snapshot of `snapshot_bytes` plus the reserve.
     pub fn is_short(&mut self, snapshot_bytes: usize) -> bool {
         let free = self.seen.free_bytes.load(Ordering::Relaxed);
         let mut needed = self.reserve_bytes.saturating_add(snapshot_bytes as u64);

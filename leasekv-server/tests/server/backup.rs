@@ -12,7 +12,7 @@ use crate::certificates::Authority;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
 
-/// Runs `--dump` for one of `count` servers, with additional options.
+/// Runs `--dump` for server `place` in a cluster of `count` servers. `words` are additional options.
 fn dump(cluster: &Cluster, place: usize, count: usize, words: &[&str]) -> Output {
     let peers = (0..count).map(|at| format!("{}={}", at + 1, cluster.address(at)));
     let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
@@ -30,14 +30,14 @@ fn dump(cluster: &Cluster, place: usize, count: usize, words: &[&str]) -> Output
     program.output().expect("it runs")
 }
 
-/// Returns the requests that were printed.
+/// Asserts that `--dump` succeeded, and returns the dump.
 fn printed(output: Output) -> Vec<u8> {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && said.is_empty(), "{said}");
     output.stdout
 }
 
-/// Returns the error that was printed instead of requests.
+/// Asserts that `--dump` failed, and returns its error message.
 fn refused(output: &Output) -> String {
     assert_eq!((output.status.code(), output.stdout.len()), (Some(2), 0));
     String::from_utf8_lossy(&output.stderr).into_owned()
@@ -256,7 +256,7 @@ fn encrypted_servers_are_dumped_with_the_files_that_they_were_started_with() {
     authority.write(directory.path(), "127.0.0.1");
     let cluster = Cluster::start_with(3, &words, Some(authority.trusted()));
     cluster.insist(&["SET", "a", "1"]);
-    // The certificate is renewed, but the members have not reloaded it yet.
+    // Renew the certificate on disk. `--dump` must work even though the members still use the old one.
     authority.write(directory.path(), "127.0.0.1");
     for place in 0..3 {
         assert_eq!(by_key(&printed(dump(&cluster, place, 3, &words))).len(), 1);

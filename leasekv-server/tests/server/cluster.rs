@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Cluster {
     directory: TempDir,
     addresses: Vec<SocketAddr>,
-    /// The addresses listed in `--peers`. Any further servers are started without `--id` and `--peers`.
+    /// The addresses to pass in `--peers`. Servers beyond this list are started without `--id` and `--peers`.
     peers: Vec<SocketAddr>,
     /// Additional command-line options for all servers.
     words: Vec<String>,
@@ -213,7 +213,7 @@ impl Cluster {
         kill_process(Pid::from_child(child), signal).expect("it lives");
     }
 
-    /// Waits for the end of a server that stops without a signal from the test.
+    /// Waits for a server to exit by itself.
     pub(crate) fn ended(&mut self, place: usize) -> ExitStatus {
         let child = self.processes[place].take().expect("it was started");
         await_end(child)

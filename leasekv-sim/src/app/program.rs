@@ -15,10 +15,11 @@ const OF_COURSE: [&str; 2] = ["3700kvstore", "4730kvstore"];
 /// The number of bytes that are read from a program to check its `#!` line. That line must be shorter than this.
 const START_BYTES: u64 = 256;
 
-/// Returns the program to test, or `None` for the built-in replica.
+/// Returns the program to test, or `None` for the built-in replica. In order of preference:
 ///
-/// - If a path is `given`, it is used. The name `leasekv` means the built-in replica, unless such a file exists.
-/// - Otherwise, `3700kvstore` or `4730kvstore` in the current directory is used, or else the built-in replica.
+/// 1. The `given` path. Here `leasekv` means the built-in replica, unless a file has that name.
+/// 2. `3700kvstore` or `4730kvstore` in the current directory.
+/// 3. The built-in replica.
 pub fn chosen(given: Option<&Path>) -> Option<PathBuf> {
     match given {
         Some(path) if path == Path::new(OWN_REPLICA) && !path.is_file() => None,
@@ -33,7 +34,7 @@ pub fn in_directory(directory: &Path) -> Option<PathBuf> {
     programs.find(|path| path.is_file())
 }
 
-/// The simulator's own program. It contains this project's replica.
+/// The path of the simulator's executable, which can also run as the built-in replica.
 ///
 /// # Errors
 ///
@@ -43,12 +44,12 @@ pub fn own() -> Result<PathBuf, String> {
         .map_err(|error| format!("the simulator does not find its own program: {error}"))
 }
 
-/// Whether a program is this project's replica: the simulator's own program, or `leasekv` in the same directory.
+/// Whether `program` runs this project's replica. Two executables do: the simulator itself, and `leasekv` next to it.
 pub fn is_own(program: &Path) -> bool {
     own().is_ok_and(|own| own == program || own.with_file_name(OWN_REPLICA) == program)
 }
 
-/// A program's path for messages and commands. It is relative if the program is in the current directory.
+/// Formats a program's path for display. A path inside the current directory becomes relative.
 pub fn shown(program: &Path) -> String {
     let here = std::env::current_dir().unwrap_or_default();
     match program.strip_prefix(here) {
@@ -157,8 +158,8 @@ fn check_start(start: &[u8]) -> Result<(), String> {
     if !Path::new(path).exists() {
         return Err(missing(path));
     }
-    // For `#!/usr/bin/env NAME`, check that NAME is installed, unless it is an option or a variable assignment. Linux
-    // does not split the line at further spaces, so there NAME is the whole rest of the line.
+    // For `#!/usr/bin/env NAME`, check that NAME is installed. Skip options (`-S`) and assignments (`A=1`). On Linux,
+    // NAME is the whole rest of the line, including any spaces.
     let name = match cfg!(target_os = "linux") {
         true => argument.trim(),
         false => argument.split_whitespace().next().unwrap_or_default(),

@@ -57,8 +57,8 @@ pub fn of_run(trace: &Trace, term_key: &str) -> String {
     assemble(&title, &data::of(trace, term_key), &RUN_SCRIPTS)
 }
 
-/// Creates the page about many runs. `planned` is the planned number of runs; there are fewer if the user interrupted
-/// them.
+/// Creates the HTML page that summarises many runs. `sweeps` has fewer than `planned` runs if the user interrupted the
+/// simulator.
 pub fn of_sweeps(sweeps: &[Sweep], planned: u64) -> String {
     let title = match sweeps {
         [one] => format!("{}, {} runs", one.config, one.samples.len()),
@@ -73,8 +73,8 @@ fn assemble(title: &str, data: &str, scripts: &[&str]) -> String {
         .replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;");
-    // The data must not end the HTML element that contains it. In JSON, `<` occurs only in strings, where it can be
-    // escaped.
+    // Escape `<`, so that a `</script>` in the data cannot break the page. The JSON stays valid, because `<` occurs
+    // only inside strings.
     let data = data.replace('<', "\\u003c");
     let mut page = String::with_capacity(data.len() + 200_000);
     page.push_str("<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n");

@@ -20,13 +20,13 @@ pub struct Ended {
     pub seed: u64,
     /// The run's duration.
     pub lasted: Duration,
-    /// Whether the simulation itself ended the run, on schedule or early. `false` if the run was stopped from outside.
+    /// Whether the run ended by itself, even if early. `false` if it was interrupted.
     pub complete: bool,
     /// The leader that the simulator knew at the end, or [`Id::UNKNOWN`].
     pub leader: Id,
     /// Counts and latencies.
     pub counters: Counters,
-    /// The findings on which the verdict depends, in addition to the counters.
+    /// Further inputs to the verdict, such as unanswered requests and dead replicas.
     pub evidence: Evidence,
     /// Observations that help to explain the result.
     pub observed: Observed,
@@ -47,18 +47,18 @@ pub struct Evidence {
     pub unanswered_get: u64,
     /// The number of puts that were not completed because the client's last attempt was never answered.
     pub unanswered_put: u64,
-    /// The number of requests that could not be answered, because the simulator killed the replica right after
-    /// delivering them (in the same iteration of its main loop).
+    /// The number of requests that had no chance of an answer: the simulator delivered them to a replica, and killed
+    /// that replica in the same loop iteration.
     pub doomed: u64,
-    /// The number of planned requests that were never sent because the run ended early. An interruption does not count.
+    /// The number of planned requests that were never sent because the run ended early. Zero if the run was interrupted
+    /// from outside.
     pub not_made: u64,
     /// Whether any put was answered with `ok`.
     pub stored: bool,
-    /// Whether the simulator knew a leader at the end of the run. The verdict depends on this only if the run had no
-    /// requests.
+    /// Whether the simulator knew of a leader at the end of the run. Used only to judge runs without client requests.
     pub somebody_leads: bool,
-    /// A description of each unplanned death. A replica also counts as dead if it was sent a message before its
-    /// `hello`.
+    /// One description for each replica that died unexpectedly. A replica also counts as dead if it started too slowly:
+    /// a message was sent to it before it announced itself with `hello`.
     pub deaths: Vec<String>,
     /// Descriptions of the first few incorrect messages and values that replicas sent.
     pub incorrect: Vec<String>,

@@ -25,9 +25,10 @@ pub struct Journal<P> {
     left_out: usize,
 }
 
-/// A message and its fate. This type is also a line of a trace.
+/// A message and what happened to it. A trace file has one such line per message.
 ///
-/// During a run, the content `D` is the unencoded [`Data`], which saves time. In a trace, it is the encoded datagram.
+/// `D` is the type of the content. In a trace, it is the encoded datagram. During a run, it is [`Data`], to save the
+/// time for encoding.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Message<D = Box<RawValue>> {
     /// The message's number.
@@ -57,8 +58,7 @@ pub struct Message<D = Box<RawValue>> {
     /// between replicas.
     #[serde(default, rename = "MID", skip_serializing_if = "Option::is_none")]
     pub mid: Option<String>,
-    /// The number of the user's request, starting at 0, if this message is a request. One request can take several
-    /// attempts.
+    /// For a client's request, its sequence number, starting at 0. Retries keep the number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<u32>,
     /// The effect on the client, if this message is an answer that arrived.
@@ -77,7 +77,7 @@ pub enum Data<P> {
     Request(ClientRequest),
     /// A replica's answer to a client. Its type and its message ID are fields of the [`Message`].
     Answer {
-        /// The leader that the answer names.
+        /// The current leader, according to the answering replica.
         leader: Id,
         /// The value, if the answer has one.
         value: Option<String>,
@@ -190,7 +190,7 @@ impl<P> Journal<P> {
         self.messages.len() + self.left_out
     }
 
-    /// Records `time` as the send time of every message that comes from `from` and is numbered `first` or higher.
+    /// Sets the send time of one sender's messages, starting at message number `first`.
     pub fn sent(&mut self, first: Number, from: Id, time: Duration) {
         for message in self.messages.iter_mut().skip(first) {
             if message.from == from {

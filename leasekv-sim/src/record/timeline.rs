@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use crate::fault::{FaultKind, Partition, Stop};
 use leasekv::id::Id;
 
-/// The largest number of changes of the leader that are kept. Further changes are only counted. Replicas that
-/// contradict each other can cause a change with every message.
+/// The maximum number of leader changes to store. Further ones are only counted. If replicas disagree about the leader,
+/// every message can look like a change.
 const MAX_LEADERS: usize = 10_000;
-/// The largest number of the simulator's messages to the user that are kept. A usual run has a few dozen.
+/// The maximum number of notes to store. A typical run has a few dozen.
 const MAX_NOTES: usize = 1_000;
 
 /// The timeline of a run. Each list is in the order of time.
@@ -21,7 +21,7 @@ const MAX_NOTES: usize = 1_000;
 pub struct Timeline {
     /// The changes of leader, as the simulator observed them. Before the first one, no leader is known.
     pub leaders: Vec<Leader>,
-    /// The number of changes of the leader that were not kept.
+    /// The number of leader changes that are missing from `leaders` because the list was full.
     pub leaders_left_out: u64,
     /// The faults that happened in the run.
     pub faults: Vec<Fault>,
@@ -41,7 +41,7 @@ pub struct Leader {
     pub leader: Id,
 }
 
-/// A message of the simulator to the user.
+/// A message from the simulator to the user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
     /// The time of the message.

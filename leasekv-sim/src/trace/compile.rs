@@ -81,8 +81,8 @@ pub fn compile(
     }
 }
 
-/// Returns a run's violations in chronological order, see [`violation`]. `broken` is the consensus invariant that an
-/// in-process replica broke, if any.
+/// Returns a run's violations in chronological order. If a built-in replica broke a consensus invariant, pass that as
+/// `broken`.
 pub fn violations(report: &Report, broken: Option<&violation::Violation>) -> Vec<Violation> {
     let mut found = Vec::new();
     if let Some(broken) = broken {
@@ -106,7 +106,7 @@ pub fn violations(report: &Report, broken: Option<&violation::Violation>) -> Vec
         let returns = violation.operations.iter().filter_map(|o| o.returned_ns);
         let begins = violation.operations.iter().map(|o| o.invoked_ns);
         found.push(Violation {
-            // Date the violation to when its last operation returned, because it becomes visible then.
+            // The violation becomes visible when the last of its operations returns.
             time_ns: returns.max().or(begins.max()).unwrap_or(0),
             kind: "history".to_owned(),
             name: "linearizability".to_owned(),

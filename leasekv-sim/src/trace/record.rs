@@ -32,8 +32,7 @@ pub struct Trace {
     pub faults: Vec<Fault>,
     /// The simulator's messages to the user.
     pub notes: Vec<Note>,
-    /// The correctness errors, such as broken invariants. Each one fails the run, even if the run meets the university
-    /// course's grading limits.
+    /// The correctness errors, such as broken invariants. Any one of them fails the run.
     pub violations: Vec<Violation>,
     /// The end of the run.
     pub end: End,
@@ -61,7 +60,7 @@ impl Trace {
 pub enum Record {
     /// The run's settings.
     Start(Box<Start>),
-    /// A message between replicas, a request or an answer.
+    /// A network message, either between two replicas or between a client and a replica.
     Message(Box<Message>),
     /// A change of a replica's state.
     State(Box<State>),
@@ -71,10 +70,9 @@ pub enum Record {
     Leader(Leader),
     /// A fault.
     Fault(Fault),
-    /// A message of the simulator to the user.
+    /// A message from the simulator to the user.
     Note(Note),
-    /// A correctness error, such as a broken invariant. It fails the run, even if the run meets the university course's
-    /// grading limits.
+    /// A correctness error, such as a broken invariant.
     Violation(Box<Violation>),
     /// The end of the run.
     End(Box<End>),
@@ -87,7 +85,7 @@ pub struct Start {
     pub format: String,
     /// The version of the trace format, which is always [`VERSION`].
     pub version: u32,
-    /// The config's name and its keys, including default values.
+    /// The config as a JSON object, with its name and with defaults filled in.
     pub config: Value,
     /// The seed.
     pub seed: u64,
@@ -111,8 +109,8 @@ pub struct State {
     pub time_ns: u64,
     /// The replica.
     pub replica: Id,
-    /// The messages that caused the change, given by their numbers in the trace. Empty if a timer caused the change;
-    /// `None` if the cause is unknown.
+    /// The numbers of the messages that caused this state change. Empty if a timer caused it; `None` if the cause is
+    /// unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub causes: Option<Vec<usize>>,
     /// The new state.
@@ -159,16 +157,17 @@ pub struct Output {
     pub text: String,
 }
 
-/// A correctness error, such as a broken invariant. It fails the run, even if the run meets the university course's
-/// grading limits.
+/// A correctness error, such as a broken invariant. It fails the run, however well the run scores otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
     /// The time at which the error became visible.
     pub time_ns: u64,
-    /// The kind of the violation: `invariant` is a broken consensus invariant, `history` is a history
-    /// that is not linearizable, and `incorrect` is an invalid message or a wrong answer.
+    /// The kind of violation:
+    /// - `invariant`: a consensus invariant was broken
+    /// - `history`: the history is not linearizable
+    /// - `incorrect`: a replica sent an invalid message or a wrong answer
     pub kind: String,
-    /// The name of the broken invariant, of the violated property (`linearizability`), or of the kind of error.
+    /// A short title, such as `linearizability` or the name of the broken invariant.
     pub name: String,
     /// A description in one sentence.
     pub text: String,

@@ -12,7 +12,7 @@ const MAX_TRACKED: usize = 64;
 /// A set of replicas, with one bit for each index.
 pub type Replicas = u32;
 
-/// The puts that no replica has acknowledged yet.
+/// The puts that have not been acknowledged to their clients yet.
 #[derive(Debug, Default)]
 pub struct Puts {
     open: VecDeque<Put>,
@@ -21,8 +21,8 @@ pub struct Puts {
 #[derive(Debug)]
 struct Put {
     request: u32,
-    /// One set per replica: `known[a]` contains `b` if replica `a` could have learned that `b` holds the put.
-    /// `known[a]` is empty if the put cannot have reached `a`.
+    /// What each replica can know about who holds the put. `known[a]` is the set of holders that replica `a` could have
+    /// heard of. It is empty if the put cannot have reached `a`.
     known: Vec<Replicas>,
 }
 
@@ -41,7 +41,8 @@ impl Puts {
         self.open[place].known[to] |= 1 << to;
     }
 
-    /// Records a message between two replicas. The receiver is assumed to get every put that the sender holds.
+    /// Records a message between two replicas. Its content is unknown, so assume that it carries all of the sender's
+    /// puts.
     pub fn pass_on(&mut self, from: usize, to: usize) {
         for put in &mut self.open {
             let known = put.known[from];
@@ -51,8 +52,8 @@ impl Puts {
         }
     }
 
-    /// Notes that a replica acknowledges a put. Returns the replicas that have the put, as far as the acknowledging
-    /// replica can know. Returns `None` if the put is not tracked.
+    /// Records that replica `by` acknowledges a put to the client. Returns the holders of the put that `by` could have
+    /// heard of, or `None` if the put is not tracked.
     pub fn acknowledge(&mut self, request: u32, by: usize) -> Option<Replicas> {
         let place = self.open.iter().position(|put| put.request == request)?;
         let put = self.open.remove(place)?;

@@ -120,7 +120,7 @@ fn a_partition_can_be_looked_into() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// Clicks on messages. The page must show the message's datagram, its fate, and the changes of state that it caused.
+/// A click on a message must show its datagram, whether it arrived, and the state changes that it caused.
 fn a_message_is_shown(browser: &Browser, played: &Played) {
     let is_put_in = |line: &&Value| line["causes"] != json!([]) && line["log"]["from"] == 50;
     let state = played
@@ -235,7 +235,7 @@ fn filters_let_through_what_they_say(browser: &Browser, played: &Played) {
     assert_eq!(passing(), all);
 }
 
-/// Selects a request on the page, which must then highlight all messages about it and its retries, in order of time.
+/// Selecting a request must highlight all of its messages, retries included, in chronological order.
 fn a_request_is_followed(browser: &Browser, played: &Played) {
     // Choose a request that was redirected, so that it has several attempts.
     let redirected = played
@@ -406,7 +406,7 @@ fn a_foreign_replica_is_drawn_from_outside() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// Even with 20,000 messages, the page must show them all, and redraw only once per step of zooming and panning.
+/// The page must show all 20,000 messages of a large run. Each zoom or pan must cause only one redraw.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn twenty_thousand_messages_stay_fluid_and_small() {

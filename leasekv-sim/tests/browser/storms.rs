@@ -12,8 +12,8 @@ const STORM: u64 = 300_000;
 /// The number of output lines with which a replica floods the trace.
 const LINES: u64 = 100_000;
 
-/// The page about a message storm must be small and open quickly. It shows similar messages as one band with their
-/// number. It shows failures, and the messages that completed requests, one by one.
+/// The HTML page for a message storm must be small and open quickly. So it merges similar messages into a band with a
+/// count. Failures are still drawn individually, and so are messages that complete a request.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn a_storm_is_drawn_as_bands() {

@@ -1,7 +1,8 @@
-//! Tests with small replicas that have one common programming mistake each, in virtual time. The first cause of the
-//! failure that the test bench reports must point to the mistake. Without Python 3 these tests do nothing.
+//! Tests that the bench diagnoses common programming mistakes. Each test runs a small Python replica with one mistake,
+//! in virtual time. The bench lists likely causes of the failure, and the first must point to the mistake. Without
+//! Python 3 these tests do nothing.
 //!
-//! `replica.py` has a class for each mistake. `raft.py` is the correct replica from which they are derived.
+//! `raft.py` is the correct replica. `replica.py` derives one class from it for each mistake.
 
 use std::fs;
 use std::path::Path;
@@ -9,8 +10,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-/// A test case: `(mistake's name, expected kind, expected substrings)`. Both expectations apply to the first failure
-/// cause that the test bench reports.
+/// A test case: `(name of the mistake, expected kind of diagnosis, expected substrings)`. Only the bench's first
+/// diagnosis is checked.
 type Mistake = (&'static str, &'static str, &'static [&'static str]);
 
 /// Runs the replica with a mistake for a few seconds of virtual time, and returns the results. `changes` contains

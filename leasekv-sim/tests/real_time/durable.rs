@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 const REPLICAS: usize = 3;
 const REQUESTS_PER_SECOND: f64 = 200.0;
-/// The number of keys. It is high, so that few puts are overwritten and the final reads reveal a lost one.
+/// The number of keys. With many keys, puts are rarely overwritten, so a lost put still shows at the end of the test.
 const KEYS: usize = 1_000;
 
 /// Returns the command that starts the replica that is built into the simulator's program.
@@ -87,7 +87,7 @@ fn survives(kills: usize) {
     );
 }
 
-/// Returns events that kill replicas at random times, and the time in seconds that all of these events take.
+/// Returns a schedule that kills replicas at random times, and the schedule's length in seconds.
 fn events(kills: usize, rng: &mut Xoshiro256PlusPlus) -> (Vec<Value>, f64) {
     let mut time: f64 = 0.5;
     let mut events = Vec::with_capacity(kills);

@@ -29,7 +29,7 @@ fn run(bench: &Bench, line: &str) -> Output {
     command(bench, line).output().unwrap()
 }
 
-/// The output without the names of files and without durations.
+/// The simulator's standard output, without the parts that vary between runs, such as durations.
 fn said(output: &Output) -> String {
     let text = stdout(output);
     let lines = text.lines().filter(|line| !line.contains(" runs in "));
@@ -149,7 +149,7 @@ fn grades_are_written_for_gradescope_and_for_continuous_integration() {
     assert_eq!(grades("g.json")["score"], 0);
     let said = grades("g.json")["output"].as_str().unwrap().to_owned();
     assert!(said.contains("notes.txt: not executable"), "{said}");
-    // A misspelt test name in the file with points must be reported before the first run.
+    // A misspelt test name in the `--points` file must be reported before the first run.
     bench.write("points.json", r#"{"shrot": 4}"#);
     let output = run(
         &bench,

@@ -11,7 +11,7 @@ use crate::consensus::mistakes::Mistake;
 use crate::consensus::types::{Index, LogId};
 use crate::id::Id;
 
-/// Handles an append from the leader of the current term, which may have been forwarded by other followers.
+/// Handles an append from the current leader. The append may have been relayed by other followers.
 pub(crate) fn take_append<C: Command>(core: &mut Core<C>, leader: Id, append: Append<C>) {
     assert_eq!(
         core.leader,
@@ -51,10 +51,11 @@ pub(crate) fn take_append<C: Command>(core: &mut Core<C>, leader: Id, append: Ap
     }
 }
 
-/// Trims an append: drops the entries that this log has already compacted, and advances `previous` past them.
+/// Skips the entries of an append that this log has already compacted. Returns the new `previous` and the remaining
+/// entries.
 ///
-/// Compacted entries are committed, so a correct leader has the same ones. If the append disagrees with the last
-/// compacted entry, it is returned untrimmed, and refused later.
+/// Skipping is safe, because compacted entries are committed. An append that conflicts with the last compacted entry is
+/// returned unchanged, so that the caller rejects it.
 fn behind_base<'a, C>(
     log: &Log<C>,
     previous: LogId,

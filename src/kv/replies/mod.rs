@@ -6,7 +6,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `answers` | the last replica on a put's route answers it, or the leader in its place |
+//! | `answers` | a put is relayed from follower to follower; the last one answers, with the leader as fallback |
 //! | `ledger` | the puts that may not have been answered yet, and the replicas that have to answer them |
 //! | `taken` | puts that this replica has added to the log as the leader |
 //! | [`note`] | what replicas report to each other about answered puts |

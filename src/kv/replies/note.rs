@@ -4,16 +4,16 @@ use std::fmt;
 
 use crate::consensus::Index;
 
-/// A replica's report on answered puts, which it attaches to every message to another replica.
+/// A report on which puts have been answered. A replica attaches one to every message to its peers.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Note {
-    /// The sender's applied index. For each put, one replica is responsible for answering the client. Up to this index,
-    /// the sender has answered every put that it is responsible for.
+    /// The sender's applied index. Each put is assigned to one replica, which answers the client. The sender has
+    /// answered its assigned puts up to this index.
     pub applied: Index,
     /// As far as the sender knows, every put up to this index has been answered by some replica. At most `applied`.
     pub settled: Index,
-    /// The sender's last log index when it restarted. The sender answers no puts up to this index, because it may have
-    /// answered them before the restart. Zero if there was no restart, or once this index is applied.
+    /// The end of the sender's log at its last restart. The sender has forgotten which of those puts it answered, so it
+    /// answers none of them. Zero if it never restarted, or has applied those entries since.
     pub forgotten: Index,
 }
 

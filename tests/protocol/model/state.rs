@@ -1,5 +1,5 @@
-//! A state in the model check: the replicas, the messages on their way, and what the checks must remember. States share
-//! all parts that a step does not change.
+//! A state of the model checker: the replicas, the messages in flight, and the history needed to check invariants. A
+//! state shares its unchanged parts with its predecessor.
 
 mod disks;
 mod election;
@@ -42,7 +42,7 @@ pub(crate) struct State {
     away: Vec<Id>,
     /// The replicas with slow disks. On the others, writes are durable immediately.
     slow_disks: Vec<Id>,
-    /// The replicas that have ever crashed and restarted with their disks.
+    /// The replicas that have crashed at least once and recovered from disk.
     crashed: Vec<Id>,
     pub(crate) counts: Counts,
     promises: Arc<Promises>,
@@ -159,7 +159,7 @@ impl State {
         self.away.contains(&id)
     }
 
-    /// The number of starts of a replica.
+    /// How often a replica has been started.
     pub(crate) fn lives(&self, id: Id) -> u64 {
         self.node(id).lives
     }
@@ -175,7 +175,7 @@ impl State {
             .map_or(Duration::ZERO, |(now, began)| now.since(began))
     }
 
-    /// Whether a replica's next timer can fire now. It always can if the replica has its own clock.
+    /// Whether a replica's next timer can fire now. Without a shared clock, a timer can fire at any point.
     pub(crate) fn is_due(&self, id: Id) -> bool {
         let deadline = Machine::deadline(&self.node(id).replica);
         self.now.is_none_or(|now| deadline <= now)
@@ -325,7 +325,7 @@ impl State {
         self.call(to, self.time_at(to), Input::Request(request));
     }
 
-    /// Calls a replica as its driver would. Unless its disk is slow, all its writes become durable immediately.
+    /// Passes an input to a replica. Its writes become durable immediately, unless its disk is slow.
     fn call(&mut self, id: Id, now: Time, input: Input) {
         self.call_once(id, now, input);
         while !self.slow_disks.contains(&id)
@@ -393,7 +393,7 @@ impl State {
     }
 
     fn check(&mut self, view: &View<'_>, outputs: &[Output]) -> Result<(), Broken> {
-        // Check when the lease ends only if all replicas share one clock. Otherwise their times are not comparable.
+        // Lease expiry times are comparable only on a shared clock. Without one, leave them out of the check.
         let lease_end = view.lease_left().map(|left| view.now() + left);
         let lease_end = lease_end.filter(|_| self.now.is_some());
         let promises = Arc::make_mut(&mut self.promises);
@@ -409,8 +409,8 @@ impl State {
                 self.past.answered(view, answer)?;
             }
         }
-        // Excuse the replicas that have crashed. A restarted replica cannot tell which earlier puts it has answered. As
-        // leader it answers none of them, so some clients may get no answer.
+        // Check that no put is wrongly marked as answered. Replicas that have crashed are exempt: they forget which
+        // puts they have answered, so they may leave some unanswered.
         self.past.settled(view, &self.crashed)
     }
 
@@ -418,11 +418,10 @@ impl State {
         if self.is_away(from) || self.is_away(to) {
             return;
         }
-        // Normalise the timestamps, so that states which differ only in them count as equal. This is safe for both of
-        // their uses:
-        // - Followers use them to tell which of two appends in a term is newer. The commit index works as well, and if
-        //   it is equal, the order does not matter.
-        // - The leader uses them to measure round trips, which has no effect with the model's options.
+        // Normalise `sent_at`, so that it does not make otherwise equal states differ. Neither of its uses is affected:
+        // - Followers order appends by `sent_at`. The order matters only if the commit indices differ, so the commit
+        //   index can serve as the timestamp.
+        // - The leader measures round trips with `sent_at`. With the model's options, the result has no effect.
         match &mut letter.message.body {
             Body::Append(append) => {
                 append.sent_at = Time::ZERO + Duration::from_nanos(append.commit.0)
@@ -443,7 +442,7 @@ impl State {
     }
 }
 
-/// Reports a failed assertion in the product's code as the violation of a guarantee.
+/// Converts a panic in the replica's code into a violation that the model checker can report.
 fn assertion(panic: &(dyn std::any::Any + Send)) -> Broken {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or(panic.downcast_ref::<&str>().copied());

@@ -1,13 +1,14 @@
-//! The history of a member's data directory. It reveals when the directory is replaced by an older copy.
+//! Detects that a member's data directory has been replaced by an older copy.
 //!
-//! For each start of the member, the history has a random ID (the *mark*), and a counter that increases while the
-//! member writes. Both are sent to the other members once they are durable. In an older copy, that start is missing, or
-//! has a lower count or a different mark.
+//! The directory stores a history with one record per run of the member's process. A record has a random ID (the
+//! *mark*) and a write counter. Once these are durable, the member reports them to its peers.
+//!
+//! An older copy does not match what the peers remember: the reported run is missing, or has a lower counter or a
+//! different mark.
 
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of process starts that a history records. The oldest are dropped, and history positions that
-/// refer to them can no longer be verified.
+/// The maximum number of process runs in a history. Older runs are dropped, and can no longer be checked.
 pub const MAX_STARTS: usize = 200;
 
 /// The record of one run of the member's process.
@@ -19,28 +20,28 @@ struct Start {
     count: u64,
 }
 
-/// A position in the history of a data directory: a run of the member's process, and how far its writes had progressed.
+/// A point in a data directory's history, such as "the third run of the process, with the write counter at 17".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moment {
-    /// The number of times that the member's process had been started, so 1 during its first run.
+    /// The number of the process run, starting at 1.
     start: u64,
     /// The random ID that was chosen when the process started.
     mark: u32,
-    /// The write counter: it is reset at each process start, and increases as the member writes to its data directory.
+    /// The write counter. It starts at 0 in each run, and grows as the member writes to its data directory.
     count: u64,
 }
 
 impl Moment {
-    /// Whether both history positions belong to the same run of the member's process.
+    /// Whether both moments belong to the same run of the member's process.
     pub fn is_of_same_start(&self, other: &Moment) -> bool {
         (self.start, self.mark) == (other.start, other.mark)
     }
 }
 
-/// A record of the process starts and write progress in a data directory, used to detect outdated copies of it.
+/// A data directory's history, with one record per run of the process. It is used to detect outdated copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// The number of starts that were removed from `starts`.
+    /// The number of old records that were dropped from `starts`.
     forgotten: u64,
     starts: Vec<Start>,
 }
@@ -72,8 +73,7 @@ impl History {
         })
     }
 
-    /// Whether `moment` lies in this history's past or present. A very old `moment` cannot be checked, because old
-    /// records are dropped; the result is then `true`.
+    /// Whether this history has reached `moment`. Also `true` if `moment` is too old to be checked.
     pub fn includes(&self, moment: &Moment) -> bool {
         if moment.start <= self.forgotten {
             return true;
@@ -103,7 +103,8 @@ mod tests {
         started.begin(12);
         started.count(100);
         assert!(!started.includes(&heard));
-        // Case 2: the directory was copied while the member was stopped, and both directories are used afterwards.
+        // Case 2: the directory was copied while the member was stopped. Then the member starts once from the original,
+        // and once from the copy.
         let mut copy = original.clone();
         original.begin(13);
         let heard = original.now().expect("it has begun");

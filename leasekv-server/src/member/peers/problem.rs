@@ -12,9 +12,9 @@ const REPLACE: &str = "start it with an empty directory, with --join and without
 pub enum Problem {
     /// The given peer has rejected this member's handshake, for the given reason.
     Refused(Id, Refusal),
-    /// This member has no data, but the given member has some.
+    /// This member's data directory is empty, although the given peer already has data.
     Empty(Id),
-    /// This member has no data, and it is unknown whether the given member has some.
+    /// This member's data directory is empty, and the given peer has not reported yet whether it has data.
     Unknown(Id),
 }
 

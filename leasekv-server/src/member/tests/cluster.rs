@@ -62,15 +62,15 @@ pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     /// The number of founding members.
     pub(super) founders: usize,
-    /// The start of the period in which key expiry can be checked. `None` while expiry depends on a machine's wall
-    /// clock, which may be wrong.
+    /// Since when the tests can trust the cluster to expire keys on time. `None` while expiry depends on a wall clock,
+    /// which may be wrong.
     pub(super) trusted_since: Option<Duration>,
     /// The time at which members are allowed to use the latest version of the log format.
     switches_at: Duration,
     pub(super) options: Options,
     /// The number of bytes that a connection between members carries in a second; `None` if there is no limit.
     pub(super) bandwidth: Option<u32>,
-    /// The total size of the snapshots' parts that members have sent.
+    /// The total bytes of snapshot data that members have sent.
     pub(super) snapshot_bytes: usize,
     /// The connections between members, by sender and receiver.
     links: BTreeMap<(usize, usize), Link>,
@@ -140,7 +140,7 @@ impl Cluster {
         &self.nodes[usize::from(id.0)]
     }
 
-    /// The members in the latest committed configuration, as an outsider sees them: every member is a peer.
+    /// The members in the latest committed configuration. The result lists all of them as peers.
     pub(super) fn members(&self) -> Members {
         let founders = (0..self.founders).map(|at| (id(at), String::new()));
         let first = Configuration::first(founders, Duration::ZERO);
@@ -172,7 +172,7 @@ impl Cluster {
         Duration::from_micros(self.rng.random_range(50..400))
     }
 
-    /// Advances the time to the next event, and returns it. Returns `None` at `end`, or after a violation.
+    /// Returns the next event, and advances the clock to its time. Returns `None` at `end`, or after a violation.
     pub(super) fn next_event(&mut self, end: Duration) -> Option<Event> {
         while let Some(first) = self.events.first_entry()
             && first.key().0 <= end
@@ -190,8 +190,8 @@ impl Cluster {
             let paused_until = event.place().map(|it| self.nodes[it].paused_until);
             match paused_until.filter(|until| *until > at) {
                 Some(until) => {
-                    // After a pause, a process first handles all waiting input, and only then runs the step that was
-                    // due.
+                    // Delay the timer (`Due`) by one more microsecond, so that the resumed process handles all waiting
+                    // input first.
                     let is_due = matches!(event, Event::Due { .. });
                     let at = until + Duration::from_micros(u64::from(is_due));
                     self.events.insert((at, number), event);
@@ -242,7 +242,8 @@ impl Cluster {
                     true => node
                         .peers
                         .hear(node.clock.shows(self.now), id(from), notice),
-                    // Like the real server, close the connection of a member that was removed after it connected.
+                    // The sender has been removed from the cluster. Drop its connection, as the real server does. The
+                    // sender then tries to reconnect.
                     false => self.connect_members(from, to),
                 }
                 self.act(to, |_, _| {});
@@ -345,8 +346,8 @@ impl Cluster {
         self.tell(|| format!("{at} ends"));
         self.nodes[at].end();
         if self.nodes.iter().all(|node| !node.knows_time) {
-            // Keys expire by a clock that is replicated through the log. No running member knows that clock's time any
-            // more, so the next leader will fall back on its wall clock, which may be wrong.
+            // Key expiry uses a cluster time that is replicated through the log. Now no running member knows that time.
+            // So the next leader will fall back on its wall clock, which may be wrong.
             self.trusted_since = None;
         }
         self.break_connections(at);
@@ -510,8 +511,8 @@ impl Cluster {
         self.act(from, |_, _| {});
     }
 
-    /// Passes an input to a member. The member's step follows after a short delay, so that inputs which arrive
-    /// together are processed together.
+    /// Passes an input to a member, and wakes the member shortly afterwards. The delay lets it process several inputs
+    /// as a batch.
     pub(super) fn act(
         &mut self,
         at: usize,
@@ -636,8 +637,8 @@ impl Cluster {
         }
         let leads_anew = present.0 == RoleName::Leader && before.0 != RoleName::Leader;
         if leads_anew && !self.nodes[at].knows_time {
-            // The new leader has received no timestamped entry since it started. To expire keys, it must fall back on
-            // its wall clock, which may be wrong.
+            // Key expiry uses a cluster time from the log, but this leader has not learned that time since it started.
+            // So it falls back on its wall clock, which may be wrong.
             self.trusted_since = None;
         }
         self.follow_links(at);
@@ -697,8 +698,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the delay of a message that is sent now and the number of its connection; `None` if no connection is
-    /// open. `bytes` is the message's size, which matters only if the bandwidth is limited.
+    /// Simulates sending a message of size `bytes`. Returns `(delay until it arrives, connection number)`, or `None` if
+    /// no connection is open.
     fn send(&mut self, from: usize, to: usize, bytes: usize) -> Option<(Duration, u64)> {
         let travel = self.travel();
         let bandwidth = self.bandwidth.map_or(f64::INFINITY, f64::from);
@@ -721,7 +722,7 @@ impl Cluster {
         self.violation.get_or_insert(format!("at {now:?}, {what}"));
     }
 
-    /// Prints an event, if this is enabled.
+    /// Prints an event with its time, if verbose output (`is_told`) is on.
     pub(super) fn tell(&self, what: impl FnOnce() -> String) {
         if self.is_told {
             println!("{:>12.3} ms  {}", self.now.as_secs_f64() * 1e3, what());
@@ -736,8 +737,8 @@ impl Cluster {
         client.arrives - self.now
     }
 
-    /// Picks a member for a client to connect to. As with real clients, the member must be running and participating in
-    /// Raft. If no member qualifies, returns any member.
+    /// Picks a member for a client to connect to. Prefers one that is running and takes part in Raft, as a real client
+    /// would.
     pub(super) fn ready_member(&mut self) -> usize {
         let size = self.nodes.len();
         let first = self.rng.random_range(0..size);
@@ -791,7 +792,7 @@ impl Cluster {
         member.expect("it runs").numbers().applied
     }
 
-    /// Whether a member would answer reads on `READONLY` connections.
+    /// Whether a member's data is recent enough to serve reads on `READONLY` connections.
     pub(super) fn is_fresh(&self, at: usize) -> bool {
         let node = &self.nodes[at];
         let member = node.member.as_ref().expect("it runs");
@@ -811,8 +812,8 @@ impl Cluster {
         self.tell(|| format!("nothing breaks any more; all lose power first: {lose_power}"));
         for at in 0..self.nodes.len() {
             self.nodes[at].disk.calm();
-            // A leader that is shutting down would exit after its leadership transfer. Crash it now, so that it is
-            // restarted below.
+            // A leader that is shutting down would exit later and stay down. Crash it now, so that the next loop
+            // restarts it.
             let member = self.nodes[at].member.as_ref();
             if member.is_some_and(|member| {
                 lose_power || member.resigns_at.is_some() && member.steps_down_at.is_none()

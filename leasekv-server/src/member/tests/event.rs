@@ -64,7 +64,7 @@ pub(super) enum Event {
         connection: Connection,
         reply: Option<Vec<u8>>,
     },
-    /// A client may send requests.
+    /// It is a client's turn to send requests.
     Acts { client: usize },
     /// An operator requests a membership change.
     Operates { operator: usize },
@@ -77,7 +77,7 @@ pub(super) enum Event {
 }
 
 impl Event {
-    /// The index of the member whose process handles the event; `None` for others, such as client and disk events.
+    /// The index of the member that handles this event. `None` if no member does, as for client and disk events.
     pub(super) fn place(&self) -> Option<usize> {
         match self {
             Event::Message { to, .. } | Event::Introduced { to, .. } | Event::Notice { to, .. } => {

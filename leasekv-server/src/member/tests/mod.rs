@@ -128,8 +128,11 @@ fn thousands_of_seeds() {
     play_all(5, 0..2_000);
 }
 
-/// Prints the events of a run: `SEED=N MEMBERS=3 cargo test --lib one_seed -- --ignored --nocapture`. To repeat a run
-/// of [`assert_found`], add `LEASE_MS=1500`. Add `LOCKS=1` for locks, and `CHANGES=1` for membership changes.
+/// Prints the events of a run: `SEED=N MEMBERS=3 cargo test --lib one_seed -- --ignored --nocapture`.
+///
+/// - `LEASE_MS=1500` selects the lease that [`assert_found`] uses.
+/// - `LOCKS=1` makes the clients take locks.
+/// - `CHANGES=1` adds membership changes.
 #[test]
 #[ignore = "for a person who looks for the reason of a failure"]
 fn one_seed() {
@@ -147,7 +150,7 @@ fn one_seed() {
     assert_eq!(play(seed.unwrap_or(0), &plan), Ok(()));
 }
 
-/// The seeds that the environment selects.
+/// Parses the environment variable `SEEDS=A..B`, if it is set.
 fn seeds() -> Option<Range<u64>> {
     let seeds = env::var("SEEDS").ok()?;
     let (start, end) = seeds.split_once("..").expect("SEEDS=A..B");
@@ -199,8 +202,8 @@ fn rare_mistakes_are_found() {
     }
 }
 
-/// Runs the simulation with the injected consensus bugs that no other test uses. Prints those that cause no violation;
-/// they may need more seeds.
+/// Injects each consensus bug that the other tests leave out. Prints the bugs that go undetected, which may just need
+/// more seeds.
 #[test]
 #[ignore = "takes many minutes; for a person who changes what breaks by chance"]
 fn search_for_the_rarest_mistakes() {

@@ -14,7 +14,7 @@ use crate::redis::script::budget::BYTES_PER_STEP;
 use crate::redis::table::{Command, Spec};
 use crate::redis::types::Collection;
 
-/// The reply to a SHA-1 that the server does not know. Clients then send the text of the script.
+/// The error for an `EVALSHA` with an unknown SHA-1. The client then sends the script's source.
 pub(super) const NO_SCRIPT: Error =
     Error::constant("NOSCRIPT No matching script. Please use EVAL.");
 
@@ -34,7 +34,7 @@ impl Keyspace {
         script::eval(version, args, false, day_ms, &mut run, reply)
     }
 
-    /// Runs EVAL_RO. `now_ms` is the current time on the expiry clock.
+    /// Runs EVAL_RO. `now_ms` is the current time, used to tell which keys have expired.
     pub(super) fn eval_ro(
         &self,
         database: usize,
@@ -57,8 +57,8 @@ impl Keyspace {
         self.databases.get(database).visits.load(Ordering::Relaxed)
     }
 
-    /// A script pays for each command's arguments and reply from a budget of steps. Returns the extra steps for an
-    /// expensive command: one that visits all keys or copies a long value.
+    /// The extra cost to a script of calling an expensive command, such as one that visits all keys or copies a long
+    /// value. The cost is measured in steps, and is charged to the script's execution budget.
     fn steps(&self, database: usize, spec: &Spec, args: &[&[u8]]) -> usize {
         let items = self.databases.get(database);
         match spec.command {
@@ -68,7 +68,7 @@ impl Keyspace {
                 let bytes: usize = values
                     .map(|item| match item.collection() {
                         None => item.bytes(),
-                        // In older log formats, a longer list costs more steps, just like a longer string.
+                        // Before log version `TYPES_VERSION`, lists are charged by size, like strings.
                         Some(all @ Collection::List(list))
                             if self.clock().version() < TYPES_VERSION =>
                         {

@@ -190,7 +190,7 @@ fn null_is_repeated_in_the_protocol_of_who_asks() {
     assert_eq!(bytes, b"$-1\r\n");
 }
 
-/// Each command is run between `WATCH a` and `EXEC`.
+/// Each case runs a command between `WATCH a` and `EXEC`, and checks whether the transaction is aborted.
 #[test]
 fn a_transaction_is_run_unless_a_watched_key_has_changed() {
     const WATCH: &str = "watch a 12345678";
@@ -247,7 +247,8 @@ fn the_end_of_a_watched_key_is_a_change_and_the_removal_of_an_ended_one_is_none(
     keyspace.set_time(1_000_005);
     assert_eq!(run(&mut keyspace, &exec), "_");
 
-    // Each `set_time` removes at most 1,000 expired keys. So `a` has expired but is still stored when it is watched.
+    // Watch a key that has expired but is still stored. `set_time` removes at most 1,000 expired keys, so `a` stays if
+    // 1,100 other keys expire before it.
     let mut keyspace = after(&[]);
     for number in 0..1_100 {
         run(&mut keyspace, &format!("psetex {number} 5 x"));
@@ -273,7 +274,7 @@ fn the_keys_of_all_watches_count_in_all_databases() {
     };
     assert!(is_run("#3 set b 1") && is_run("del a"));
     assert!(!is_run("set b 1") && !is_run("#3 set a 1"));
-    // FLUSHALL does not count as a change of a missing key.
+    // The watched keys do not exist, so FLUSHALL does not change them.
     assert!(is_run("flushall"));
 }
 
@@ -439,8 +440,8 @@ fn command() -> impl Strategy<Value = String> {
         (key(), number()).prop_map(|(key, ms)| format!("getex {key} px {ms}")),
         (key(), number()).prop_map(|(key, by)| format!("incrbyfloat {key} {by}.1")),
         (key(), key()).prop_map(|(a, b)| format!("renamenx {a} {b}")),
-        // A short value shares one allocation with its key. 4,000 bytes is near the limit for that, so renaming to a
-        // longer or shorter key can change how the value is stored.
+        // A key and its value share one allocation if they are small enough. A 4,000-byte value is near the size limit,
+        // so a rename can push the pair over the limit, or back under it.
         key().prop_map(|key| format!("setrange {key} 4000 y")),
         key().prop_map(|key| format!("rename {key} {}", "k".repeat(100))),
         key().prop_map(|key| format!("rename {} {key}", "k".repeat(100))),
@@ -623,7 +624,7 @@ fn a_script_runs_in_transactions_and_once_for_a_token() {
     assert_eq!(write(spec, &unknown, Protocol::Resp2), "*2 :3 $-1 ");
 }
 
-/// Release 3f83848 cannot run scripts, so they must not appear in the first version of the log.
+/// An older release (commit 3f83848) reads version 1 of the log, but cannot run scripts. So scripts need version 2.
 #[test]
 fn scripts_wait_for_the_second_version_of_the_log() {
     for name in ["eval", "evalsha"] {
@@ -640,7 +641,7 @@ fn of_version(version: u32) -> Keyspace {
     keyspace
 }
 
-/// A keyspace with a collection of each type, each of which has `len` elements.
+/// A keyspace with one collection per type. Each collection has `len` elements.
 fn with_collections(len: usize) -> Keyspace {
     let mut keyspace = of_version(clock::TYPES_VERSION);
     for number in 0..len {
@@ -674,7 +675,7 @@ fn large_collections_are_split_among_the_parts_of_a_snapshot() {
     // Set the clock, as happens at the start of each log entry.
     first.set_time(1_000_001);
     second.set_time(1_000_001);
-    // The two keyspaces' trees now have different shapes. The results must still be equal.
+    // The restored keyspace has the same data in differently shaped B-trees. That must not affect any reply.
     for line in [
         "spop e 100",
         "zremrangebylex z [member-3 [member-5",

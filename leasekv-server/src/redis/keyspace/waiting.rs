@@ -24,9 +24,10 @@ pub struct Wait {
     pub timeout: Duration,
     /// The keys whose changes may end the wait.
     pub keys: Vec<KeyMark>,
-    /// The consumer group of an XREADGROUP, otherwise empty. Requests compete for elements only within the same group.
+    /// The consumer group for XREADGROUP; empty for other commands. Readers in different groups do not take entries
+    /// away from each other.
     pub group: Vec<u8>,
-    /// The packed request that is to be run again.
+    /// The encoded request, to be retried when one of `keys` changes.
     pub request: Vec<u8>,
 }
 
@@ -38,8 +39,8 @@ fn sources<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u
 }
 
 impl Keyspace {
-    /// Returns what a request such as `BLPOP` would wait for, and for how long. Call this after running the request.
-    /// `None` if the request does not block.
+    /// Returns the keys and the timeout of a blocking request such as `BLPOP`; `None` if it does not block. The request
+    /// must have been run once already.
     pub fn wait(&self, spec: &Spec, addressed: &[&[u8]]) -> Option<Wait> {
         let (database, args) = split(addressed);
         let items = self.databases.get(database);
@@ -47,7 +48,8 @@ impl Keyspace {
         let timeout = match spec.group {
             "stream" => {
                 let reading = Reading::read(args).ok()?;
-                // Resolve `$` to the present last ID, so that a retry finds the entries added in the meantime.
+                // In XREAD, `$` means the stream's last ID. Resolve it now, or a retry would skip the entries that were
+                // added during the wait.
                 if spec.kind == Kind::Read {
                     ids.extend(reading.starts(items).ok()?.iter().map(ToString::to_string));
                 }
@@ -72,15 +74,15 @@ impl Keyspace {
         })
     }
 
-    /// The keys of a request.
+    /// Returns a `KeyMark` (database number and hash) for each key in a request.
     pub fn marks<'a>(&'a self, spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = KeyMark> {
         let (database, args) = split(args);
         spec.keys(args)
             .map(move |key| (database, self.databases.get(0).hash(key)))
     }
 
-    /// If many clients are blocked on this request, returns how many of them can be served now, at most. For
-    /// `BLPOP a b`, this is the total length of both lists.
+    /// An upper bound on how many clients could be served now if they all sent this blocking request. For `BLPOP a b`,
+    /// this is the total length of both lists.
     ///
     /// # Errors
     /// The error to reply with if a stream read cannot succeed, for example because its consumer group is gone.
@@ -98,7 +100,7 @@ impl Keyspace {
         })
     }
 
-    /// The keys whose collections the latest log entry has changed. A `None` item means that any key may have changed.
+    /// The keys of the collections that were changed by the latest log entry. A `None` item stands for all keys.
     pub fn changed(&self) -> impl Iterator<Item = Option<KeyMark>> {
         self.databases.all().flat_map(|(database, items)| {
             items

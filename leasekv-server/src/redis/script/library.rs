@@ -63,11 +63,11 @@ pub(super) type Function = fn(&Arguments<'_>, &Host) -> Result<MultiValue>;
 /// The state shared by all Rust functions that Lua code can call.
 #[derive(Default)]
 pub(super) struct Host {
-    /// The version of the Raft log's format. It determines how much of a script's budget a command uses.
+    /// The Raft log's format version. What a script is charged for a command differs between versions.
     pub(super) version: u32,
     pub(super) budget: Budget,
     pub(super) random: Random,
-    /// The protocol that the script has selected for the replies of commands.
+    /// The RESP version in which the script gets replies from `redis.call`.
     pub(super) protocol: Cell<Protocol>,
     /// The settings of `cjson`.
     pub(super) json: Cell<json::Settings>,
@@ -96,8 +96,8 @@ pub(super) struct Machine {
     globals: Table,
     /// The Lua table `redis`, which holds functions such as `redis.call`.
     redis: Table,
-    /// The cache of compiled scripts, by source text. It holds registry keys instead of direct references to Lua
-    /// values. Rust can have only about 8,000 direct references, and they are needed for running scripts.
+    /// The cache of compiled scripts, by source text. The functions are kept in Lua's registry, because Rust can hold
+    /// only about 8,000 direct references to Lua values. Those are reserved for script execution.
     scripts: RefCell<HashMap<Vec<u8>, RegistryKey>>,
 }
 
@@ -188,8 +188,8 @@ fn power(args: &Arguments, host: &Host) -> Result<MultiValue> {
     libm::pow(operand(&left)?, operand(&right)?).into_lua_multi(args.lua)
 }
 
-/// Converts a non-string value that a script has raised to an error. As in Redis, a table's field `err` becomes the
-/// error reply.
+/// Builds the error for a script that throws a non-string value. As in Redis, `error({err = "x"})` makes `x` the error
+/// reply.
 fn uncaught(problem: &Value) -> Thrown {
     match problem {
         Value::Table(table) => match table.raw_get::<Value>("err") {
@@ -226,7 +226,7 @@ fn loadstring(args: &Arguments, host: &Host) -> Result<MultiValue> {
     }
 }
 
-/// Compiles a text with these global variables.
+/// Compiles Lua source into a function that uses `environment` as its globals.
 ///
 /// # Errors
 /// Lua's description of the problem.
@@ -291,8 +291,8 @@ impl Machine {
 
         let parts = functions(&lua, &host, PARTS)?;
         let failing = Rc::clone(&host);
-        // This is the scripts' error handler. It must work even after a script has used up its execution budget, so
-        // calling it is free.
+        // The error handler for scripts. It is not charged to the execution budget, because it must still work when
+        // that budget is used up.
         let failed = lua.create_function(move |lua, problem: Value| {
             let error = thrown(&problem).unwrap_or_else(|| uncaught(&problem));
             let line = script_line(lua);
@@ -452,11 +452,12 @@ impl Machine {
         Ok(script)
     }
 
-    /// Whether this Lua state can be reused, which saves time: creating a state takes longer than a short script.
+    /// Whether this Lua state can be reused for the next script. Reuse matters, because creating a state takes longer
+    /// than running a short script.
     ///
-    /// To the next script, a reused state must look exactly like a new one. Scripts cannot change the library, but deep
-    /// recursion permanently raises the state's maximum call depth. Deep recursion takes many instructions, so the
-    /// state is discarded after any long script.
+    /// A reused state must behave exactly like a new one. Scripts cannot change the library, but deep recursion has a
+    /// lasting effect: later scripts could recurse deeper. Any long-running script may have recursed deeply, so its
+    /// state is not reused.
     pub(super) fn is_like_new(&self) -> bool {
         self.host.budget.instructions() <= MAX_KEPT_INSTRUCTIONS
             && self.lua.used_memory() <= MAX_KEPT_BYTES

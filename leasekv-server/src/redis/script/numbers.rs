@@ -11,7 +11,7 @@ use super::library::{Function, Host};
 #[derive(Debug)]
 pub(super) struct Random(Cell<u64>);
 
-/// The state with which Redis starts.
+/// The initial state of the random number generator, as in Redis.
 const START: u64 = 0x1234_ABCD_330E;
 const MAX_RANDOM: u64 = i32::MAX as u64;
 
@@ -58,7 +58,8 @@ macro_rules! of_one {
     };
 }
 
-/// Replacements for Lua's `math` functions. They avoid the C library, because its last digits vary between processors.
+/// Replacements for Lua's `math` functions. The originals use the C library, whose results differ slightly between
+/// processors.
 pub(super) const MATH: &[(&str, Function)] = &[
     ("acos", of_one!(libm::acos)),
     ("asin", of_one!(libm::asin)),

@@ -14,7 +14,8 @@ const MAX_TEXTS: usize = 2_000;
 /// The maximum total size of the cached scripts.
 const MAX_BYTES: usize = 32 << 20;
 
-/// A script cache with two generations. When `new` fills half of the cache, it replaces `old` and starts empty again.
+/// A script cache with two generations, `new` and `old`. When `new` reaches half the capacity, the scripts in `old` are
+/// evicted, and those in `new` move to `old`.
 #[derive(Debug, Default)]
 pub struct Texts {
     /// The recently used scripts, by SHA-1.
@@ -25,7 +26,7 @@ pub struct Texts {
 }
 
 impl Texts {
-    /// Adds a text, and returns its SHA-1.
+    /// Caches a script's source, and returns its SHA-1.
     pub fn add(&mut self, text: &[u8]) -> String {
         let sha1 = sha1(text);
         if self.get(&sha1).is_none() {
@@ -44,12 +45,12 @@ impl Texts {
         Some(text)
     }
 
-    /// Whether there is a text with this SHA-1.
+    /// Whether the script with this SHA-1 is cached.
     pub fn has(&self, sha1: &str) -> bool {
         self.new.contains_key(sha1) || self.old.contains_key(sha1)
     }
 
-    /// Removes all texts.
+    /// Evicts all scripts from both generations.
     pub fn clear(&mut self) {
         *self = Texts::default();
     }

@@ -31,7 +31,7 @@ pub(crate) enum Collection {
     Stream(Box<Stream>),
 }
 
-/// One of the types in a [`Collection`].
+/// A concrete type that a [`Collection`] can hold, such as a list or a hash.
 pub(crate) trait Type: Clone + Default {
     fn of(collection: &Collection) -> Option<&Self>;
     fn of_mut(collection: &mut Collection) -> Option<&mut Self>;
@@ -76,8 +76,8 @@ impl Collection {
         }
     }
 
-    /// How many [rows] this collection takes in a snapshot. Each element is one row, and streams add rows for metadata.
-    /// When the count drops to zero, the key is deleted.
+    /// The number of [rows] that encode this collection in a snapshot: one per element, plus metadata rows for a
+    /// stream. A collection with no rows is empty, so its key is deleted.
     pub(super) fn rows(&self) -> usize {
         match self {
             Collection::List(list) => list.len(),
@@ -88,8 +88,8 @@ impl Collection {
         }
     }
 
-    /// The approximate memory that the collection takes, in bytes. Scripts can read it with MEMORY USAGE, so it must
-    /// be the same in all builds.
+    /// The collection's approximate memory use, in bytes. Every build must compute the same number. Otherwise a script
+    /// that calls MEMORY USAGE could make the members diverge.
     pub(super) fn memory(&self) -> usize {
         /// The fixed overhead of a collection: the root nodes of its ropes.
         const ROOT_BYTES: usize = 160;

@@ -10,7 +10,7 @@ use super::{Caller, text};
 use crate::redis::{Args, Command, Error, Spec, find, script};
 use crate::server::Shared;
 
-/// The position of a command's name in a request. For `ONCE`, this is the command after the token.
+/// The index of the command name in a request: 0, or 2 if the command is wrapped as `ONCE token command …`.
 fn name_place(args: &[&[u8]]) -> usize {
     match args[0].eq_ignore_ascii_case(b"once") {
         true => 2,
@@ -20,7 +20,7 @@ fn name_place(args: &[&[u8]]) -> usize {
 
 /// For an `EVALSHA`, returns the script's source if it is cached. For an `EVAL`, caches the source and returns `None`.
 pub fn text_of(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<Arc<[u8]>> {
-    // Fast path for commands that cannot be `EVAL`, `EVALSHA` or `ONCE`.
+    // Fast path: only `EVAL`, `EVALSHA` and the wrapper `ONCE` matter here, so check the first letter.
     if !matches!(args[0].first(), Some(b'e' | b'E' | b'o' | b'O')) || args.len() < 3 {
         return None;
     }

@@ -23,7 +23,7 @@ pub struct Run {
     pub trace: Option<String>,
     /// The number of steps that the replicas took.
     pub steps: u64,
-    /// The number of log compactions and the number of installed snapshots, over all replicas.
+    /// `(log compactions, installed snapshots)`, summed over all replicas.
     pub snapshots: (u64, u64),
 }
 

@@ -6,19 +6,17 @@ use crate::record::observed::{KNOWN_DEAD, Origin, WrongValue};
 use crate::verdict::history_check::Linearizability;
 use leasekv::id::Id;
 
-/// In a failed run, redirects to long-dead replicas are reported if there are at least this many.
+/// How many redirects to long-dead replicas are worth reporting if the run failed.
 const TOO_MANY_TO_THE_DEAD: u64 = 10;
-/// In a passed run, redirects to long-dead replicas are reported if there are at least this many.
+/// How many redirects to long-dead replicas are worth reporting if the run passed.
 const MANY_TO_THE_DEAD: u64 = 1_000;
-/// In a failed run, a request is reported if it was redirected at least this often. An election causes only a few
-/// redirects.
+/// How many redirects of one request count as a redirect loop if the run failed. A normal election causes only a few.
 const GOES_ROUND: u64 = 20;
-/// In a passed run, a request is reported if it was redirected at least this often. A partition causes a few dozen
-/// redirects.
+/// How many redirects of one request count as a redirect loop if the run passed. A partition alone causes a few dozen.
 const GOES_ROUND_OFTEN: u64 = 100;
 
-/// Finds puts that were acknowledged to the client before a quorum could have confirmed them. This is always a bug, but
-/// it is shown only as a hint unless it explains the run's failure.
+/// Finds puts that were acknowledged to the client before a quorum could have confirmed them. This is always a bug. If
+/// it does not explain why the run failed, it is reported as a mere hint.
 pub(super) fn early(seen: &Seen<'_>) -> Option<Cause> {
     let early = &seen.observed.early;
     let first = early.first.first()?;
@@ -48,8 +46,8 @@ pub(super) fn early(seen: &Seen<'_>) -> Option<Cause> {
         Evidence::at(it.time, Some(it.by), Some(it.request), text)
     });
     let cause = Cause::new("early_answer", text).shown_by(evidence, count);
-    // Decide whether the premature acknowledgements explain the failure. If a get missed a put, they do so only if that
-    // very put was acknowledged prematurely.
+    // Did an early acknowledgement cause the failure? For a stale read, check whether the put that the read missed was
+    // acknowledged early.
     let explains = match &seen.observed.wrong_value {
         Some(wrong) => early.first.iter().any(|it| it.request == wrong.current),
         None => seen.linearizability.known() == Some(false) || seen.has_few_messages(),
@@ -238,8 +236,8 @@ pub(super) fn redirects_in_a_circle(seen: &Seen<'_>) -> Option<Cause> {
         dead.any(|it| it.id == id)
     };
     let to_the_living = most.hops.iter().filter(|(_, to)| !dead(*to)).count();
-    // Ignore the request if it had few redirects, or if most led to dead replicas. `redirects_to_the_dead` reports the
-    // latter.
+    // A few redirects are no loop. Neither are redirects that mostly lead to dead replicas, which
+    // `redirects_to_the_dead` reports.
     let least = match seen.failed() {
         true => GOES_ROUND,
         false => GOES_ROUND_OFTEN,

@@ -10,15 +10,16 @@ use leasekv::id::Id;
 
 /// A replica must leave at least this many requests unanswered before it is reported as having stopped answering.
 const MANY_WAIT: usize = 3;
-/// A replica is reported as ignoring clients if it still talks to its peers this long after its last answer.
+/// A replica may stop answering clients but keep messaging its peers. The report mentions this if it goes on for longer
+/// than this time.
 const STILL: Duration = Duration::from_secs(1);
 
 /// Reports answers that a replica sent to itself instead of to clients.
 pub(super) fn misdirected(seen: &Seen<'_>) -> Option<Cause> {
     let first = seen.observed.misdirected.as_ref()?;
     let all = &seen.observed.replicas;
-    // A replica may send itself `ok`, `redirect` or `fail` messages on purpose. So blame it only if it has never
-    // answered a client.
+    // A replica may use `ok`, `redirect` or `fail` for its own internal messages. So assume a wrong address only if the
+    // replica has never answered a client.
     let answers = all.iter().any(|it| it.id == first.by && it.answers > 0);
     if answers || !seen.failed() {
         return None;
@@ -45,7 +46,7 @@ pub(super) fn no_successor(seen: &Seen<'_>) -> Option<Cause> {
     no_put_since(seen, since, format!("the leader {leader}"), leader, text)
 }
 
-/// Reports that no put was acknowledged any more after a replica was killed.
+/// Reports that the cluster stopped acknowledging puts after a replica was killed.
 pub(super) fn no_recovery(seen: &Seen<'_>) -> Option<Cause> {
     let enough = "acknowledge a put when a majority has it, without waiting for dead replicas";
     if let Some((since, leader)) = seen.observed.unended_outages.first() {
@@ -75,8 +76,7 @@ fn no_put_since(
     id: Id,
     why: &str,
 ) -> Option<Cause> {
-    // A lack of acknowledged puts proves nothing if the clients sent none. So require an unanswered request after the
-    // kill.
+    // The clients may simply have been idle after the kill. So blame the cluster only if a request went unanswered.
     let mut missing = seen.observed.unanswered.iter();
     let first = missing.find(|it| it.time >= since)?;
     let text = format!(

@@ -6,14 +6,15 @@ use leasekv::text::printable;
 
 /// A leader counts as silent once it has sent nothing for this many milliseconds.
 const SILENT_MS: u128 = 50;
-/// How often a problem with leaders must occur before it is reported. This applies to two simultaneous leaders and, in
-/// lossy networks, to silent leaders.
+/// How often two leaders must overlap before that is reported. In a lossy network, this is also how often a leader must
+/// fall silent before that is reported.
 const OFTEN: usize = 3;
 /// A replica that prints at least this many bytes is reported for excessive output.
 const MUCH_PRINTED_BYTES: u64 = 5_000_000;
 /// The minimum number of messages in one second for a message storm.
 const STORM_MESSAGES: u64 = 2_000;
-/// The minimum ratio for a message storm: messages in the busiest second to requests in an average second.
+/// The minimum number of messages per client request for a message storm. Messages are counted in the busiest second,
+/// and requests in an average second.
 const STORM_MESSAGES_PER_REQUEST: f64 = 20.0;
 /// The largest number of message types that the description of a storm names.
 const SHOWN_TYPES: usize = 3;
@@ -132,7 +133,7 @@ pub(super) fn two_leaders(seen: &Seen<'_>) -> Option<Cause> {
     Some(Cause::hint("two_leaders", text).shown_by(evidence, two.count))
 }
 
-/// Finds leaders that were replaced after a silence, although no fault had occurred.
+/// Finds healthy leaders that were replaced because they sent nothing for too long.
 pub(super) fn silent_leader(seen: &Seen<'_>) -> Option<Cause> {
     let deposed = &seen.observed.deposed;
     let silent = deposed.first.iter();
@@ -160,8 +161,8 @@ pub(super) fn silent_leader(seen: &Seen<'_>) -> Option<Cause> {
     Some(Cause::hint("silent_leader", text).shown_by(evidence, silent.len() as u64))
 }
 
-/// Finds replicas that print so much that it may slow them down. If the run failed and such a replica left requests
-/// unanswered, the printing is reported as a cause of the failure. Otherwise it is only a hint.
+/// Finds replicas that may be slowed down by printing too much. This is reported as a mere hint, unless the run failed
+/// and such a replica left requests unanswered.
 pub(super) fn prints_without_end(seen: &Seen<'_>) -> Option<Cause> {
     let loud = seen.observed.replicas.iter();
     let loud = loud.filter(|it| it.printed.bytes >= MUCH_PRINTED_BYTES);

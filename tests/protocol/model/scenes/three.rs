@@ -28,20 +28,20 @@ pub(crate) fn led(options: &Options, common_clock: bool) -> State {
     state.begin()
 }
 
-/// Replica 0 has just gained a lease by committing its first put. Replica 1 acknowledged the put after one tick, and
-/// replica 2 does not have it. The lease runs from the put's creation, so one tick is already used up.
+/// Replica 0 has just committed its first put, and the commit gave it a lease. One tick of the lease has already passed
+/// while replica 0 waited for replica 1's acknowledgement. Replica 2 does not have the put.
 pub(crate) fn just_leased(options: &Options) -> State {
     let state = led(options, true).put(0).deliver_to(1);
     leased_with(state, options)
 }
 
-/// Like [`just_leased`], but replica 1 crashed and restarted right after its response.
+/// Like [`just_leased`], but replica 1 crashed and restarted right after it acknowledged the put.
 pub(crate) fn leased_by_one_that_restarted(options: &Options) -> State {
     let state = led(options, true).put(0).deliver_to(1);
     leased_with(state.step(&Action::Crash(Id(1), 0)), options)
 }
 
-/// Delivers the response for the put one tick after the put was created.
+/// Lets one tick pass, then delivers the follower's acknowledgement, which gives the leader its lease.
 fn leased_with(state: State, options: &Options) -> State {
     let state = state.step(&Action::Elapse).deliver_to(0);
     let leader = state.view(Id(0));

@@ -49,20 +49,20 @@ struct Search {
     name: &'static str,
     make: fn(&mut Order),
     config: &'static str,
-    /// The replicas' options for this search, in addition to [`PINNED`].
+    /// The replica options that help to expose this bug. They are added to [`PINNED`].
     options: &'static str,
 }
 
-/// The number of seeds to try before giving up on finding an injected bug. Each bug shows in at least a fifth of all
-/// runs, so a few seeds usually suffice, and a search practically never fails by chance.
+/// The number of seeds to try before giving up on finding an injected bug. Each bug shows in at least one run in five,
+/// so this is plenty.
 const MOST_SEEDS: u64 = 100;
 
-/// The options that all searches have in common. They are fixed, so that a change of the default values cannot hide a
-/// mistake.
+/// The replica options for all runs with an injected bug. They are pinned, so that new defaults cannot hide a bug.
 const PINNED: &str =
     "lease=300ms,heartbeat_interval=1500ms,message_price=1ms,answerer_doubt=100ms,burst_routes=1";
 
-/// An option that allows only one entry in each append, so that a fault can interrupt the repair of a log.
+/// An option that limits each append to one entry. Repairing a log then takes many appends, so a fault can interrupt
+/// it.
 const ONE_AT_A_TIME: &str = "max_append_entries=1";
 
 /// An option for a lease that is longer than an election.
@@ -96,7 +96,8 @@ const SNAPSHOTS: &str = "log_floor=0,log_percent=0";
 
 /// Returns storage settings that inject the bug `mistake` and make log segments short.
 fn directories(mistake: DiskMistake) -> Settings {
-    // `DamageTakenForEnd` needs damage in the middle of a segment. The other mistakes need many segments.
+    // The bug `DamageTakenForEnd` shows only if the middle of a segment is corrupted, so it gets longer segments. The
+    // other bugs show only if there are many segments.
     let segment_bytes = match mistake {
         DiskMistake::DamageTakenForEnd => 4_000,
         _ => 400,
@@ -140,8 +141,7 @@ const SEARCHES: [Search; 29] = [
 ];
 
 impl Search {
-    /// Makes a run with this seed, and returns a description of its first violation, if there is one. The deliberate
-    /// mistake is built into the replicas only if `is_made` is set.
+    /// Runs the simulation with `seed`, and describes its first violation, if any. `is_made` turns the injected bug on.
     fn violation(&self, seed: u64, is_made: bool) -> Option<String> {
         let options = Options::from_text(&format!("{PINNED},{}", self.options));
         let mut order = Order {
