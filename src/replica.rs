@@ -13,14 +13,14 @@ use crate::kv::store::Store;
 use crate::kv::{self, Answer, Command, Note, Request, Service};
 use crate::routes::{self, Routes};
 
-/// All constants of a replica.
+/// All settings of a replica.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Options {
-    /// The constants of consensus.
+    /// The Raft settings.
     pub consensus: consensus::Options,
     /// The settings for replication along routes: chains of followers that forward entries to each other.
     pub routes: routes::Options,
-    /// The constants for serving clients.
+    /// The settings for serving clients.
     pub kv: kv::Options,
 }
 
@@ -43,21 +43,21 @@ pub enum Input {
     Letter {
         /// The sender.
         from: Id,
-        /// The Raft message, plus a note that says which clients' puts have been answered.
+        /// The Raft message, plus a note on which puts have been answered.
         letter: Letter,
     },
     /// A client's request.
     Request(Request),
-    /// All writes through this number are durable.
+    /// The disk has synced the `Write` with this sequence number, and all earlier ones.
     Durable(u64),
 }
 
-/// A message between replicas: a Raft message, plus the sender's report of which clients' puts have been answered.
+/// A message between replicas: a Raft message, plus a note on which puts have been answered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Letter {
     /// The Raft message.
     pub message: Message<Command>,
-    /// A note that says up to which log index clients' puts have been answered; `None` if the sender attached none.
+    /// The sender's note, if any: "All puts up to this log index have been answered."
     pub note: Option<Note>,
 }
 
@@ -66,8 +66,8 @@ pub struct Letter {
 pub struct Write {
     /// The changes to the Raft state.
     pub consensus: consensus::Write<Command>,
-    /// The log index up to which all puts are known to have been answered. Storing it only avoids duplicate answers
-    /// after a restart, so losing it is harmless.
+    /// The log index up to which all puts are known to have been answered. It is stored so that a restarted replica
+    /// does not answer them again. Losing it is safe, because duplicate answers are harmless.
     pub settled: Index,
 }
 
@@ -78,7 +78,7 @@ pub struct Restored {
     pub consensus: consensus::Restored<Command>,
     /// The store built from the snapshot in `consensus`.
     pub store: Store,
-    /// The log index up to which all puts had been answered, from the last stored [`Write::settled`].
+    /// The last stored [`Write::settled`]: all puts up to this log index have been answered.
     pub settled: Index,
 }
 
@@ -113,7 +113,7 @@ pub enum Output {
     Send {
         /// The receiver.
         to: Id,
-        /// The Raft message, plus a note that says which clients' puts have been answered.
+        /// The Raft message, plus a note on which puts have been answered.
         letter: Letter,
     },
     /// Answer a client. A replica answers each transmission of a request at most once.
@@ -144,7 +144,7 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// A description of what in `restored` cannot come from a replica of this cluster.
+    /// If `restored` is not a valid state for a replica of this cluster. The message says why.
     ///
     /// # Panics
     ///
@@ -194,8 +194,8 @@ impl Replica {
         self.consensus.snapshot_to_store()
     }
 
-    /// Handles an input that arrived at `now`. The driver must read the clock after the input has arrived, because
-    /// the lease is checked against this time.
+    /// Handles an input. The driver must read the clock for `now` only after the input has arrived. An earlier time
+    /// could make an expired lease look valid.
     pub fn receive(&mut self, now: Time, input: Input) {
         match input {
             Input::Letter { from, letter } => {
@@ -216,18 +216,18 @@ impl Replica {
         }
     }
 
-    /// Does everything that is due at `now`, and creates the outputs that result from the inputs since the last call.
+    /// Fires the timers that are due at `now`, and produces the outputs for all inputs since the last call.
     pub fn advance(&mut self, now: Time) {
         self.consensus.advance(now);
         self.routes.follow(&self.consensus);
         self.service.advance(&mut self.consensus, &mut self.routes);
         self.routes.flush(&mut self.consensus, now);
-        // This must come after `flush`. A retry in `flush` may make the leader suspect that it has lost its quorum, and
-        // the leader then redirects its timed-out requests.
+        // A leader redirects timed-out requests once it suspects that it has lost its quorum. `flush` can raise that
+        // suspicion, so `flush` must come first.
         self.service.pass_on_overdue(&self.consensus, &self.routes);
     }
 
-    /// The latest time at which [`advance`](Self::advance) must be called next.
+    /// The time by which the driver must call [`advance`](Self::advance) again.
     pub fn deadline(&self) -> Time {
         let routes = self.routes.deadline();
         let service = self.service.deadline(&self.consensus, &self.routes);
@@ -255,17 +255,15 @@ impl Replica {
     /// identically to the same inputs, given the same options and seed ([`reseed`](Self::reseed)). One exception: while
     /// there is no leader, they may redirect clients to different replicas.
     ///
-    /// `step` is the length of one tick of the driver's clock. The driver may call the replica only on whole ticks.
-    /// Times are hashed in ticks relative to `now`. Timestamps hash equally once they are so old that their exact age
-    /// no longer matters.
+    /// `step` is one tick of the driver's clock. The driver may call the replica only on whole ticks. A timestamp is
+    /// hashed as its distance from `now`, in ticks. Ages are capped at the point where they stop affecting behaviour.
     pub fn fingerprint(&self, now: Time, step: Duration, hasher: &mut impl Hasher) {
         let Replica {
             consensus,
             routes,
             service,
         } = self;
-        // `answerer_return` is the service's longest timeout. Once a timestamp is older than that, its exact age no
-        // longer matters.
+        // Cap the ages of timestamps at the service's longest timeout. Beyond that, the exact age has no effect.
         let horizon = service.options().timing.answerer_return;
         let measure = Measure::new(now, step, horizon);
         consensus.fingerprint(measure, hasher);
@@ -273,8 +271,8 @@ impl Replica {
         service.fingerprint(measure, hasher);
     }
 
-    /// Reseeds the random number generator. With it, a model checker gets the same result for the same input in the
-    /// same state, whatever random numbers were drawn before.
+    /// Reseeds the random number generator. A model checker calls this so that a step's result does not depend on how
+    /// many random numbers were drawn before.
     pub fn reseed(&mut self, seed: u64) {
         self.consensus.reseed(seed);
     }
@@ -287,7 +285,7 @@ impl Options {
     ///
     /// The violated constraint, as a sentence.
     pub fn check(&self) -> Result<(), String> {
-        /// The maximum size of a datagram in UDP over IPv4, minus room for an append's other fields and its route.
+        /// The bytes available for entries in one append: the maximum UDP payload, minus 3,000 for the other fields.
         const ROOM: usize = 65_507 - 3_000;
         self.consensus.check()?;
         self.routes.check()?;
@@ -323,20 +321,20 @@ impl std::fmt::Display for Letter {
     }
 }
 
-/// Read-only access to a replica between two steps.
+/// Read-only access to a replica's state.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
     replica: &'a Replica,
 }
 
 impl<'a> View<'a> {
-    /// The replica's consensus: its log, term and leader.
+    /// The replica's Raft state, such as its log, term and leader.
     pub fn consensus(&self) -> &'a Consensus<Command> {
         &self.replica.consensus
     }
 
-    /// When this leader begins to suspect that it has lost its quorum. `None` if there is no sign of trouble, or if
-    /// this replica is not the leader.
+    /// The time from which this leader suspects that it has lost its quorum. `None` if there is no sign of trouble, or
+    /// if this replica is not the leader.
     pub fn doubts_from(&self) -> Option<Time> {
         self.replica.routes.doubts_from(self.consensus())
     }
@@ -346,7 +344,7 @@ impl<'a> View<'a> {
         &self.replica.service
     }
 
-    /// The replica's constants.
+    /// A copy of the settings that the replica was created with.
     pub fn options(&self) -> Options {
         Options {
             consensus: self.consensus().options().clone(),
@@ -400,7 +398,7 @@ impl<'a> View<'a> {
         self.log().entry(index)
     }
 
-    /// The log entries in memory: all that have not been removed because a snapshot covers them.
+    /// The log entries that have not been compacted away.
     pub fn entries(&self) -> impl DoubleEndedIterator<Item = &'a Entry<Command>> + use<'a> {
         self.log().entries().map(|(_, entry)| entry)
     }

@@ -115,7 +115,7 @@ fn line_of(error: &OpenError) -> String {
 #[test]
 fn everything_is_back_when_it_is_opened_again() {
     let place = tempfile::tempdir().expect("a directory");
-    // Neither `data` nor the directory in it exists yet.
+    // The parent directory `data` does not exist yet, so opening must create it too.
     let path = place.path().join("data/0003");
     fill(&path);
     let (_directory, contents) = open(&path).expect("it is sound");

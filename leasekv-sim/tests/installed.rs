@@ -1,5 +1,5 @@
-//! Tests of an installed program: a copy of the binary, started by its name in folders without any files of this
-//! project.
+//! Tests that the simulator works when installed. A copy of the binary is put on the `PATH`, and run in folders outside
+//! the repository.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -199,8 +199,8 @@ fn the_courses_program_in_the_folder_plays() {
         "{first}"
     );
 
-    // The built-in replica is selected by its name, `leasekv`. The commands that the program prints for repeating a run
-    // must contain this name.
+    // `-r leasekv` selects the built-in replica. The results contain a command for repeating the run, which must have
+    // this option too.
     let said =
         installed.passed("leasekv-sim -r leasekv simple-1 --virtual --seed 1 --json results");
     assert!(said.contains("with the built-in replica leasekv"), "{said}");

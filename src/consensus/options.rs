@@ -1,4 +1,4 @@
-//! All constants of consensus, with their units, reasons and constraints.
+//! The Raft settings, with their units, reasons and constraints.
 
 use std::time::Duration;
 
@@ -7,36 +7,38 @@ use super::mistakes::Mistake;
 /// The maximum duration of a lease.
 pub const MAX_LEASE: Duration = Duration::from_secs(3600);
 
-/// The constants of consensus. All replicas of a cluster must use the same values: the lease is safe only if all of
-/// them assume the same lease duration and clock drift.
+/// The Raft settings. All replicas of a cluster must use the same values: the lease is safe only if all of them assume
+/// the same lease duration and clock drift.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Options {
-    /// Durations.
+    /// The timeouts for elections, replication and the lease.
     pub timing: Timing,
     /// Size limits.
     pub limits: Limits,
     /// The place where a replica keeps its state.
     pub storage: Storage,
-    /// Whether the log may contain [configurations](super::configuration). Messages from unknown replicas are then
-    /// accepted, because a configuration that has not arrived yet may have added them.
+    /// Whether the membership can change, through [configuration entries](super::configuration) in the log. If so, a
+    /// replica accepts messages from unknown senders: they may be new members that it has not heard of yet.
     pub members_change: bool,
-    /// A classic implementation mistake that the replica makes deliberately, to test that the checks find it; `None`
-    /// outside of tests.
+    /// A classic Raft bug to inject, to verify that the checks catch it; `None` outside of tests.
     pub mistake: Option<Mistake>,
 }
 
-/// Durations.
+/// The timeouts for elections, replication and the lease.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Timing {
-    /// The duration of the leader's lease (Δ), counted from the creation of its latest committed entry. During the
-    /// lease, the leader serves reads locally. A shorter lease needs more frequent entries; a longer one delays the
-    /// first commit after an election. A configuration in the log overrides this value.
+    /// The duration of the leader's lease (Δ), during which the leader serves reads locally. Each committed entry
+    /// renews the lease, counted from when the entry was created. A shorter lease needs more frequent entries; a longer
+    /// one delays the first commit after an election.
+    ///
+    /// A configuration entry in the log holds a lease duration as well as the members. That duration overrides this
+    /// one.
     pub lease: Duration,
     /// The maximum drift of a replica's clock, in parts per million. When a new leader waits for the old lease to
     /// expire, it adds about twice this fraction as a margin. Quartz clocks drift by less than 100 ppm; 1,000 is
     /// generous.
     pub max_clock_drift_ppm: u32,
-    /// The time without any message to a follower after which the leader sends an empty append.
+    /// How long the leader may send a follower nothing. After that, it sends an empty append as a heartbeat.
     pub heartbeat_interval: Duration,
     /// How long the leader must be silent before a follower starts a campaign. Each follower multiplies this by a
     /// random factor from 1 to 1.5, which makes split votes unlikely (Raft §5.2). The timeout must be at least two
@@ -45,40 +47,45 @@ pub struct Timing {
     /// The longest that a new replica waits before its first campaign. The wait is short because a new cluster has no
     /// leader yet.
     pub first_election_timeout: Duration,
-    /// The time after which a replica without a leader starts a campaign, once requests are waiting for a leader.
+    /// A shorter election timeout, used when requests are waiting and no leader is known.
     pub leaderless_patience: Duration,
     /// How long a follower refuses pre-votes after hearing from the leader. This is longer than the heartbeat interval,
     /// so a replica that returns from a partition cannot depose a healthy leader. Model checkers set it to 0 to allow
     /// an election at any time.
     pub leader_stickiness: Duration,
-    /// A shorter `leader_stickiness`, used if the candidate has evidence that the leader has failed. Such evidence is
-    /// rarely wrong. If the leader is alive after all, it responds to the pre-vote request, which ends the campaign.
+    /// A shorter `leader_stickiness`, used if the pre-vote request says that the leader seems to have failed. Such a
+    /// suspicion is rarely wrong, and a wrong one does little harm: a live leader responds to the request too, which
+    /// ends the campaign.
     pub suspected_stickiness: Duration,
-    /// The election timeout of a follower that already suspects that the leader has failed. After the first suspicion
-    /// in a term, the timeout is four times as long. Values up to about half the lease do not slow down failover,
-    /// because a new leader must wait for the old lease to expire anyway.
+    /// A shorter election timeout, used when a follower suspects that the leader has failed. If the follower suspects
+    /// this again in the same term, it waits four times as long.
+    ///
+    /// A new leader must wait for the old lease to expire anyway. So values up to about half the lease do not slow down
+    /// failover.
     pub suspicion_patience: Duration,
-    /// How long a pre-candidate waits for the remaining responses although it has a quorum. They may reveal a longer
-    /// log or a live leader. The wait is cut to an eighth if the leader is suspected to have failed and all other
-    /// replicas have responded.
+    /// How long a pre-candidate waits for all replicas to respond, even if a quorum has granted the pre-vote. A late
+    /// response may reveal a longer log or a live leader.
+    ///
+    /// If the leader is suspected to have failed and only one response is missing, an eighth of this time is enough.
     pub objection_time: Duration,
     /// The initial delay before a candidate repeats an unanswered request. Each retry multiplies the delay by 4, so
-    /// that an isolated candidate does not flood the network. A pre-candidate multiplies it by 16 if no quorum has
-    /// responded.
+    /// that an isolated candidate does not flood the network. For pre-votes, the factor is 16 while fewer than a quorum
+    /// have responded.
     pub campaign_retry_min: Duration,
     /// The maximum time before a candidate repeats its request to replicas that have not responded.
     pub campaign_retry_max: Duration,
-    /// The minimum time that a candidate waits to be elected before it returns to asking for pre-votes. The maximum
-    /// is twice that.
+    /// How long a candidate waits for votes before it starts over with a pre-vote. The actual wait is random, between
+    /// one and two times this value.
     pub campaign_timeout: Duration,
     /// The minimum time that a leader waits for the response to an append before it regards the append as lost. It
     /// waits longer if round trips take longer.
     pub retry_min: Duration,
     /// The maximum wait between attempts to send the same entries.
     pub retry_max: Duration,
-    /// How long a leader must go without acknowledgements from a quorum before it suspects that it is cut off. Time
-    /// alone is not enough: so many retries must have failed that random message loss is an unlikely cause. A final
-    /// retry to all followers must have failed too.
+    /// How long a leader must go without acknowledgements from a quorum before it suspects that it is cut off.
+    ///
+    /// If followers relay the entries (see the module `routes`), the leader also rules out random message loss first.
+    /// It retries its append until such loss is unlikely, and then once more to all followers.
     pub quorum_doubt: Duration,
 }
 
@@ -139,7 +146,8 @@ impl Default for Limits {
 }
 
 impl Timing {
-    /// How long a new leader must wait before its first commit, counted from the arrival of its last inherited entry.
+    /// How long a new leader must wait before its first commit, so that the old leader's lease has expired. The wait
+    /// starts when the last entry of an earlier term arrived at this replica.
     ///
     /// With a maximum drift of ρ, the old leader's clock may be slow and the new leader's clock fast. A lease of Δ on
     /// the old leader's clock then lasts up to Δ / (1 − ρ), and a wait of W on the new leader's clock may be as short
@@ -151,13 +159,14 @@ impl Timing {
         Duration::from_nanos(u64::try_from(nanos).expect("leases are far below 584 years"))
     }
 
-    /// The cap on the leader's timeout for a response. Once entries have waited this long, sending newer entries no
-    /// longer postpones their retry.
+    /// The time after which a response to an append is overdue. It has two uses:
+    /// - It caps the response timeout that the leader estimates from round trips.
+    /// - A new append normally restarts the retry timer, but not once a response is overdue.
     pub(crate) fn overdue(&self) -> Duration {
         self.retry_max / 5
     }
 
-    /// The maximum time without a message from the leader after which a follower starts a campaign.
+    /// The upper bound of the randomised election timeout.
     pub fn longest_election_timeout(&self) -> Duration {
         self.election_timeout * 3 / 2
     }
@@ -169,8 +178,8 @@ impl Options {
         cfg!(feature = "mistakes") && self.mistake == Some(mistake)
     }
 
-    /// How long a new leader must wait before its first commit. The wait counts from when it received its last entry of
-    /// an earlier term.
+    /// How long a new leader must wait for the old lease to expire. This is `Timing::commit_deferral`, unless a test
+    /// has injected a bug.
     pub(super) fn commit_deferral(&self, lease: Duration) -> Duration {
         match self.makes(Mistake::NoDriftMargin) {
             true => lease,
@@ -178,7 +187,7 @@ impl Options {
         }
     }
 
-    /// Checks that the constants are consistent.
+    /// Checks that the settings are consistent.
     ///
     /// # Errors
     ///

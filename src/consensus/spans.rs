@@ -1,4 +1,4 @@
-//! The terms of removed log entries, so that log IDs of such entries can still be checked.
+//! Remembers the terms of compacted log entries, so that an `(index, term)` pair can still be checked against the log.
 
 use super::types::{Index, LogId, Term};
 
@@ -6,7 +6,8 @@ use super::types::{Index, LogId, Term};
 /// must fit into one message together with a snapshot part.
 pub const MAX_SPANS: usize = 32;
 
-/// The first entry of each recent term, in ascending order. This is enough to find the term of any entry in that range.
+/// The ID of the first entry of each recent term, in ascending order. For example, if term 2 starts at index 5 and term
+/// 3 at index 9, then entry 7 has term 2.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Spans(Vec<LogId>);
 
@@ -49,8 +50,8 @@ impl Spans {
         self.0.push(id);
     }
 
-    /// The term of the entry at `index`; `None` if that term is too old to be in the list. `index` must not be beyond
-    /// the last entry added.
+    /// The term of the entry at `index`; `None` if the entry is older than all recorded terms. `index` must not be
+    /// beyond the last entry passed to `note`.
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
         let behind = self.0.partition_point(|first| first.index <= index);
         Some(self.0.get(behind.checked_sub(1)?)?.term)

@@ -56,7 +56,7 @@ mod wire;
 /// The maximum size of a datagram in UDP over IPv4, in bytes.
 pub const MAX_DATAGRAM_BYTES: usize = 65_507;
 
-/// The maximum value of a term or an index. Every JSON parser can represent it exactly.
+/// The maximum value of a term or an index. Some JSON parsers would round larger numbers.
 pub const MAX_NUMBER: u64 = (1 << 53) - 1;
 
 /// The maximum length of a request ID (`MID`), in bytes. The course's clients use 16. An answer repeats the ID, and

@@ -18,7 +18,8 @@ pub(super) type WireLogId = (u64, u64);
 /// A log entry: `[term, payload]`.
 pub(super) type WireEntry<'a> = (u64, WirePayload<'a>);
 
-/// A follower's receipt for an append: `[follower, life, outcome]`, where `life` is the follower's incarnation.
+/// A follower's response to an append: `[follower, life, outcome]`. `life` is a random number that changes if the
+/// follower loses its stored state.
 pub(super) type WireReceipt = (Id, u32, WireOutcome);
 
 #[derive(Deserialize)]

@@ -23,8 +23,10 @@ use super::real::RealFiles;
 use super::settings::Settings;
 use super::snapshot::{self, Unfinished};
 
-/// The maximum size of a log that has no data yet, in bytes. It tells why a directory has no header: with a log this
-/// short, the directory is new. With a longer log, the header was lost, because it is written before any data.
+/// The maximum size of a log that has no data yet, in bytes.
+///
+/// The header file is written before any data. So if the header is missing, a log up to this size means that the
+/// directory is new. A longer log means that the header was lost.
 const MAX_NEW_LOG_BYTES: usize = 64;
 
 /// The state recovered when a directory is opened. Entries and snapshots are delivered separately, as [`Found`] items.
@@ -34,14 +36,14 @@ pub struct Recovered {
     pub hard_state: Option<HardState>,
     /// The extra values that the caller stored with [`Batch::keep`]: the latest one for each numeric key.
     pub kept: BTreeMap<u8, Vec<u8>>,
-    /// The unfinished end of the log that was cut off after a crash.
+    /// The partly written end of the log, if a crash left one. Recovery has cut it off.
     pub torn: Option<TornTail>,
 }
 
 /// The part of the log that stays valid after a new snapshot was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValidLog {
-    /// The snapshot was taken from this log. The entries after the snapshot stay valid.
+    /// The entries after the snapshot stay valid, because the snapshot was taken from this log.
     EntriesBehind,
     /// The whole log is discarded. The snapshot came from another replica, and the snapshot's last entry is not in this
     /// log.
@@ -58,8 +60,8 @@ pub struct Directory<F: Files> {
     segments: VecDeque<Segment>,
     /// The open file of the last log segment, to which frames are appended.
     file: Handle<F::File>,
-    /// A lower bound for the length of the last segment's file, in bytes. After the last frame, the file contains
-    /// zeros as room for more frames.
+    /// The preallocated length of the last segment's file, in bytes. The real file may be longer. The unused part
+    /// contains zeros.
     file_bytes: u64,
     hard_state: Option<HardState>,
     kept: BTreeMap<u8, Vec<u8>>,
@@ -75,8 +77,8 @@ pub struct Directory<F: Files> {
 }
 
 impl Directory<RealFiles> {
-    /// Opens a replica's directory, or creates it. `take` receives everything that is found there. It can refuse the
-    /// directory by returning an error message.
+    /// Opens a replica's directory, or creates it. The stored snapshot and log entries are passed to the callback
+    /// `take`. If `take` returns an error, opening fails.
     ///
     /// # Errors
     ///
@@ -149,8 +151,8 @@ impl<F: Files> Directory<F> {
         Ok((directory, recovered))
     }
 
-    /// Makes batches durable with one sync. After a crash, either all of them are there or none, whatever this call has
-    /// returned.
+    /// Makes the batches durable with one sync. The write is atomic, even if it fails: recovery finds either all of the
+    /// batches or none.
     ///
     /// # Errors
     ///
@@ -211,8 +213,8 @@ impl<F: Files> Directory<F> {
         Ok(())
     }
 
-    /// Raises the directory's format, so that programs which do not know the new format refuse the directory. Call this
-    /// before anything is written that such programs cannot read. A format below the present one changes nothing.
+    /// Raises the directory's format version, so that older releases refuse to open it. Call this before writing
+    /// anything that they cannot read. Does nothing if the version is already high enough.
     ///
     /// # Errors
     ///
@@ -262,7 +264,7 @@ impl<F: Files> Directory<F> {
         Ok(())
     }
 
-    /// Writes the next piece of the snapshot that was begun.
+    /// Writes the next piece of the snapshot in progress.
     ///
     /// # Errors
     ///
@@ -276,7 +278,7 @@ impl<F: Files> Directory<F> {
         unfinished.add(&mut self.access, piece)
     }
 
-    /// Makes the snapshot that was begun durable, and removes all files that are no longer needed because of it.
+    /// Completes the snapshot in progress: makes it durable, and removes the files that it replaces.
     ///
     /// # Errors
     ///
@@ -290,8 +292,8 @@ impl<F: Files> Directory<F> {
         self.remove_needless()
     }
 
-    /// Makes the snapshot that was begun durable. Call [`remove_one`](Self::remove_one) afterwards to remove the files
-    /// that are no longer needed because of it.
+    /// Makes the snapshot in progress durable, but keeps the files that it replaces. Call
+    /// [`remove_one`](Self::remove_one) afterwards to remove them.
     ///
     /// # Errors
     ///
@@ -349,9 +351,10 @@ impl<F: Files> Directory<F> {
         self.segments.back().expect("there is one")
     }
 
-    /// Makes sure that the last segment's file has at least `bytes` bytes. The file grows by more than is needed: a
-    /// sync takes a third less time when the length is unchanged, because the file system has nothing to write to its
-    /// journal.
+    /// Extends the last segment's file to at least `bytes` bytes.
+    ///
+    /// The file grows in large steps, so that most writes do not change its length. Their syncs then take a third less
+    /// time, because the file system need not update its journal.
     fn make_room(&mut self, bytes: u64) -> Result<(), Failure> {
         if bytes > self.file_bytes {
             self.file_bytes = bytes.next_multiple_of(self.access.settings.room_bytes());

@@ -15,7 +15,7 @@ pub struct Settings {
     pub segment_bytes: u64,
     /// The format version for a newly created directory.
     pub first_format: u32,
-    /// A bug that a test builds into the disk module deliberately, to check that the tests find it.
+    /// A bug to inject into the disk module, to verify that the tests catch it.
     pub mistake: Option<Mistake>,
 }
 
@@ -40,7 +40,7 @@ impl Settings {
         (self.segment_bytes / 16).clamp(1, MAX_ROOM_BYTES)
     }
 
-    /// Whether the disk module deliberately has this bug. Only tests can build bugs in.
+    /// Whether the bug `mistake` is injected. Only tests can inject bugs.
     pub fn makes(&self, mistake: Mistake) -> bool {
         cfg!(feature = "mistakes") && self.mistake == Some(mistake)
     }

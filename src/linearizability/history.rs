@@ -25,13 +25,13 @@ use super::operation::{Kind, Operation};
 use crate::id::Id;
 use crate::text::Lines;
 
-/// The maximum number of client requests in a history file, retries included. This many take about 2 GB of memory. A
-/// file with more is refused.
+/// The maximum number of client requests in a history file, retries included. A longer file is refused. At this limit,
+/// a history takes about 2 GB of memory.
 pub const MAX_ATTEMPTS: usize = 10_000_000;
 /// The maximum length of an error message, in characters. The message may quote the invalid line.
 const MAX_SAID_CHARACTERS: usize = 200;
 
-/// A history.
+/// The clients' gets and puts, as read from a history file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
     /// The operations to check, in the order of invocation. These are all operations answered with `ok`, plus the
@@ -129,7 +129,7 @@ fn perhaps_null<'de, D: Deserializer<'de>>(
 #[derive(Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// The outcome of an attempt.
+/// The outcome of one transmission of a client's request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Open,
@@ -281,7 +281,7 @@ impl From<Op> for Kind {
     }
 }
 
-/// The message of `serde_json` with the column but without the line number, which the caller adds.
+/// Formats a JSON error with its column. The caller adds the line number.
 fn said(error: &serde_json::Error) -> String {
     let text = error.to_string();
     let end = text.rfind(" at line ").unwrap_or(text.len());

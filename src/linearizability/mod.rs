@@ -32,8 +32,9 @@ use std::sync::Arc;
 pub use operation::{Kind, Operation, Outcome, Violation};
 use register::{Decision, RegisterOperation, Search};
 
-/// The maximum number of search states that [`check`] explores for one key. This many take a few seconds. At the limit,
-/// the key remains undecided. A key needs far fewer states if all its puts have different values.
+/// The maximum number of states that [`check`] explores for one key before it gives up and reports the key as
+/// undecided. Reaching the limit takes a few seconds. A key needs far fewer states if all its puts have different
+/// values.
 pub const MAX_STATES_PER_KEY: u64 = 4_000_000;
 
 /// Checks whether a history is linearizable. The order of `operations` does not matter.
@@ -88,7 +89,7 @@ pub fn check_within(operations: &[Operation], max_states_per_key: u64) -> Outcom
 /// The indices of the operations, grouped by key. The keys are in the order of their first operation.
 struct Groups {
     members: Vec<usize>,
-    /// The end of each group in `members`.
+    /// For each key, the offset in `members` at which its operations end.
     ends: Vec<usize>,
 }
 
@@ -140,7 +141,7 @@ struct Register<'a> {
 }
 
 impl<'a> Register<'a> {
-    /// Loads the operations with the indices `members`, without gets that never returned.
+    /// Loads one key's operations. `members` holds their indices in `history`. Gets that never returned are skipped.
     fn load(&mut self, history: &'a [Operation], members: &[usize]) {
         self.operations.clear();
         self.origins.clear();

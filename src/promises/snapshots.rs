@@ -1,5 +1,5 @@
-//! Checks of installed snapshots: their content must be the result of the committed entries, and they must not cover
-//! a put that the replica still has to answer.
+//! Checks each snapshot that a replica installs. The snapshot must equal the result of applying the committed entries.
+//! Installing it must not make the replica skip an answer that it owes to a client.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -14,7 +14,8 @@ impl Promises {
     /// Checks a replica that has installed a snapshot.
     pub(super) fn check_installed(&mut self, view: &View<'_>) -> Checked {
         let (id, base) = (view.id(), view.log().base());
-        // Replay up to the applied index: the replica may already have applied entries on top of the snapshot.
+        // Build the expected store from the committed puts. Go up to the applied index, because the replica may already
+        // have applied entries on top of the snapshot.
         let through = view.service().applied();
         let mut expected = Store::new(view.service().options().limits.max_remembered_puts);
         for index in (1..=through.0).map(Index) {
@@ -31,8 +32,10 @@ impl Promises {
         self.check_unanswered(view)
     }
 
-    /// Each put is assigned to one replica, which answers the client. Checks that installing a snapshot did not make
-    /// this replica skip one of its puts. The client would get no answer, yet the other replicas would assume it had.
+    /// Checks that installing a snapshot has left no client without an answer.
+    ///
+    /// Each put names one replica, which answers the client when it applies the put. If that replica skips the put by
+    /// installing a snapshot, it never answers. Nor do the other replicas, which assume that it did.
     fn check_unanswered(&self, view: &View<'_>) -> Checked {
         let (id, base) = (view.id(), view.log().base().index);
         let answered = self.answered[usize::from(id.0)];

@@ -1,11 +1,13 @@
-//! Measured intervals between entries.
+//! Measures how often the leader sends new log entries.
 
 use std::time::Duration;
 
 use crate::consensus::Time;
 
-/// A moving average of the interval between new entries, used to predict the next one. The next entry's append also
-/// carries any lost entries, so waiting for it can save a retransmission.
+/// Predicts when the next log entry will come, from a moving average of the intervals so far.
+///
+/// Each append also repeats unacknowledged entries. So if a new entry is expected soon, the leader can skip a
+/// retransmission.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gaps {
     smoothed: Option<Duration>,

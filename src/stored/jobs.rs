@@ -1,4 +1,4 @@
-//! Translates a write of consensus into jobs for the disk, in the order in which they must be done.
+//! Translates changes of the Raft state into an ordered list of disk jobs.
 
 use std::sync::Arc;
 
@@ -8,16 +8,16 @@ use crate::consensus::{HardState, Write};
 use crate::disk::writer::Pieces;
 use crate::disk::{About, Batch, HardState as StoredState, Job};
 
-/// The storage key (see `Batch::keep`) for the peers' incarnation numbers and the `is_newcomer` flag. They are used to
-/// detect replicas that have lost their data.
+/// The storage key (see `Batch::keep`) for the state that detects data loss: the `is_newcomer` flag and each peer's
+/// incarnation. An incarnation is a random ID that changes when a replica loses its data.
 pub(super) const OTHERS: u8 = 1;
 /// The storage key (see `Batch::keep`) for the caller's extra data in each write, such as the commit index.
 pub(super) const BESIDE: u8 = 2;
 /// The lowest numeric key that callers may pass to [`keep`]. Lower keys are reserved.
 pub const FIRST_KEPT: u8 = 3;
 
-/// The maximum length of a batch, in bytes. A longer write is split into several batches, of which the last ones may be
-/// missing after a crash.
+/// The maximum length of a batch, in bytes. A longer write is split into several batches. It is then not atomic: a
+/// crash may lose the later batches.
 const MAX_BATCH_BYTES: usize = 4 << 20;
 /// Initial capacity for an encoded entry.
 const USUAL_BYTES: usize = 256;
@@ -89,7 +89,7 @@ pub fn about(snapshot: &Snapshot) -> About {
     }
 }
 
-/// The pieces of a snapshot, each produced when it is requested. An item is never split between two pieces.
+/// Encodes a snapshot lazily, piece by piece. A piece holds only whole items, such as key-value pairs.
 pub fn pieces(snapshot: &Snapshot) -> Box<dyn Pieces> {
     let (state, mut done) = (Arc::clone(&snapshot.state), 0);
     Box::new(std::iter::from_fn(move || {

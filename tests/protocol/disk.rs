@@ -62,8 +62,8 @@ impl<C: Command> Disk<C> {
         self.under_way.iter().map(|(write, _)| write)
     }
 
-    /// Hashes the state for the model checker. Write numbers and times do not matter, because they do not change what
-    /// is stored.
+    /// Hashes the disk for the model checker. The sequence numbers and the timing of writes are left out, because they
+    /// do not affect what is stored.
     pub(crate) fn fingerprint(&self, hasher: &mut impl Hasher) {
         let Disk {
             image,
@@ -94,8 +94,8 @@ impl<C: Command> Disk<C> {
         }
     }
 
-    /// Simulates a crash: stores the first `parts` parts of the pending writes, and drops the rest. A part is a
-    /// snapshot, a truncation, one entry or the hard state.
+    /// Simulates a crash in the middle of the pending writes. `parts` says how many of their changes reach the disk.
+    /// Each snapshot, truncation, entry and hard state counts as one change.
     pub(crate) fn crash(&mut self, parts: usize) {
         let mut left = parts;
         for (write, _) in std::mem::take(&mut self.under_way) {

@@ -1,4 +1,4 @@
-//! The commands of the scripts, in the syntax of the crate goldenscript.
+//! The commands of the test scripts, in the syntax of the crate goldenscript. Defaults are in parentheses.
 //!
 //! | command | effect |
 //! | --- | --- |
@@ -78,8 +78,8 @@ pub(crate) trait Subject: Machine {
     /// log up to `applied`, and knows that all puts up to `settled` were answered.
     fn letter(message: Message<Self::Command>, note: Option<(Index, Index)>) -> Self::Letter;
 
-    /// Creates the payload for a log entry that a script makes up. For a put, `named` is the replica that must answer
-    /// the client.
+    /// Creates a dummy command for a log entry that a test script injects. If the command is a put, `named` is the
+    /// replica that must answer the client.
     fn command(name: &str, at: LogId, named: Id) -> Self::Command;
 
     /// Details for the command `status`.

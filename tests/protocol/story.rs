@@ -172,7 +172,7 @@ impl<M: Machine> Story<M> {
         self.observe(step, told);
     }
 
-    /// Schedules a call of a machine for the present time. It takes place in the next [`run`](Self::run).
+    /// Schedules `call` on replica `id` without any delay. The next [`run`](Self::run) executes it.
     pub(crate) fn post(&mut self, id: Id, call: impl FnOnce(&mut M, Time) + 'static) {
         let parcel = Parcel::Call(Box::new(call));
         self.cluster.post(Duration::ZERO, id, parcel);
@@ -327,7 +327,7 @@ fn status<C: leasekv::consensus::Command>(id: Id, consensus: &Consensus<C>, now:
     text
 }
 
-/// Describes the terms of a log's entries, and what is covered by a snapshot. Long runs of one term are shortened.
+/// Formats a log as the terms of its entries, such as `1 1 2×30`. If there is a snapshot, its last entry comes first.
 fn terms<C>(log: &Log<C>) -> String {
     const MANY: usize = 20;
     let terms: Vec<Term> = log.entries().map(|(_, entry)| entry.term).collect();

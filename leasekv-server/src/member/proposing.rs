@@ -23,8 +23,10 @@ impl Member {
         let changes_something =
             !gathered.writes.is_empty() || gathered.needs_entry || self.must_switch();
         if !changes_something && !gathered.is_empty() {
-            // Only reads are queued. If an entry is in flight, they wait. If there is a lease, they are served now.
-            // Otherwise they need a new entry, which renews the lease.
+            // Only reads are queued. There are three cases:
+            // - An entry is in flight: the reads wait.
+            // - The leader has a lease: it serves the reads now.
+            // - The leader has no lease: it proposes an entry to get one.
             if !is_idle {
                 return;
             }
@@ -33,8 +35,8 @@ impl Member {
                 for (request, args) in reads.each_read() {
                     self.serve(*request, &args);
                 }
-                // A read may have found that its key expired after the last entry. That read needs a new entry with a
-                // later timestamp.
+                // `serve` queues a read again if its key has expired since the last entry. Only a new entry can remove
+                // the key, so propose one.
                 if self.requests.gathered.needs_entry {
                     self.propose();
                 }
@@ -67,8 +69,8 @@ impl Member {
 
     /// Whether this leader must now log an upgrade of the log format.
     ///
-    /// The upgrade waits until the leader has committed an entry of its own term, which proves that a quorum has
-    /// accepted its log. A sole voter needs no such proof, so it logs the upgrade before any request.
+    /// The leader first waits until it has committed an entry of its own term, so that a quorum is known to follow it.
+    /// A sole voter is its own quorum, so it logs the upgrade at once, before any request.
     pub(super) fn must_switch(&self) -> bool {
         matches!(self.leadership, Leadership::Leading(_))
             && self.log_time.version() < self.allowed_version
@@ -78,7 +80,7 @@ impl Member {
     /// Whether this leader must create an entry to renew its lease. There are two reasons:
     ///
     /// - Clients are reading, and the lease ends soon. Without a new lease, their next reads would have to wait.
-    /// - No client has read for a few seconds. The renewal then checks that this member is still the leader.
+    /// - No client has read for a few seconds. A renewal then shows whether a quorum still follows this leader.
     fn must_renew(&self) -> bool {
         let lease = self.consensus.lease();
         let left = self.consensus.lease_left();
@@ -98,11 +100,11 @@ impl Member {
         self.must_inform_successor() || self.ends_at_ms().is_some_and(is_due)
     }
 
-    /// Keys expire by the timestamps in log entries, so even an idle leader must create entries. Returns the timestamp
-    /// at which the next one is due, in milliseconds. `None` if no key has a TTL.
+    /// Returns when the leader must next create an entry to expire keys, in milliseconds; `None` if no key has a TTL.
+    /// Even an idle leader needs such entries, because only their timestamps advance the expiry clock.
     ///
-    /// The entry is due early if a restarted peer has not received a timestamp yet. If elected, that peer would have to
-    /// rely on its own wall clock, which may be wrong.
+    /// A peer that has just restarted needs a timestamp too, so the entry is then due sooner. If that peer were elected
+    /// without one, it would have to trust its own wall clock, which may be wrong.
     fn ends_at_ms(&self) -> Option<u64> {
         let keyspace = &self.store.keyspace;
         let next_end_ms = keyspace.next_end_ms()?;

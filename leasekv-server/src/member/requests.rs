@@ -1,4 +1,4 @@
-//! The requests of clients that have no reply yet, and the replies that the driver has not taken yet.
+//! Tracks unanswered client requests, and buffers replies until the event loop takes them.
 //!
 //! A request is in one of four states:
 //!
@@ -7,9 +7,11 @@
 //! - *held*: it waits until it is known which member serves clients.
 //! - *blocked*: it is a blocking request, such as `BLPOP`, that waits for data (`blocked.rs`).
 //!
-//! A request that is not in the log has had no effect, so it can be served again or redirected to another member. A
-//! write that is in the log of a deposed leader may still be committed or not, so no reply would be right. Its
-//! connection is closed, and later requests of that connection are dropped unless they are in the log, too.
+//! A request that is not in the log has had no effect, so it can be retried or redirected to another member.
+//!
+//! If a leader is deposed, the writes in its log may or may not commit. Neither success nor an error would be a safe
+//! reply, so their connections are closed. Later requests on those connections are dropped, unless they are in the log
+//! too.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::hash::BuildHasherDefault;
@@ -36,8 +38,8 @@ pub struct Request {
     pub is_readonly: bool,
     /// The command's entry in the command table. It is always a command that reads or writes keys.
     pub spec: &'static Spec,
-    /// The request's arrival time. The lease is checked against it, so it must not be too early: the event loop must
-    /// receive the request first, and then read the clock.
+    /// The request's arrival time, used to check the lease. Read the clock only after the request has arrived. An
+    /// earlier time could make an expired lease look valid.
     pub arrived_at: Time,
 }
 
@@ -57,8 +59,9 @@ pub(super) struct Group {
     reads: Vec<u8>,
     /// The extra memory that this group's writes may need because SETRANGE pads values with zeros: see [`gap_bytes`].
     gap_bytes: usize,
-    /// Whether to propose a log entry even if there are no writes. A read of a key that has just expired needs an entry
-    /// to advance the expiry clock. A membership change needs one to find out which followers are alive.
+    /// Whether to propose a log entry even if there are no writes. There are two uses for such an entry:
+    /// - It advances the expiry clock, for a read of a key that has just expired.
+    /// - Its acknowledgements show which followers are alive, for a membership change.
     pub needs_entry: bool,
 }
 
@@ -107,7 +110,7 @@ fn next<'g>(rest: &mut &'g [u8]) -> Args<'g> {
     args
 }
 
-/// A request with its packed arguments.
+/// A request, and its arguments encoded into one buffer.
 pub(super) type Packed = (Request, Vec<u8>);
 
 fn packed(request: Request, args: &[&[u8]]) -> Packed {
@@ -121,10 +124,9 @@ fn packed(request: Request, args: &[&[u8]]) -> Packed {
 pub(super) struct Requests {
     /// Requests for the next log entry.
     pub gathered: Group,
-    /// Entries that this member has proposed in its present term and not applied yet, with the requests that wait for
-    /// them.
+    /// This member's proposals in the current term that are not applied yet. Each is paired with its waiting requests.
     proposed: VecDeque<(LogId, Group)>,
-    /// Requests that wait for a usable leader, the oldest first.
+    /// Requests that wait until a leader is available, the oldest first.
     held: VecDeque<Packed>,
     held_bytes: usize,
     /// The number of waiting requests of each connection. Connections without waiting requests have no entry.
@@ -139,14 +141,15 @@ impl Requests {
         self.waiting.contains_key(&connection)
     }
 
-    /// The memory for the replies and for the requests that wait for the next log entry, in bytes.
+    /// The memory used by the buffered replies, plus the requests queued for the next log entry, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let gathered = &self.gathered;
         let requests = gathered.writes.len() + gathered.reads.len() + gathered.gap_bytes;
         requests + self.replies.bytes()
     }
 
-    /// The bytes of zero padding that queued and proposed SETRANGE writes may add.
+    /// SETRANGE pads a value with zeros if it writes beyond the end. Returns how many bytes of padding all queued and
+    /// proposed writes may add.
     pub(super) fn gap_bytes(&self) -> usize {
         let proposed = self.proposed.iter().map(|(_, group)| group.gap_bytes);
         proposed.sum::<usize>() + self.gathered.gap_bytes
@@ -158,7 +161,7 @@ impl Requests {
         proposed.sum::<usize>() + self.gathered.requests.len()
     }
 
-    /// The number of requests that wait for a usable leader.
+    /// The number of requests that wait until a leader is available.
     pub(super) fn held(&self) -> usize {
         self.held.len()
     }
@@ -214,9 +217,9 @@ impl Requests {
 
     /// Makes queued writes fail if they need a newer log format than `version`.
     ///
-    /// Such a write cannot be logged as it is, because older releases reject entries with unknown commands. So it is
-    /// wrapped in the command `ONCE`, which all releases know. Applying the wrapped write gives an error and changes
-    /// nothing.
+    /// Older releases reject a whole log entry if it contains an unknown command. So each such write is wrapped in the
+    /// command `ONCE`, which all releases know. When `ONCE` is applied, it refuses the inner command with an error, and
+    /// changes nothing.
     pub(super) fn refuse_later_writes(&mut self, version: u32) {
         let is_later = |request: &Request, args: &[&[u8]]| {
             request.writes() && request.spec.version_for(args) > version
@@ -236,8 +239,7 @@ impl Requests {
             let mut request = *request;
             match is_later(&request, &args) {
                 true => {
-                    // The transaction will be rejected anyway, so omit its commands. The error is the same, and the log
-                    // entry is shorter.
+                    // `ONCE` refuses a transaction whatever its commands are. Omit them to keep the log entry short.
                     let args = match request.spec.command {
                         Command::Exec => &args[..1],
                         _ => &args,
@@ -282,9 +284,9 @@ impl Requests {
 
     /// After a leader change, removes and returns all requests that can safely be retried, in order.
     ///
-    /// `is_deposed` means that this member has lost the leadership since it proposed its pending entries. Reads that
-    /// wait for these entries are then returned, too. Writes in these entries may or may not take effect, so their
-    /// connections are closed.
+    /// `is_deposed` means that this member has lost the leadership, so its pending entries may never commit. Reads that
+    /// wait for those entries can be retried. Writes in them cannot, because they may still take effect. Their
+    /// connections are closed instead.
     pub(super) fn take_all(&mut self, is_deposed: bool) -> Vec<Packed> {
         let mut all = Vec::new();
         if is_deposed {
@@ -312,8 +314,10 @@ impl Requests {
         self.waiting.remove(&connection);
     }
 
-    /// Times out requests that have waited too long. Those in the log are handled before those that wait for a leader:
-    /// a timeout in the log closes the connection, which drops its later requests anyway.
+    /// Times out requests that have waited too long.
+    ///
+    /// Proposed requests are handled before the requests that wait for a leader. When a proposed request times out, its
+    /// connection is closed, so that connection's later requests need no reply.
     pub(super) fn give_up(&mut self, now: Time, options: &Options) {
         while let Some(request) = self.blocked.take_late(now) {
             self.time_out(request);
@@ -337,7 +341,7 @@ impl Requests {
         }
     }
 
-    /// The time at which the next request will have waited too long.
+    /// The earliest time at which a waiting request times out.
     pub(super) fn next_give_up(&self, options: &Options) -> Option<Time> {
         let mut groups = self.proposed.iter().map(|(_, group)| group);
         let proposed = groups.find_map(|group| group.requests.first());
@@ -351,8 +355,10 @@ impl Requests {
             .min()
     }
 
-    /// Answers `CLUSTERDOWN` to the request that has waited longest for a leader. If an earlier request of that
-    /// connection still waits in the log, the error would overtake its reply. The connection is then closed instead.
+    /// Answers `CLUSTERDOWN` to the request that has waited longest for a leader.
+    ///
+    /// Replies must stay in order. So if an earlier request on the same connection still waits for its log entry, this
+    /// closes the connection instead.
     fn refuse_oldest_held(&mut self) {
         let Some((request, args)) = self.held.pop_front() else {
             return;
@@ -369,10 +375,10 @@ impl Requests {
             });
     }
 
-    /// Closes connections, and drops those of their requests that are not in the log.
+    /// Closes the connections, and drops their requests. Requests that are already in the log are kept.
     fn close(&mut self, connections: &BTreeSet<Connection>) {
         for connection in connections {
-            // Connections of disconnected clients are not in `waiting`, and need not be closed.
+            // If the connection is not in `waiting`, its client has already disconnected.
             if self.waiting.remove(connection).is_some() {
                 self.replies.close(*connection);
             }

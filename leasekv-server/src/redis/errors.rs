@@ -15,13 +15,13 @@ impl Error {
     pub const SYNTAX: Error = Error::constant("ERR syntax error");
     /// The error for an argument or a stored value that is not a signed 64-bit integer.
     pub const NOT_INTEGER: Error = Error::constant("ERR value is not an integer or out of range");
-    /// The error for a value of another type than the command needs.
+    /// The error for a key that holds the wrong type, such as `LPUSH` on a string.
     pub const WRONG_TYPE: Error =
         Error::constant("WRONGTYPE Operation against a key holding the wrong kind of value");
 
     /// The error for a client that has not sent the password yet.
     pub const NO_AUTH: Error = Error::constant("NOAUTH Authentication required.");
-    /// The error for a request while no leader is known.
+    /// The error that clients get while no leader is known.
     pub const CLUSTER_DOWN: Error = Error::constant("CLUSTERDOWN The cluster is down");
 
     /// Creates an error from a constant text, which must not have line ends.
@@ -61,8 +61,7 @@ impl Error {
         Error::new(text)
     }
 
-    /// Creates the error for an unknown subcommand. `args` is the request with the names of the command and the
-    /// subcommand.
+    /// Creates the error for an unknown subcommand. `args[0]` is the command, and `args[1]` is the subcommand.
     pub fn unknown_subcommand(args: &[&[u8]]) -> Error {
         let mut text = b"ERR unknown subcommand '".to_vec();
         text.extend_from_slice(repeated(args[1], MAX_REPEATED_BYTES));
@@ -112,8 +111,8 @@ impl Error {
         Error::new(format!("ERR invalid expire time in '{name}' command"))
     }
 
-    /// Creates the redirect to `address`, the member that serves the key's slot. Like Redis, this writes IPv6 addresses
-    /// without brackets: clients split the address at the last colon.
+    /// Creates a `MOVED` error, which redirects the client to `address`. As in Redis, an IPv6 address has no brackets,
+    /// because clients simply split the address at the last colon.
     pub fn moved(slot: u16, address: &str) -> Error {
         let address = address.replace(['[', ']'], "");
         Error::new(format!("MOVED {slot} {address}"))

@@ -20,7 +20,7 @@ pub struct Figures {
     writes: Histogram,
     /// Seconds from the arrival of a read to its reply.
     reads: Histogram,
-    /// Seconds from passing a write to the disk until it was durable.
+    /// Seconds that each disk write took to become durable.
     syncs: Histogram,
 }
 

@@ -1,4 +1,4 @@
-//! Reads the requests of clients. This module passes requests about keys to the member, and answers all others itself.
+//! Reads client requests. This module passes keyspace requests to the local Raft member, and answers all others itself.
 
 use std::time::Duration;
 
@@ -18,14 +18,16 @@ use leasekv::consensus::Time;
 const MAX_WAITING: usize = 8_192;
 /// The server pauses reading from a client when the estimated size of its outstanding replies reaches this many bytes.
 const MAX_EXPECTED_BYTES: usize = 16 << 20;
-/// Some clients send a whole pipeline before they read. If the reply buffers fill up, client and server then wait for
-/// each other. To break this deadlock, further requests get errors once the client has read nothing for this long.
+/// How long a client with full reply buffers may read nothing before its requests get errors.
+///
+/// This breaks a deadlock. Some clients send a whole pipeline before they read any reply, but the server stops reading
+/// requests when the reply buffers are full.
 const REFUSED_AFTER: Duration = Duration::from_secs(1);
-/// The server closes a connection that has got only redirections for this long. This helps clients without cluster
-/// support: they ignore redirections, but look up the leader again when they reconnect.
+/// If all of a client's requests have been redirected for this long, the server disconnects it. This helps clients
+/// without cluster support: they ignore `MOVED`, but look up the leader again when they reconnect.
 const REDIRECTED_FOR: Duration = Duration::from_secs(1);
 
-/// The decision about a client's next request.
+/// What the server does with a client's next request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
     /// The request is run.
@@ -36,11 +38,14 @@ pub enum Turn {
     Refuse,
 }
 
-/// Decides whether to run, delay or refuse a client's next request. `own_bytes` is the size of this client's unread
-/// replies, and `others_bytes` is the total for all other clients. `stuck_since` is [`Connection::stuck_since`].
+/// Decides whether to run, delay or refuse a client's next request.
 ///
-/// Many clients send a whole pipeline before they read the first reply, so one client may use all reply memory. Once
-/// that memory is full, a client is served only if it uses less than its share: the limit divided by the client count.
+/// - `own_bytes`: the size of this client's unread replies.
+/// - `others_bytes`: the size of all other clients' unread replies.
+/// - `stuck_since`: see [`Connection::stuck_since`].
+///
+/// One client may use all reply memory, because many clients send a whole pipeline before they read. Once the memory is
+/// full, only clients that use less than an equal share of it are served.
 fn turn(
     client: &Client,
     own_bytes: usize,
@@ -70,7 +75,7 @@ fn turn(
     }
 }
 
-/// Whether reading from a [stopped](Connection::is_stopped) client must stay suspended.
+/// The server has [paused](Connection::is_stopped) reading from this client. Returns whether it must stay paused.
 pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
     let (own_bytes, stuck_since) = (connection.counted.replies, connection.stuck_since);
     let others_bytes = shared.connections.held.replies - own_bytes;
@@ -80,8 +85,9 @@ pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
 }
 
 /// Processes requests from the start of `bytes`, and returns the number of bytes consumed. If a request must wait,
-/// reading from the connection is [suspended](Connection::is_stopped). The caller must take the timestamp `now` after
-/// receiving the bytes.
+/// reading from the connection is [paused](Connection::is_stopped).
+///
+/// Read the clock for `now` only after receiving the bytes. An earlier time could make an expired lease look valid.
 ///
 /// # Panics
 ///
@@ -214,7 +220,7 @@ fn request(
     false
 }
 
-/// Runs `EXEC`: passes the queued commands to the member as one request.
+/// Runs `EXEC`: passes the queued commands to the local Raft member as one request.
 fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Result<(), Error> {
     let transaction = transactions::end(caller.client)?;
     let watches = std::mem::take(&mut caller.client.watches);
@@ -233,8 +239,8 @@ fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Re
     asked
 }
 
-/// Runs `WATCH`: records the watched keys in the log and in the client's state. Does nothing if the client already
-/// watches all of the keys, so a change since the first `WATCH` still aborts the transaction.
+/// Runs `WATCH`: records the watched keys in the log and in the client's state. If the client already watches all of
+/// the keys, this only replies `OK`, and the earlier `WATCH` stays in force.
 fn watch(
     caller: &mut commands::Caller<'_>,
     spec: &Spec,
@@ -282,7 +288,7 @@ pub fn refusal(
     })
 }
 
-/// Passes a request about keys to the member, which will reply.
+/// Passes a keyspace request to the local Raft member, which produces the reply.
 ///
 /// # Errors
 ///
@@ -344,8 +350,8 @@ fn ask(
     Ok(())
 }
 
-/// Whether a read request from this client would be answered immediately. Only delayed replies need a size estimate for
-/// the memory limit; an immediate reply is counted at its real size.
+/// Whether a read from this client would be answered immediately. If not, the caller must estimate the size of the
+/// reply, so that it counts towards the memory limit in the meantime.
 fn reads_at_once(client: &Client, member: &Member) -> bool {
     let consensus = member.consensus();
     client.longest_write() == 0

@@ -23,7 +23,7 @@ use leaf::Leaf;
 /// A trie element. Each element contains its own key. Unused slots are filled with `default()`, so that function
 /// should not allocate.
 pub trait Item: Clone + Default {
-    /// The key.
+    /// The key under which the trie stores this item.
     fn key(&self) -> &[u8];
 
     /// Prefetches the item's reference count by reading it. The result has no meaning.
@@ -117,8 +117,8 @@ impl<T: Item> Trie<T> {
         }
     }
 
-    /// Reads the memory that searches for these hashes will need, so that it is in the processor's cache. A search
-    /// mostly waits for memory, and many independent reads hardly take longer than a single one.
+    /// Prefetches the items with these hashes into the CPU cache. A lookup mostly waits for cache misses. Fetching many
+    /// items together lets those waits overlap.
     pub fn prefetch(&self, hashes: impl Iterator<Item = u64>) {
         let leaves: Vec<(u64, Found<T>)> = hashes.map(|hash| (hash, self.leaf(hash))).collect();
         let read = leaves
@@ -225,7 +225,8 @@ impl<T: Item> Trie<T> {
         self.at_leaf(hash, start)
     }
 
-    /// Iterates over (hash, item) pairs to the end of the trie. Starts at position `skipped` in the leaf for `hash`.
+    /// Iterates over `(hash, item)` pairs, from the leaf for `hash` to the end of the trie. Omits the first `skipped`
+    /// items.
     fn at_leaf(&self, hash: u64, skipped: usize) -> impl Iterator<Item = (u64, &T)> {
         let mut next = Some(hash);
         let leaves = std::iter::from_fn(move || {
@@ -241,8 +242,9 @@ impl<T: Item> Trie<T> {
         entries.map(|entry| (entry.hash, &entry.item))
     }
 
-    /// Drops the trie in steps, because freeing millions of items at once would take long. Each call frees up to
-    /// `leaves` leaves, and returns whether any remain. After the first call, no other method may be used.
+    /// Frees a part of the trie, and returns whether anything is left. `leaves` is the maximum number of leaves to
+    /// free. This avoids the long pause of dropping millions of items at once. After the first call, use no other
+    /// method.
     pub fn dismantle(&mut self, leaves: usize) -> bool {
         (0..leaves).all(|_| self.root.dismantle())
     }
@@ -277,7 +279,7 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// Replaces a leaf that has too many items by a branch, unless their hashes are equal.
+    /// Turns an overfull leaf into a branch. Does nothing if all its items have the same hash.
     fn split(&mut self, level: u32) {
         let Node::Leaf(leaf) = self else { return };
         let hashes = leaf.entries().iter().map(|entry| entry.hash);
@@ -312,8 +314,7 @@ impl<T: Item> Node<T> {
         let item = nodes[slot(hash, level)].remove(hash, at, level + 1);
         branch.len -= 1;
         if branch.len as usize <= MIN_BRANCH {
-            // All children are leaves: a child branch would have more than `MIN_BRANCH` items, which is more than this
-            // whole branch has.
+            // This branch has too few items to contain another branch, so all its children are leaves.
             let leaves = branch.nodes_mut().iter_mut().flat_map(|node| match node {
                 Node::Leaf(leaf) => leaf.take(),
                 Node::Branch(_) => unreachable!("a branch has more items"),

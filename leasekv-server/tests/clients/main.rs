@@ -1,11 +1,12 @@
-//! Tests existing Redis clients with a cluster of three servers, whose leaders are killed and stopped under load.
+//! Tests existing Redis clients against a cluster of three servers. Leaders are killed and stopped under load.
 //!
-//! Every client must continue without reporting an error to its user; the only exceptions are redis-rs and redis-py's
-//! Sentinel, see `embedded` and `redis_py.py`. The requests of all its connections must be linearizable. At the end
-//! each key is read once more, to find out whether an acknowledged write was lost.
+//! - A client must carry on without reporting an error to its user. The only exceptions are redis-rs (see `embedded`)
+//!   and redis-py's Sentinel (see `redis_py.py`).
+//! - The history of all requests must be linearizable.
+//! - No acknowledged write may be lost. To check this, each key is read once more at the end.
 //!
-//! Each key is written by one worker only. The reason is that clients repeat a put after a broken connection, so that
-//! it may take effect twice. If another worker's put took effect in between, the history would not be linearizable.
+//! Each key is written by one worker only. Clients retry a put after a broken connection, so the put may take effect
+//! twice. If another worker wrote the key in between, the history would not be linearizable.
 //!
 //! Other tests make typical calls with default settings while a follower is down, or freeze the leader. `libraries.py`
 //! and `libraries.js` use libraries that are built on these clients, before and after the leader is killed. `queues`

@@ -42,7 +42,7 @@ enum Restart {
     Never,
     /// The worker may exit, and must then be restarted.
     IfEnded,
-    /// The worker keeps running, but may hold some jobs until it is restarted.
+    /// The worker keeps running, but some jobs may be stuck until it is restarted.
     ToFreeJobs,
 }
 
@@ -152,8 +152,8 @@ impl Library {
         self.example.ends_with(".py")
     }
 
-    /// The `PYTHONPATH` for this library. For each inherited directory `DIR`, `DIR/for-PACKAGE` is searched first. A
-    /// library is installed there if its dependencies conflict with those of the other libraries.
+    /// The `PYTHONPATH` for this library: the inherited one, with `DIR/for-PACKAGE` inserted before each `DIR`. That
+    /// subdirectory lets a library have its own versions of conflicting dependencies.
     fn python_path(&self) -> OsString {
         let shared = env::var_os("PYTHONPATH").unwrap_or_default();
         let paths = env::split_paths(&shared)
@@ -236,7 +236,7 @@ struct Queue {
     command: Command,
     producer: Process,
     worker: Option<Process>,
-    /// The number of the last job that was sent to the producer.
+    /// How many jobs the test has asked the producer to add. Jobs are numbered from 1.
     requested: usize,
     /// The directory with the files `stdout` and `stderr`, which the processes share.
     output: TempDir,
@@ -303,8 +303,8 @@ impl Queue {
         })
     }
 
-    /// Waits until `holds` returns `true`. If the worker exits meanwhile and the library is known to do that, the
-    /// worker is restarted. Any other exit fails the test.
+    /// Waits until `holds` returns `true`. If the producer or the worker exits meanwhile, the test fails. The exception
+    /// is a library with `Restart::IfEnded`: its worker is restarted.
     fn wait(&mut self, what: &str, holds: impl Fn(&Jobs) -> bool) -> Jobs {
         wait_until(what, || {
             assert!(!self.producer.has_ended(), "the producer has ended");

@@ -1,4 +1,5 @@
-//! Compares the replies to commands for connections, including invalid ones, with those of a real Redis.
+//! Sends connection commands such as `PING` and `AUTH` to our server and to a real Redis, and compares the replies.
+//! Invalid requests are included.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};

@@ -88,7 +88,7 @@ fn idle_connections_are_probed() {
         let lines = table
             .lines()
             .map(|line| line.split_whitespace().collect::<Vec<_>>());
-        // State 01 is an established connection.
+        // Column 3 is the TCP state, and 01 means ESTABLISHED.
         let mut own = lines.filter(|words| words[1].ends_with(&port) && words[3] == "01");
         own.any(|words| words[5].starts_with("02:")).then_some(())
     });
@@ -119,12 +119,12 @@ fn renewed_certificates_are_used_after_sighup_and_connections_end_properly() {
         Client::connect_by(cluster.address(0), Some(&after.trusted())).expect("it listens");
     assert_eq!(renewed.ask(&["GET", "a"]), Value::bulk("1"));
     assert!(cluster.client(0).try_ask(&["PING"]).is_err());
-    // The old connection still works, and ends with TLS' close_notify. Without it, `is_closed` would return `false`.
+    // The old connection still works. `is_closed` also checks that the server has sent a TLS close_notify.
     assert_eq!(client.ask(&["QUIT"]), Value::ok());
     assert!(client.is_closed());
 }
 
-/// Members also use renewed certificates for their new connections to each other.
+/// After certificates are renewed, new connections between members use them.
 #[test]
 fn members_link_with_renewed_certificates() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -140,7 +140,7 @@ fn members_link_with_renewed_certificates() {
     for place in 0..2 {
         signal(&mut cluster.client(place), Signal::HUP);
     }
-    // After its restart, member 2 trusts only the new authority. The other two have reloaded their files.
+    // Members 0 and 1 have reloaded their certificates. Restart member 2, so that it trusts only the new CA.
     cluster.kill(2);
     cluster.spawn(2, &[]);
     wait_until("it is linked to both", || {

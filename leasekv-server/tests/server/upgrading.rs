@@ -1,4 +1,4 @@
-//! Tests of clusters in which some members run the last release, and others the present program.
+//! Tests of clusters in which some members run the previous release, and others the current build.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::client::Value;
 use crate::cluster::{Addresses, Cluster, wait_until};
 
-/// The commit of the last release.
+/// The Git commit of the previous release.
 const RELEASE: &str = "3f83848";
 /// The log line that announces an upgrade of the log format, after which the previous release cannot read the data.
 const SWITCHED: &str = "the log's contents have version 3";

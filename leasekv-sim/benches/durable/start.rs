@@ -87,7 +87,8 @@ pub(crate) fn start(place: &Path) {
     );
 }
 
-/// Creates the directory of a cluster's only replica. Returns the number of entries after the snapshot.
+/// Creates the data directory for a one-replica cluster, with a snapshot and a log. Returns the number of entries after
+/// the snapshot.
 fn write(path: &Path) -> u64 {
     let whose = opening::whose(ID, &[]);
     let opened = Directory::open(path, whose, Settings::default(), |_| Ok(()));

@@ -1,6 +1,6 @@
 //! Checks all options before the first run, and makes a plan.
 //!
-//! This module must never run anything, nor empty a file.
+//! This module must never start a run or truncate a file.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -168,7 +168,7 @@ fn ends_of(options: &Options, with_report: bool) -> Result<Ends, String> {
     })
 }
 
-/// Reads the points of each test.
+/// Reads the `--points` file, which says how many points each test is worth.
 fn points(options: &Options) -> Result<Points, String> {
     let Some(path) = &options.points else {
         return Ok(Points::default());

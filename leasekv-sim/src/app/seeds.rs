@@ -1,10 +1,10 @@
-//! The seeds of many runs, as the user selects them: a number, a range, or a list.
+//! Parses the user's choice of seeds for a series of runs: a count, a range, or a list.
 
 use std::ops::Range;
 
 use rayon::prelude::*;
 
-/// The largest number of seeds.
+/// The maximum number of seeds that the user may select.
 pub const MAX_SEEDS: u64 = 10_000_000;
 
 /// Distinct seeds, as ranges in the order in which the user has written them.

@@ -158,8 +158,8 @@ mod tests {
         }
     }
 
-    /// Tries every four-character string made of `letters`. We must accept exactly the strings that Python accepts. The
-    /// expected hash of those strings comes from this Python code:
+    /// We must accept exactly the IDs that Python's `int(text, 16)` accepts. This test tries every four-character
+    /// string made of `letters`, and hashes the accepted ones. The expected hash comes from this Python code:
     ///
     /// `print(md5("\n".join(t for t in map("".join, product(L, repeat=4)) if reads(t)).encode()).hexdigest())`.
     #[test]

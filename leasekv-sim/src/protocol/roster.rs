@@ -1,6 +1,6 @@
 //! The participants of a run: the IDs of replicas and clients.
 //!
-//! This module must not depend on which replicas are alive or lead, nor on how participants are reached.
+//! This module must not know which replicas are alive, which one is the leader, or how messages travel.
 
 use leasekv::id::Id;
 
@@ -10,7 +10,7 @@ pub const CLIENTS: usize = 8;
 /// The gap between replica IDs and client IDs. With 5 replicas, the first client is number 21.
 const CLIENT_ID_OFFSET: usize = 16;
 
-/// The IDs of a run's participants: replicas count from `0000`, clients from the number of replicas plus 16.
+/// The IDs of a run's replicas and clients. Replica IDs start at `0000`. Client IDs follow after a gap of 16.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Roster {
     replicas: usize,
@@ -31,7 +31,8 @@ pub enum Party {
 }
 
 impl Roster {
-    /// An ID that no participant has. It replaces IDs that parse but are spelt differently, such as `000a` for `000A`.
+    /// An ID that belongs to no participant. Unusual spellings such as `000a` are parsed as this ID. The course's
+    /// simulator compares IDs as strings, so `000a` does not match `000A`.
     pub const STRANGER: Id = Id(0xFFFE);
 
     /// Creates the participants of a run with this many replicas (3 to 21 in a valid config) and the default number of

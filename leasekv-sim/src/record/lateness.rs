@@ -1,15 +1,15 @@
-//! Delays that the machine caused in a run in real time. They can explain unusual latencies.
+//! Delays caused by an overloaded host during a real-time run. They can explain unusual latencies.
 
 use std::time::Duration;
 
 use leasekv::id::Id;
 
-/// Delays that the machine caused. There are none in virtual time.
+/// Delays caused by an overloaded host. There are none in virtual time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lateness {
-    /// The number of times that a round of the simulator's main loop began late or took long.
+    /// How often the simulator's main loop stalled: an iteration started late or took too long.
     pub turns: u64,
-    /// The longest stall of the simulator's main loop, from a round that began late or ran long.
+    /// The longest stall of the simulator's main loop.
     pub by: Duration,
     /// The number of datagrams from replicas that were lost because the simulator's socket buffer was full.
     pub overflowed_here: u64,
@@ -19,7 +19,7 @@ pub struct Lateness {
     pub waits: Vec<(Waiter, Duration)>,
     /// The number of other runs on the machine at the same time. They can increase all latencies.
     pub others: usize,
-    /// Whether the replicas' computing times were drawn at random, so that all latencies are estimates.
+    /// Whether latencies are only estimates, because the replicas' CPU time was simulated with random values.
     pub is_estimated: bool,
 }
 
@@ -33,14 +33,13 @@ pub enum Waiter {
 }
 
 impl Lateness {
-    /// Notes that a round of the simulator's main loop began late or took long. `by` is the delay or the duration,
-    /// whichever is longer.
+    /// Records that the simulator's main loop stalled for the duration `by`.
     pub fn note_turn(&mut self, by: Duration) {
         self.turns += 1;
         self.by = self.by.max(by);
     }
 
-    /// Whether no delays were found. Other runs on the same machine do not count as a delay.
+    /// Whether no delays were found. Ignores the fields `others` and `is_estimated`.
     pub fn is_none(&self) -> bool {
         let nothing = Lateness {
             others: self.others,

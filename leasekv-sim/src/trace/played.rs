@@ -1,7 +1,7 @@
 //! Reads files that `--json` has written, and groups their runs by config.
 //!
-//! Any input gives either valid results or one line that describes the problem. Files of older versions lack some
-//! fields. Their values then count as unknown.
+//! Invalid input always gives a one-line error message. Files from older versions lack some fields, which then count as
+//! unknown.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::BufRead;
@@ -14,12 +14,12 @@ use crate::verdict::samples::{Sample, Sweep, Way};
 use crate::verdict::scoring::Tier;
 use leasekv::text::Lines;
 
-/// The largest number of runs that are read. They take about 5 GB of memory.
+/// The maximum number of runs in all result files together. At this limit, the results take about 5 GB of memory.
 const MAX_RUNS: usize = 20_000_000;
-/// The largest number of configs that are read.
+/// The maximum number of different configs in all result files together.
 const MAX_CONFIGS: usize = 1_000;
-/// The largest number of outages (times without an acknowledged put after the kill of a leader) that are read for each
-/// run.
+/// The maximum number of outages in one run's results. An outage lasts from killing a leader until the next
+/// acknowledged put.
 const MAX_OUTAGES: usize = 1_000;
 
 /// The fields that are read from a line of the file.
@@ -139,8 +139,8 @@ impl Played {
             }
         };
         let sweep = &mut self.sweeps[place];
-        // All runs of a config must have been made under the same conditions. This also applies to lines about panics,
-        // which have no metrics.
+        // All runs of a config must have the same command and settings. This includes runs that panicked, although they
+        // have no metrics.
         if sweep.command != command || sweep.way != way {
             return Err(format!(
                 "{} was played otherwise before: `{}`, {} at a time; here `{command}`, {} at a time",
@@ -167,8 +167,8 @@ fn sample(line: Line) -> Result<Sample, String> {
     };
     let tiers = by_name.map(|metric| tier(line.tiers.get(metric.name())));
     let best = by_name.map(|metric| line.reachable.get(metric.name()));
-    // `reachable` is the best achievable tier. If the file's value is missing, or worse than the tier that the run has
-    // earned, use the earned tier.
+    // A tier is a grade, and `reachable` is the best grade that was possible. It cannot be worse than the actual grade,
+    // so fall back to the actual grade if the file's value is worse or missing.
     let reachable = std::array::from_fn(|place| tiers[place].min(tier(best[place])));
     let latency = &line.request_latency_ms;
     let latency = match (latency.p50, latency.p99, latency.max) {
@@ -226,8 +226,8 @@ mod tests {
         };
         let expected = Sample {
             violation: Some("it broke".to_owned()),
-            // The example report is inconsistent: its earned tier beats its best achievable tier (`reachable`). Parsing
-            // raises `reachable` to the earned tier.
+            // In the example report, the actual grade (`tiers`) is better than the best possible one (`reachable`). The
+            // parser corrects `reachable`, so expect the corrected value.
             reachable: std::array::from_fn(|at| {
                 report.verdict.reachable[at].min(report.verdict.tiers[at])
             }),

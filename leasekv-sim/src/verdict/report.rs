@@ -26,28 +26,29 @@ pub struct Report {
     pub seed: u64,
     /// The run's duration.
     pub lasted: Duration,
-    /// Whether the run ended without being interrupted. A run that stopped early by itself counts as complete.
+    /// Whether the run finished, even if early. `false` if it was interrupted, for example by Ctrl-C.
     pub complete: bool,
-    /// The leader that the simulator knew at the end, or [`Id::UNKNOWN`].
+    /// The replica that the simulator believed to be the leader when the run ended, or [`Id::UNKNOWN`].
     pub leader: Id,
     /// Message and request counts, and request latencies.
     pub counters: Counters,
-    /// Further inputs to the verdict, such as the number of unanswered requests.
+    /// Facts that the verdict needs besides `counters`, such as the number of unanswered requests.
     pub evidence: Evidence,
     /// The reasons why the run ended early. Empty if it did not.
     pub warnings: Vec<String>,
     /// The verdict by the university course's rules.
     pub verdict: Verdict,
-    /// The causes of a failure, the most basic one first, followed by hints, which are only likely causes.
+    /// Explanations of why the run failed. Definite causes come first, starting with the root cause. Likely causes
+    /// follow.
     pub causes: Vec<Cause>,
-    /// The observations from which the causes were derived.
+    /// What the simulator observed during the run. `causes` is derived from this.
     pub observed: Observed,
     /// The result of the linearizability check. It is not a part of the verdict, because the university course has no
     /// such rule.
     pub linearizability: Linearizability,
     /// The history that the clients saw, if it was kept.
     pub history: Option<Vec<HistoryEvent>>,
-    /// Delays that the machine caused. There are none in virtual time.
+    /// Delays caused by an overloaded host. There are none in virtual time.
     pub lateness: Lateness,
     /// Leaders, faults and waiting requests over time.
     pub timeline: Timeline,
@@ -92,7 +93,7 @@ impl Report {
         }
     }
 
-    /// Whether the history is proved not to be linearizable.
+    /// Whether the linearizability check found a violation.
     pub fn is_disproved(&self) -> bool {
         self.linearizability.known() == Some(false)
     }

@@ -30,8 +30,8 @@ pub enum Input<'a, P> {
     /// A replica has sent a datagram that is empty or not UTF-8: `(replica index, reason)`. The simulation responds by
     /// killing the replica, and counts it as dead.
     Unreadable(usize, String),
-    /// A replica's process has exited on its own: `(replica index, exit status)`. This counts as a death even if the
-    /// driver notices it late, after the run has ended or after a planned kill of that replica.
+    /// A replica's process has exited on its own: `(replica index, exit status)`. The driver may notice this only after
+    /// the run has ended, or after it has tried to kill the replica. The exit still counts as a crash.
     Died(usize, String),
     /// The replica with this index was asked to exit, did not do so in time, and was killed.
     HadToBeKilled(usize),

@@ -136,8 +136,8 @@ impl Network {
         Some((sides, majority))
     }
 
-    /// Whether `src` is on the majority's side of a partition. The simulator learns the current leader only from such
-    /// replicas.
+    /// Whether `src` is on the majority side of the partition; always `true` without a partition. The simulator trusts
+    /// a message's `leader` field only if this holds for the sender.
     pub fn is_on_majority_side(&self, src: Id) -> bool {
         match (&self.partition, self.roster.replica_index(src)) {
             (None, _) => true,
@@ -159,7 +159,7 @@ impl Network {
 
     fn stands_between(&self, src: Id, to: usize) -> bool {
         let Some(from) = self.roster.replica_index(src) else {
-            // The sender is not a known replica. During a partition, treat it as cut off from the majority only.
+            // The sender is not a known replica. During a partition, it can reach every side except the majority.
             return self
                 .partition
                 .as_ref()

@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// A run with its trace and its page.
+/// A finished run, with its trace and its HTML report.
 pub(crate) struct Played {
     directory: TempDir,
     /// The lines of the trace.
@@ -17,7 +17,7 @@ pub(crate) struct Played {
 /// Runs the simulator with these arguments.
 pub(crate) fn simulator(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
-        // Run it in the root of the repository, so that pages show paths as users write them.
+        // Run the simulator in the repository's root, so that HTML reports show the paths that a user would type.
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
         .args(arguments)
         .output()
@@ -25,7 +25,7 @@ pub(crate) fn simulator(arguments: &[&str]) -> Output {
 }
 
 impl Played {
-    /// Makes a run of a config with a seed.
+    /// Runs `config` in virtual time, and keeps the trace and the HTML report.
     pub(crate) fn new(config: &str, seed: u64) -> Played {
         let directory = tempfile::tempdir().expect("a directory");
         let path = |name: &str| directory.path().join(name).display().to_string();
@@ -50,17 +50,17 @@ impl Played {
         }
     }
 
-    /// Returns the path of the page.
+    /// Returns the path of the HTML report.
     pub(crate) fn page(&self) -> PathBuf {
         self.directory.path().join("report.html")
     }
 
-    /// Creates a page from the trace lines `lines` instead of the run's own ones. Returns its path.
+    /// Renders an HTML report from `lines`, an edited trace. Returns the report's path.
     pub(crate) fn redrawn(&self, lines: &[Value]) -> PathBuf {
         self.redrawn_with(lines, &[])
     }
 
-    /// Creates a page from the trace lines `lines`, with the additional options `more`. Returns its path.
+    /// Like `redrawn`, but passes the extra options `more` to the simulator.
     pub(crate) fn redrawn_with(&self, lines: &[Value], more: &[&str]) -> PathBuf {
         let path = |name: &str| self.directory.path().join(name);
         let text: String = lines.iter().map(|line| format!("{line}\n")).collect();

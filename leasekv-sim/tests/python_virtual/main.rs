@@ -11,7 +11,7 @@ use rayon::prelude::*;
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// A config of a few seconds, in which a replica that is not the leader is killed.
+/// The config for a short run in which one follower is killed.
 const CONFIG: &str = r#"{
   "lifetime": 5, "start_wait": 5, "end_wait": 1, "replicas": 5, "requests": 60, "mix": 0.5, "drops": 0.0,
   "events": [{"type": "kill_non_leader", "time": 1}],
@@ -45,7 +45,7 @@ fn replica(name: &str) -> PathBuf {
         .join(name)
 }
 
-/// Runs the simulator with a replica in a new folder, and returns the output and the folder.
+/// Runs the simulator on the Python replica `name`, in a new temporary folder. Returns the output and the folder.
 fn play(name: &str, arguments: &[&str]) -> (Output, TempDir) {
     let folder = TempDir::new().unwrap();
     fs::write(folder.path().join("short.json"), CONFIG).unwrap();

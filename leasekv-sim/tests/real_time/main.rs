@@ -1,5 +1,7 @@
-//! Tests of the bench with this project's replicas as processes, in real time. They mostly wait, so they are one test
-//! program: cargo runs the tests of a program at the same time, but the programs one after another.
+//! Real-time tests of the bench, with this project's replicas as processes.
+//!
+//! These tests mostly wait, so they should run in parallel. Cargo does that only within one test binary, so they are
+//! all in this one.
 
 mod course_faults;
 mod durable;

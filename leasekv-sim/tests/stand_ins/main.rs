@@ -1,9 +1,11 @@
 //! Tests with replicas that have one known mistake each. The test bench must name the mistake in the terminal, in the
 //! JSON results and on the HTML page about the run.
 //!
-//! The *stand-ins* for replicas are Python programs in this directory. If Python 3 is missing, these tests are ignored,
-//! and their names say why. If only the browser is missing, just the size of the HTML page is checked. A page must open
-//! within 3 s. That is checked only with `LEASEKV_BROWSER=required`, because other machines may be busy.
+//! These replicas, the *stand-ins*, are Python programs in this directory. Without Python 3, the tests are ignored, and
+//! their names say why. Without a browser, only the size of the HTML page is checked.
+//!
+//! With `LEASEKV_BROWSER=required`, a page must also open within 3 s. This check is off by default, because it could
+//! fail on a busy machine.
 
 #[path = "../browser/webdriver.rs"]
 #[allow(dead_code, reason = "the other tests use the rest")]
@@ -24,11 +26,12 @@ const PAGE_WITHIN: Duration = Duration::from_secs(3);
 /// The maximum size of an HTML page about a run, in bytes.
 const PAGE_BYTES: u64 = 10_000_000;
 
-/// A replica with a known mistake, and the sentence with which the bench must name the mistake.
+/// A replica with a known bug, and the diagnosis that the bench must give.
 struct StandIn {
     /// The name of the program's file, without its extension.
     name: &'static str,
-    /// The mistake's name in the JSON results: either a `kind` in `causes`, or a top-level key with a non-empty list.
+    /// The name under which the JSON results must report the bug. It is either the `kind` of an element of `causes`, or
+    /// the key of a non-empty top-level list.
     cause: &'static str,
     /// Phrases that the simulator's diagnosis must contain, in this order.
     says: &'static [&'static str],
@@ -45,8 +48,8 @@ struct StandIn {
 enum Clock {
     /// Virtual time, in which a run takes less than a second.
     Virtual,
-    /// Real time. It is needed for mistakes that involve processes, their output or their disks. Endless redirects use
-    /// it too, because simulating them in virtual time takes longer.
+    /// Real time, for bugs that involve real processes, their output or their disks. The test of endless redirects also
+    /// uses it, because that test would be slower in virtual time.
     Real,
 }
 
@@ -65,8 +68,8 @@ const fn stand_in(
     }
 }
 
-/// All replicas with a known mistake. The two with the largest HTML pages come first. Rendering those pages then
-/// overlaps with the real-time runs, which leave the CPU mostly idle.
+/// All replicas with a known bug. The first two produce the largest HTML pages, which are slow to render. Starting them
+/// early lets them use the CPU while the real-time tests mostly wait.
 const ALL: [StandIn; 13] = [
     StandIn {
         events: r#"[{"type": "kill_leader", "time": 1}]"#,
@@ -232,8 +235,8 @@ fn remembers() {
     assert_eq!(started, 5, "{terminal}");
 }
 
-/// Whether to open pages in a browser. If a browser is required, this is always `true`, so that the tests fail without
-/// one.
+/// Whether to open pages in a browser. With `LEASEKV_BROWSER=required`, this is `true` even if no browser is installed,
+/// so that the tests fail instead of skipping the check.
 fn has_browser() -> bool {
     let is_required = std::env::var("LEASEKV_BROWSER").is_ok_and(|it| it == "required");
     is_required || Browser::is_installed()

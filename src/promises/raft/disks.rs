@@ -1,5 +1,5 @@
-//! Checks of stable storage: replicas must claim nothing before it is durable, and must not vote twice in a term,
-//! even after restarts.
+//! Checks of stable storage. A replica may send a vote or acknowledge an entry only once it is durable. It must not
+//! vote twice in a term, even after a restart.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -50,7 +50,7 @@ impl<C: Command> Disks<C> {
         }
     }
 
-    /// Records that a snapshot which a replica made of its own log is durable.
+    /// Records that a replica has compacted its own log into a snapshot, and that the snapshot is durable.
     pub(super) fn snapshot_synced(&mut self, id: Id, snapshot: &Snapshot) {
         if let Some(disk) = self.0.get_mut(usize::from(id.0)) {
             disk.image.store_snapshot(snapshot);
@@ -112,8 +112,8 @@ impl<C: Command> Disks<C> {
             Body::AppendResponse(response) => &response.receipts,
             _ => return Ok(()),
         };
-        // The sender moved to a new term after it sent this message, within the same step. Skip the check: the
-        // acknowledgement may have been correct when it was sent.
+        // The sender has entered a new term since it created this message, so its log may have changed. The
+        // acknowledgement can no longer be checked against that log.
         if message.term != sender.term() {
             return Ok(());
         }

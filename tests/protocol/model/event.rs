@@ -12,37 +12,39 @@ use leasekv::replica::{Output, View};
 
 use super::state::{State, number, puts};
 
-/// An event in a step.
+/// Something notable that happens during one step of the model checker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Event {
     /// A leader is elected.
     Elected,
-    /// A follower forwards entries to the next follower on their route.
+    /// A follower relays the leader's entries to another follower.
     Relayed,
-    /// A follower is the first to commit an entry.
+    /// A follower commits an entry before the leader does. This is possible because a relayed append carries the
+    /// acknowledgements of the followers that it has passed.
     CommittedOnRoute,
     /// A client is told that its put took effect.
     Stored,
     /// A follower learns from a relayed append that a quorum holds a put. It answers the client without waiting for the
     /// leader's commit index.
     StoredOnRoute,
-    /// A put's client is answered by a replica other than the one originally assigned to do so.
+    /// Each put names the replica that should answer the client. Here, a different replica answers.
     StoredByAnother,
     /// A put is answered a second time.
     StoredTwice,
     /// A put is appended in one term, but committed only in a later term.
     CommittedInherited,
-    /// The leader appends a take-over entry, which says: "I will answer the clients of this unreachable follower."
+    /// The leader appends a `TakeOver` entry: from now on, it answers the puts that were assigned to an unreachable
+    /// follower.
     TookOver,
-    /// A replica applies a take-over entry, which changes who must answer the clients of earlier puts.
+    /// A replica applies a `TakeOver` entry, by which a leader takes over answering a follower's clients.
     AppliedTakeOver,
-    /// A log truncation removes a take-over entry, which would have changed who must answer the clients of earlier
-    /// puts.
+    /// A log truncation removes a `TakeOver` entry, by which a leader tried to take over answering a follower's
+    /// clients.
     LostTakeOver,
-    /// A replica delays its answer to a committed put. An uncommitted entry in its log may yet hand the job of
-    /// answering to another replica.
+    /// A replica delays its answer to a committed put, because an uncommitted `TakeOver` entry may reassign the put to
+    /// another replica.
     Waits,
-    /// A replica is assigned to answer a put, but applies the put without answering.
+    /// A replica applies a put but does not answer the client, although the put was assigned to this replica.
     KeptQuiet,
     /// A put is overwritten in the log of the leader that added it, and its client is redirected.
     Overwritten,
@@ -50,7 +52,7 @@ pub(crate) enum Event {
     Read,
     /// A get is answered by a leader that has already been deposed.
     ReadFromDeposed,
-    /// A replica restarts without its memory.
+    /// A replica restarts after losing all its state.
     Forgot,
     /// A replica that was restarted responds to an append.
     Returned,
@@ -89,7 +91,7 @@ impl fmt::Debug for Seen {
     }
 }
 
-/// Notes the events in a step of one replica.
+/// Compares a replica before and after a step of the model checker, and calls `note` for each event that occurred.
 pub(crate) fn in_step(
     before: &State,
     after: &View<'_>,

@@ -45,7 +45,7 @@ impl consensus::Command for Put {
     }
 }
 
-/// The changes that leaders may make.
+/// The configuration changes that a model check explores.
 #[derive(Clone, Copy, Debug)]
 enum Scene {
     /// 3 → 4 → 3 voters: the learner is promoted, and then replica 0 or 1 is removed.

@@ -16,14 +16,14 @@ use super::state::{number, puts};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Past {
     attempts: Vec<Attempt>,
-    /// The highest log index of a put that any client knows to have taken effect.
+    /// The log index of the newest put that any client has observed.
     known: Index,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Attempt {
     Put {
-        /// Whether the put has been answered.
+        /// Whether the client has been told that the put was stored.
         is_stored: bool,
     },
     Get {
@@ -47,7 +47,7 @@ impl Past {
         self.attempts.len() - 1
     }
 
-    /// Whether a put has been answered.
+    /// Whether the client has been told that this put was stored.
     pub(crate) fn is_stored(&self, number: usize) -> bool {
         self.attempts.get(number) == Some(&Attempt::Put { is_stored: true })
     }
@@ -81,11 +81,11 @@ impl Past {
         Ok(())
     }
 
-    /// A replica reports an index, `settled`, through which all puts have supposedly been answered. This checks that
-    /// they really were, because no replica would answer them later.
+    /// Checks that all puts up to the replica's `settled` index have really been answered. Replicas treat those puts as
+    /// done, so a client that had no answer yet would never get one.
     ///
-    /// The replicas in `excused` may leave clients unanswered, so their puts are skipped. If one of them has taken over
-    /// another replica's puts, the whole check is skipped.
+    /// The replicas in `excused` are allowed to miss answers, so the puts assigned to them are not checked. If one of
+    /// them has taken over puts from another replica, nothing is checked.
     pub(crate) fn settled(&self, view: &View<'_>, excused: &[Id]) -> Result<(), Broken> {
         let settled = view.service().note().settled;
         let took_over = |entry: &Entry<Command>| match entry.command() {
@@ -115,8 +115,8 @@ impl Past {
     }
 }
 
-/// Returns the log index of the put with the message ID `mid`, or 0 if the replica has no such put. Each put writes its
-/// own message ID as the value, so the result of a get also works as `mid`.
+/// Returns the log index of the put with the message ID `mid`, or 0 if the replica has no such put. In this model, a
+/// put's value is its message ID. So passing a get's result finds the put that wrote it.
 fn place(view: &View<'_>, mid: &str) -> Index {
     let mut puts = puts(view);
     let found = puts.find(|(_, put)| put.mid == mid);

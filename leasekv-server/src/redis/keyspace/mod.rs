@@ -1,7 +1,7 @@
 //! The keyspace, and the commands that read and write it.
 //!
-//! All changes come from the log, and so does the time. So the keyspace is the same on every member after the same
-//! entry. A key with an expiry time exists until the log's time reaches it.
+//! The keyspace changes only through log entries, and their timestamps are its only clock. So all members have the same
+//! keyspace after the same entry. A key expires when an entry's timestamp reaches the key's expiry time.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -91,8 +91,8 @@ pub struct Keyspace {
     databases: Databases,
     /// The idempotency tokens of writes sent with the at-most-once command `ONCE`, for all databases.
     tokens: Tokens,
-    /// The source of randomness for RANDOMKEY: a counter that each call increments. In a script or a transaction,
-    /// RANDOMKEY must pick the same key on all members, so each write resets the counter to a deterministic value.
+    /// A counter that RANDOMKEY increments and hashes to pick a key. Each write resets the counter to the same value on
+    /// all members. So RANDOMKEY inside a script or a transaction picks the same key everywhere.
     random_keys: AtomicU64,
     /// The number of writes run so far in the current log entry.
     writes: u64,
@@ -144,8 +144,8 @@ impl Keyspace {
         self.databases.clock()
     }
 
-    /// Sets the replicated expiry clock, which must not go back. Also removes some of the expired keys, the earliest
-    /// first. [`Keyspace::next_end_ms`] shows whether there are more.
+    /// Sets the replicated expiry clock, which must not go back. Also removes a limited number of expired keys, the
+    /// earliest first. Use [`Keyspace::next_end_ms`] to find out whether any expired keys remain.
     pub fn set_clock(&mut self, clock: Clock) {
         self.writes = 0;
         for items in self.databases.all_mut() {
@@ -340,10 +340,11 @@ impl Keyspace {
         answer(outcome, reply);
     }
 
-    /// Whether a read must wait until a new log entry advances the replicated clock. There are two cases:
-    /// - One of its keys has expired between the last entry and `now_ms`. A request without keys counts as reading all
+    /// Whether a read would give an outdated result because the replicated clock is behind `now_ms`. The read must then
+    /// wait for a new log entry, which advances the clock. There are two cases:
+    /// - A key that it reads has expired since the last entry. A command without key arguments counts as reading all
     ///   keys.
-    /// - It reports the idle times of stream consumers, and the replicated clock is behind `now_ms`.
+    /// - The command reports idle times (`XPENDING`, `XINFO CONSUMERS`).
     pub fn is_due(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
         let (database, args) = split(args);
         let items = self.databases.get(database);
@@ -394,7 +395,7 @@ impl Keyspace {
         self.texts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The subscribers of channels at this member.
+    /// Locks this member's Pub/Sub subscriptions.
     pub fn channels(&self) -> MutexGuard<'_, Channels> {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -412,8 +413,7 @@ impl Keyspace {
         Frozen::new(&self.databases, &self.tokens)
     }
 
-    /// Adds the next items of a snapshot. The keyspace must be new, and the items must be added in order from the
-    /// first one.
+    /// Loads the next part of a snapshot. Start with a new keyspace, and pass all parts in order.
     ///
     /// # Errors
     /// A description of the problem if the items are invalid. The keyspace is then incomplete and must not be used.

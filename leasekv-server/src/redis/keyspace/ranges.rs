@@ -11,7 +11,7 @@ use super::sorted_sets;
 use crate::redis::number::float;
 use crate::redis::types::{Scored, SortedSet};
 
-/// The kind of a range's bounds.
+/// Whether a range selects members by rank, by score or by name.
 #[derive(Clone, Copy, PartialEq)]
 enum By {
     Rank,
@@ -73,9 +73,9 @@ impl<'a> Cut<'a> {
                 .ranked()
                 .partition_point(|it| it.score < score || with_equal && it.score == score),
             Cut::Name(name, with_equal) => {
-                // If the scores differ, the members are not sorted by name, but all servers must still get the same
-                // result. So do a binary search by position. A search down the tree would depend on the tree's shape,
-                // which differs between servers.
+                // Ranges by name assume that all scores are equal. If they are not, the result is arbitrary, but all
+                // servers must still agree on it. The tree's shape differs between servers, so do a binary search by
+                // rank instead of descending the tree.
                 let is_below = |it: &Scored| *it.name < *name || with_equal && *it.name == *name;
                 let mut rest = 0..set.len();
                 while !rest.is_empty() {

@@ -1,4 +1,4 @@
-//! Converts the replies of commands to values of Lua, and the results of scripts to replies.
+//! Converts command replies to Lua values, and a script's result to a reply.
 
 use mlua::{Lua, Result, Table, Value};
 
@@ -12,17 +12,17 @@ use crate::redis::reply::{Protocol, Reply};
 
 /// The maximum nesting depth of tables in a script's result.
 const MAX_DEPTH: usize = 100;
-/// The cost of converting one value between RESP and Lua, in steps of the script's budget.
+/// A script may run for a limited number of steps. Converting one value between RESP and Lua costs this many.
 const PART_STEPS: usize = 10;
 
-/// Creates the table that stands for an error.
+/// Creates `{err = text}`, the Lua form of an error reply.
 pub(super) fn error_table(lua: &Lua, text: &[u8]) -> Result<Table> {
     let table = lua.create_table()?;
     table.raw_set("err", lua.create_string(text)?)?;
     Ok(table)
 }
 
-/// Creates the table that stands for a simple string.
+/// Creates `{ok = text}`, the Lua form of a status reply.
 pub(super) fn status_table(lua: &Lua, text: &[u8]) -> Result<Table> {
     let table = lua.create_table()?;
     table.raw_set("ok", lua.create_string(text)?)?;
@@ -117,7 +117,7 @@ impl Writer<'_, '_> {
     /// Writes the result of a script as Redis does.
     ///
     /// # Errors
-    /// If the result is nested too deeply or is too large, or if members could order its elements differently.
+    /// If the result is nested too deeply, is too large, or has a map or set with a table or function as a key.
     pub(super) fn write(&mut self, value: &Value) -> Result<()> {
         self.budget.spend(PART_STEPS)?;
         match value {
@@ -198,7 +198,7 @@ impl Writer<'_, '_> {
                 return Ok(());
             }
         }
-        // Read the elements one by one, because Rust can hold only a few thousand Lua values at a time.
+        // Read the elements one by one. `mlua` can hold references to only a few thousand Lua values at a time.
         let value = |place: usize| table.raw_get::<Value>(place);
         let mut len = 0;
         while !value(len + 1)?.is_nil() {
@@ -209,8 +209,8 @@ impl Writer<'_, '_> {
         (1..=len).try_for_each(|place| self.write(&value(place)?))
     }
 
-    /// Returns the number of keys in a map or a set. Tables and functions are refused as keys, because the order of the
-    /// keys would depend on their addresses.
+    /// Returns the number of keys in a map or a set. Fails if a key is a table or a function: Lua orders such keys by
+    /// memory address, so the order would differ between servers.
     fn count(&self, table: &Table) -> Result<usize> {
         let mut count = 0;
         for pair in table.pairs::<Value, Value>() {

@@ -23,8 +23,8 @@ const ENCODINGS: [(&str, &str); 14] = [
     ("stream-node-max-entries", "100"),
 ];
 
-/// Checks the arguments of `CONFIG SET`. This server cannot change settings that way, so only no-ops are accepted:
-/// giving a setting its current value, or giving one of the [`ENCODINGS`] any value.
+/// Checks the arguments of `CONFIG SET`. This server cannot change settings that way, so each new value must equal the
+/// current one. The settings in [`ENCODINGS`] accept any value, because they have no effect.
 pub(super) fn check_set(words: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     let (pairs, []) = words.as_chunks() else {
         return Err(Error::SYNTAX);

@@ -22,7 +22,7 @@ use leasekv::id::Id;
 pub(super) const MODULE: &str = include_str!("sitecustomize.py");
 /// The environment variable that passes settings to `sitecustomize.py`.
 const VARIABLE: &str = "LEASEKV_VIRTUAL_TIME";
-/// The real-time limit for a busy program: within this time, it must block or read the clock.
+/// How long a program may compute without blocking or reading the clock, in real time.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The real-time limit for a new process to send its first report to the simulator. On an overloaded machine, Python
 /// can take many seconds to start.
@@ -56,7 +56,7 @@ pub(super) struct Turn {
     pub next: Next,
 }
 
-/// What a replica does after its report: it waits for a datagram, or ends.
+/// Why a replica's process has stopped running: it waits for a datagram, or it exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
     /// The replica waits for a datagram, until this time at most.
@@ -144,7 +144,8 @@ impl Process {
         })
     }
 
-    /// Continues the process at `now` with the datagrams that have arrived, and returns its report.
+    /// Resumes the process at virtual time `now`, and gives it `datagrams`. Returns what it did until it blocked again
+    /// or exited.
     pub(super) fn go_on(
         &mut self,
         now: Duration,
@@ -163,7 +164,8 @@ impl Process {
         }
     }
 
-    /// Waits for the next report of a process that has continued at `now`.
+    /// Waits until the process blocks or exits, and returns what it did. `now` is the virtual time at which it was
+    /// started or resumed.
     ///
     /// # Errors
     ///
@@ -236,8 +238,8 @@ impl Process {
         }))
     }
 
-    /// Reads the first byte of a report. If the program has stopped in a debugger, waits without a time limit until it
-    /// continues.
+    /// Reads the type byte of the next message from the process. While the program is stopped in a debugger, this waits
+    /// without a timeout.
     fn read_kind(&mut self) -> io::Result<u8> {
         loop {
             match self.read_array()? {
@@ -303,7 +305,7 @@ impl Drop for Process {
     }
 }
 
-/// Returns the report for a process that has ended without making one itself.
+/// Returns an empty final `Turn`, for a process that has exited without telling the simulator.
 fn ended(now: Duration) -> Turn {
     Turn {
         now,

@@ -1,8 +1,8 @@
-//! Makes one run with Python replicas in virtual time.
+//! Runs one simulation with Python replicas in virtual time.
 //!
-//! A replica's turn lasts until the program waits again. Datagrams that arrive during a replica's turn are received in
-//! its next turn. Only starting, receiving and waiting take virtual time. All other computing takes none, however long
-//! it is.
+//! Replicas take turns: each one runs until its program blocks. Datagrams that arrive during a replica's turn are
+//! received in its next turn. A program uses up virtual time only when it starts up, receives datagrams or waits. All
+//! other computing is free.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -54,9 +54,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 pub struct Order<'o> {
     /// The replica's program.
     pub program: &'o Path,
-    /// The config.
+    /// The scenario to run: its replicas, requests and faults.
     pub config: Arc<Config>,
-    /// The seed.
+    /// The seed of all random numbers in the run.
     pub seed: u64,
     /// The speed of the simulated machine.
     pub machine: Machine,
@@ -68,8 +68,8 @@ pub struct Order<'o> {
     pub show_output: bool,
 }
 
-/// Makes a run. Returns its report, and its recording if that was requested. If the simulator is asked to stop, this
-/// returns early with an incomplete report.
+/// Runs one simulation. Returns its report, and its recording if that was requested. If the simulator is asked to stop,
+/// this returns early with an incomplete report.
 ///
 /// # Errors
 ///
@@ -89,28 +89,28 @@ pub fn run(
     stage.terminal.end_progress();
     result?;
     let (mut report, recording) = driver.finish();
-    // Ctrl-C also kills replicas that are just starting. Their deaths must not count as crashes, so mark the report as
-    // incomplete.
+    // Ctrl-C also kills replicas that are just starting, which looks like a crash. Mark the run as interrupted, so that
+    // it does not count as failed.
     report.complete &= !stage.signals.stop_requested();
     Ok((report, recording))
 }
 
-/// A replica.
 struct Replica {
     /// The process; `None` after its end.
     process: Option<Process>,
-    /// The number of earlier processes of this replica.
+    /// How many times this replica has been started so far.
     life: u32,
     /// The virtual time until which the replica is busy. Datagrams that arrive earlier have to wait.
     busy_until: Duration,
     /// The time at which the replica continues if no datagram arrives.
     waits_until: Duration,
-    /// The start and the duration of the next period in which the replica's process does not run.
+    /// The next simulated stall of the process, as `(start, duration)`.
     standstill: Option<(Duration, Duration)>,
     /// Datagrams that have arrived, each with its number in the run's journal of messages.
     waiting: VecDeque<(Rc<[u8]>, Number)>,
     is_paused: bool,
-    /// The arrival time of the latest undelayed datagram, used to keep such datagrams in order.
+    /// The arrival time of the last datagram to this replica. The next one must not overtake it. Datagrams with an
+    /// extra network delay are exempt.
     last_in: Duration,
     /// The last lines that the replica has printed on stderr.
     tail: VecDeque<String>,

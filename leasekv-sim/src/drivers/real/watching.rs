@@ -1,5 +1,5 @@
-//! Detects delays that the machine causes in a run: processes that wait for a processor, and sockets with a full
-//! buffer. The data comes from Linux's `/proc`. On other systems, no delays are found.
+//! Detects signs of an overloaded host during a run: scheduling delays and full socket buffers. The data comes from
+//! Linux's `/proc`. On other systems, nothing is detected.
 //!
 //! The checks run a few times a second on a separate thread, so that they do not delay the routing of messages.
 
@@ -14,17 +14,17 @@ use std::time::Duration;
 use crate::record::lateness::{Lateness, Waiter};
 use leasekv::id::Id;
 
-/// The time between two checks for processes that wait for a processor.
+/// The interval between checks for scheduling delays.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The sockets are checked once in this many `LOOK_EVERY` intervals.
+/// Only every nth check also looks for overflowed socket buffers.
 const SOCKETS_EVERY: u32 = 10;
 /// A process is reported if it has waited at least this long for a processor between two checks.
 const LONG_WAIT: Duration = Duration::from_millis(20);
 
-/// Monitors one run for delays that the machine causes.
+/// Monitors one run for signs of an overloaded host: scheduling delays and full socket buffers.
 #[derive(Debug)]
 pub(super) struct Watch {
-    /// Dropping this channel ends the observation.
+    /// Dropping this sender stops the monitoring thread.
     stop: Option<Sender<()>>,
     thread: Option<JoinHandle<Found>>,
     ports: Arc<[AtomicU16]>,
@@ -44,13 +44,13 @@ struct Watched {
     who: Waiter,
     /// The replica's index, or `None` for the simulator.
     replica: Option<usize>,
-    /// The total time that the process had waited for a processor until the last check.
+    /// The process's total scheduling delay, as of the previous check.
     before: Option<Duration>,
     longest: Duration,
 }
 
 impl Watch {
-    /// Begins to observe the calling thread and these replicas, each with its process ID.
+    /// Starts monitoring the calling thread and the replicas. `replicas` holds `(replica ID, process ID)` pairs.
     pub(super) fn start(replicas: &[(Id, u32)]) -> Watch {
         let ports: Arc<[AtomicU16]> = replicas.iter().map(|_| AtomicU16::new(0)).collect();
         // This symlink resolves to `PID/task/TID` of the calling thread.
@@ -106,7 +106,7 @@ impl Watch {
         }
     }
 
-    /// Observes a restarted replica with its new process ID.
+    /// Updates a replica's process ID after a restart.
     pub(super) fn follow(&self, replica: usize, process: u32) {
         self.processes[replica].store(process, Ordering::Relaxed);
     }
