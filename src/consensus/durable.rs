@@ -1,13 +1,13 @@
 //! The state that must be on stable storage, and the messages that wait for it.
 //!
-//! After each step, the driver takes the next [`Write`], if there is one. Writes are numbered. The driver stores them
-//! in order, and reports the number of the last durable one. After a crash, the driver passes the stored state back as
-//! [`Restored`]. A crash may leave only a prefix of a write on disk. That is safe, because no message that depends on
-//! this write has been sent.
+//! The *driver* is the code that does I/O for consensus. After each step, it takes the next [`Write`], if there is one.
+//! Writes are numbered. The driver stores them in order, and reports the number of the last durable one. After a crash,
+//! the driver passes the stored state back as [`Restored`]. A crash may leave only a prefix of a write on disk. That is
+//! safe, because no message that depends on this write has been sent.
 //!
-//! Votes, requests for votes, and followers' receipts for entries are held back until the write that they depend on is
-//! durable. So the driver may send every message in the outbox immediately. A leader sends entries before it has stored
-//! them, but no replica counts its own copy of an entry before that copy is durable.
+//! Votes, vote requests and acknowledgements enter the outbox only when the state behind them is durable. So the driver
+//! may send everything in the outbox immediately. A leader sends entries before it has stored them, but its own copy
+//! counts towards a quorum only once it is durable. So does a follower's copy.
 //!
 //! This module must not depend on files, storage formats or roles.
 
@@ -23,24 +23,30 @@ use super::time::Time;
 use super::types::{Incarnation, Index, LogId, Term};
 use crate::id::Id;
 
-/// Raft's persistent state apart from the log (Raft, Figure 2), with the identities of this replica and its peers.
+/// Raft's persistent term and vote (Raft, Figure 2), plus the data needed to detect that a replica has lost its disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HardState {
     /// The latest term that the replica has seen.
     pub term: Term,
     /// The candidate that the replica voted for in `term`; `None` if it has not voted.
     pub voted_for: Option<Id>,
-    /// The random ID of the replica's stored state. It changes only if that state is lost.
+    /// A random number, drawn whenever the replica starts without stored state. If it changes, the peers know that this
+    /// replica has lost its data.
     pub incarnation: Incarnation,
-    /// Whether the replica started empty and has not caught up yet, so that it may have forgotten earlier votes.
+    /// Whether the replica started empty and has not caught up yet. Such a replica may have voted before and forgotten.
     pub is_newcomer: bool,
-    /// The ID of each peer's stored state. A peer with a different ID has lost its state, and is ignored.
+    /// Each peer's incarnation: a random number that changes if the peer loses its data. A peer that returns with a
+    /// different number is ignored.
     pub known: Vec<(Id, Incarnation)>,
 }
 
-/// A set of changes to stable storage. They are stored in this order: first a snapshot that replaces the whole log, or
-/// the removal of entries at the log's end; then the new entries; then the hard state. So after a crash in the middle,
-/// the stored hard state never refers to entries that are missing.
+/// A set of changes to stable storage. They must be stored in this order:
+///
+/// 1. the snapshot or the truncation, if any
+/// 2. the new entries
+/// 3. the hard state
+///
+/// The hard state comes last, so that a crash cannot leave it on disk without the entries that it relies on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Write<C> {
     /// The number of this write. Numbers start at 1 and have no gaps.
@@ -61,8 +67,8 @@ pub struct Write<C> {
 /// The stored state found at a restart: all durable writes, and possibly a prefix of the writes after them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Restored<C> {
-    /// The last stored hard state. It is always present: a replica that never stored one has sent no messages, so it
-    /// simply starts afresh and is not restored.
+    /// The last stored hard state. A replica that crashed before storing one is not restored at all. It can safely
+    /// start afresh, because it has sent no messages.
     pub hard_state: HardState,
     /// The snapshot that replaces the beginning of the log, if there is one.
     pub snapshot: Option<Snapshot>,
@@ -84,8 +90,8 @@ impl<C> Restored<C> {
 }
 
 impl<C: Command> Restored<C> {
-    /// Checks the stored state for a cluster with fixed members: the hard state must name only `members`, and neither
-    /// the snapshot nor the log may contain a configuration.
+    /// Checks that the stored state fits a cluster with fixed membership. Every replica ID in the hard state must be in
+    /// `members`, and neither the snapshot nor the log may contain a membership change.
     ///
     /// # Errors
     ///
@@ -137,7 +143,7 @@ impl<C: Command> Restored<C> {
 /// Tracks how much of the log has been submitted to storage, and how much is already durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Extent {
-    /// The last index of the current log that has been submitted to storage.
+    /// The index up to which the log has been submitted to storage. Truncating the log can lower it.
     handed: Index,
     /// A pending truncation: the next write must remove the stored entries after this index.
     cut_after: Option<Index>,
@@ -242,17 +248,17 @@ pub(super) struct News {
 /// An acknowledgement of an append or a snapshot. It may be sent only when the data is durable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct OwedReceipt {
-    /// The only term in which the receipt may be sent.
+    /// The term of this acknowledgement. It must not be sent in any later term.
     pub term: Term,
-    /// The leader to which the receipt is sent.
+    /// The leader that gets the acknowledgement.
     pub leader: Id,
     /// The index through which this log equals the leader's.
     pub matched: Index,
-    /// The acknowledgements collected while the append was forwarded from follower to follower. The last follower sends
-    /// them to the leader together with its own. Empty on all other followers.
+    /// The other followers' acknowledgements. An append can be forwarded along a chain of followers, and the last one
+    /// responds for all. Empty unless this follower is the last.
     pub receipts: Vec<Receipt>,
-    /// Whether this follower may commit the entries without waiting for the leader. It still needs a quorum, counting
-    /// itself and the followers in `receipts`.
+    /// Whether this follower may commit the entries without waiting for the leader, unlike in standard Raft. It does so
+    /// only if `receipts` and its own copy prove that a quorum has the entries.
     pub counts: bool,
     /// Whether the leader requires a response even if the append succeeded.
     pub response_wanted: bool,
@@ -261,7 +267,7 @@ pub(super) struct OwedReceipt {
 }
 
 impl OwedReceipt {
-    /// Creates a plain Raft acknowledgement of all entries through `matched`.
+    /// Creates an acknowledgement of all entries through `matched`, on behalf of this follower alone.
     pub(super) fn new(term: Term, leader: Id, matched: Index, sent_at: Time) -> OwedReceipt {
         OwedReceipt {
             term,
@@ -279,7 +285,7 @@ impl OwedReceipt {
 /// messages.
 const MAX_OWED: usize = 16_384;
 
-/// The state of the replica's writes to stable storage. With `Storage::Memory` there are none.
+/// Tracks the replica's writes to stable storage. With `Storage::Memory`, nothing is ever written.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Port {
     /// Whether this replica was restored from stable storage.
@@ -290,15 +296,15 @@ pub(super) struct Port {
     durable: u64,
     /// The hard state as last written, used to detect changes.
     written: Option<Changeable>,
-    /// The write whose duration is being measured, and the time at which it was passed to the driver.
+    /// The write that is being timed to measure the disk's latency, as (write number, submission time).
     timed: Option<(u64, Time)>,
-    /// The duration of the last measured write.
+    /// The latest measurement of how long a write takes to become durable.
     sync_time: Duration,
     /// The postponed acknowledgements in order, each with the number of the disk write that it waits for.
     owed: VecDeque<(u64, OwedReceipt)>,
 }
 
-/// A summary of the hard state, used to detect changes: (term, vote, `is_newcomer`, number of known peers).
+/// A summary of `HardState` that is cheap to compare: `(term, voted_for, is_newcomer, known.len())`.
 pub(super) type Changeable = (Term, Option<Id>, bool, usize);
 
 impl Port {
@@ -311,7 +317,8 @@ impl Port {
         }
     }
 
-    /// Whether this replica has ever made its hard state durable. Before that, no message may be sent.
+    /// Whether this replica's identity, which is part of the hard state, is durable. Until then, the replica must not
+    /// send messages: after a crash, it would return with a new identity, and its peers would ignore it.
     pub(super) fn has_identity(&self) -> bool {
         self.was_here || self.durable > 0
     }
@@ -347,8 +354,7 @@ impl Port {
     ///
     /// # Panics
     ///
-    /// If no write with this number was passed to the driver. Otherwise votes could count as durable that a crash can
-    /// still lose.
+    /// If write `number` has not been submitted yet. Accepting it could release a vote that is not on disk.
     pub(super) fn note_durable(&mut self, now: Time, number: u64) {
         assert!(
             number <= self.handed,
@@ -361,7 +367,7 @@ impl Port {
         }
     }
 
-    /// The number of writes that must still become durable, up to and including write `number`.
+    /// How far write `number` is ahead of the last durable write; 0 if it is durable itself.
     pub(super) fn distance(&self, number: u64) -> u64 {
         number.saturating_sub(self.durable)
     }
@@ -429,7 +435,7 @@ mod tests {
         assert_eq!(extent.begin_write(1, Index(5)), news(None, 1));
         extent.truncate_after(Index(3));
         assert!(extent.is_behind(Index(3)));
-        // The entry at index 4 has been replaced by another one, which is part of the second write.
+        // The second write stores a different entry at index 4. So the first write no longer makes index 4 durable.
         assert_eq!(extent.begin_write(2, Index(4)), news(Some(3), 4));
         extent.note_durable(1);
         assert_eq!(extent.durable(), Index(3));

@@ -18,7 +18,7 @@ pub struct Message<C> {
     pub term: Term,
     /// The leader of the sender's term, as far as the sender knows, or [`Id::UNKNOWN`].
     pub leader: Id,
-    /// The sender's incarnation, which changes if the sender loses its state.
+    /// A random number that changes whenever the sender loses its stored state, so that peers can detect the loss.
     pub incarnation: Incarnation,
     /// The content of the message.
     pub body: Body<C>,
@@ -29,7 +29,7 @@ pub struct Message<C> {
 pub enum Body<C> {
     /// Entries from the leader. Without entries, it is a heartbeat (Raft §5.3).
     Append(Append<C>),
-    /// The response to an append, with an acknowledgement or rejection from each follower that received it.
+    /// The response to an append. If followers forwarded the append to each other, one response covers them all.
     AppendResponse(AppendResponse),
     /// A part of the leader's snapshot, for a follower that needs entries which the leader has removed (Raft §7).
     Snapshot(SnapshotPart),
@@ -43,8 +43,8 @@ pub enum Body<C> {
     Vote(VoteRequest),
     /// The response to a vote request.
     VoteResponse(VoteResponse),
-    /// The leader's request that the receiver start an election immediately. With this message the leader gives up its
-    /// lease (thesis §3.10).
+    /// Leadership transfer: tells the receiver to start an election immediately (Ongaro's thesis §3.10). By sending it,
+    /// the leader gives up its lease.
     TimeoutNow,
 }
 
@@ -59,10 +59,10 @@ pub struct Append<C> {
     pub commit: Index,
     /// Whether the receiver must respond even if the append succeeds.
     pub response_wanted: bool,
-    /// Whether followers must leave committing to the leader. Normally, a follower commits as soon as it sees
-    /// acknowledgements from a quorum. That is unsafe while the previous leader may still have a lease.
+    /// Whether only the leader may commit. Unlike in standard Raft, a follower normally commits on its own if a
+    /// forwarded append shows that a quorum has the entries. That is unsafe while an old leader may still hold a lease.
     pub deferred: bool,
-    /// Whether the leader doubts that it can reach a quorum. Followers then do not count this message as a sign of a
+    /// Whether the leader suspects that it has lost its quorum. If so, followers do not take this message as proof of a
     /// working leader.
     pub in_doubt: bool,
     /// The followers that receive this append after its receiver, in order. Each forwards it to the next one, and the
@@ -70,19 +70,20 @@ pub struct Append<C> {
     pub route: Vec<Id>,
     /// The acknowledgements or rejections of the followers that have forwarded this append.
     pub receipts: Vec<Receipt>,
-    /// The time on the leader's clock at which it sent this append. Followers copy it into their response. So the
-    /// leader can measure the round trip even of an append that it has sent more than once.
+    /// When the leader sent this append, by its own clock. Followers echo the value in their response. This lets the
+    /// leader measure the round-trip time, even after a resend.
     pub sent_at: Time,
 }
 
-/// The response to an append. An append can be forwarded through several followers, so this has a result from each of
-/// them.
+/// The response to an append. Unlike in standard Raft, an append can be forwarded along a chain of followers. The last
+/// follower then sends one response for the whole chain.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AppendResponse {
     /// The acknowledgement or rejection of each follower, in the order in which the append was forwarded. Empty if the
     /// append was from an old term.
     pub receipts: Vec<Receipt>,
-    /// The sender's commit index, which may be ahead of the leader's.
+    /// The follower's commit index. It may be ahead of the leader's: unlike in standard Raft, a follower commits on its
+    /// own when it sees acknowledgements from a quorum.
     pub commit: Index,
     /// `sent_at` of the append that this message responds to.
     pub sent_at: Time,
@@ -91,9 +92,10 @@ pub struct AppendResponse {
 /// A follower's confirmation or refusal of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The follower.
+    /// The follower that accepted or rejected the append.
     pub follower: Id,
-    /// The follower's incarnation, which changes if the follower loses its state.
+    /// A random number that changes whenever the follower loses its stored state, so that the leader can detect the
+    /// loss.
     pub incarnation: Incarnation,
     /// Whether the follower accepted or rejected the append.
     pub outcome: AppendOutcome,
@@ -113,24 +115,25 @@ pub enum AppendOutcome {
     },
 }
 
-/// A part of a snapshot, which consists of numbered items. To ask only for the follower's progress, the leader sends an
-/// empty part whose `start` is beyond the last item.
+/// A part of a snapshot. A snapshot is a sequence of numbered items, and each part carries a range of them.
+///
+/// An empty part that starts beyond the last item is a probe: it asks how much the follower has received.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SnapshotPart {
     /// The last log entry that the snapshot covers.
     pub last: LogId,
     /// The number of the first item in this part; items are numbered from 0.
     pub start: u64,
-    /// The number of the first item after this part.
+    /// The exclusive end of this part's range of item numbers.
     pub end: u64,
-    /// The log IDs at which the snapshot's recent terms begin; see [`Spans`](super::spans::Spans). Only the last part
-    /// has this list, so it also marks the end of the snapshot.
+    /// `Some` only in the last part, so it marks the end of the snapshot. Lists the first entry of each recent term,
+    /// which tells the follower the terms of compacted entries; see [`Spans`](super::spans::Spans).
     pub whole: Option<Vec<LogId>>,
-    /// The snapshot's cluster configuration, if it has one. Only the last part carries it. The driver encodes this
-    /// field after the message, so that versions without membership changes can still decode the message.
+    /// The cluster membership as of the snapshot, if recorded. Only the last part carries it. Older releases do not
+    /// know this field, so serde skips it, and the sender appends it to the encoded message instead.
     #[serde(skip)]
     pub configuration: Option<Box<Configuration>>,
-    /// Whether the leader doubts that it can reach a quorum, as in [`Append`].
+    /// Whether the leader suspects that it has lost its quorum. Followers treat it like the flag in [`Append`].
     pub in_doubt: bool,
     /// The encoded items.
     #[serde(with = "bytes")]
@@ -155,8 +158,8 @@ pub struct SnapshotResponse {
 pub struct VoteRequest {
     /// The last entry of the candidate's log.
     pub last: LogId,
-    /// Whether the candidate has evidence that the leader has failed. Voters refuse pre-votes for a while after hearing
-    /// from the leader; this flag shortens that period.
+    /// Whether the candidate has evidence that the leader has failed. A voter normally refuses pre-votes for a while
+    /// after hearing from the leader. With this flag, it grants them sooner.
     pub leader_suspected: bool,
 }
 

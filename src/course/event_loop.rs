@@ -18,8 +18,8 @@ use crate::replica::{Input, Options, Output, Replica, Restored};
 
 /// The maximum number of datagrams read per iteration of the event loop. The limit keeps a flood from starving timers.
 ///
-/// A Linux socket buffer holds fewer datagrams than this. So after a pause, the process reads its whole backlog before
-/// it answers a client.
+/// The limit is more than a Linux socket buffer holds. So a process that was paused reads its whole backlog in one
+/// iteration, before it answers any client.
 const MAX_RECEIVED_AT_ONCE: usize = 512;
 
 /// Runs a replica until the simulator has ended. `open` opens the replica's storage, and returns the state found there.
@@ -87,7 +87,7 @@ pub fn serve<M: Memory>(
         }
         // Write to disk only after sending the messages, so that the other replicas can start their work sooner.
         memory.store(&mut replica);
-        // Report the replica's state on stderr last, so that it delays nothing else.
+        // Print the replica's state to stderr. This comes last, so that it delays nothing else.
         if let Some(teller) = &mut teller {
             teller.tell(&replica.view());
         }

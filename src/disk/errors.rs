@@ -1,4 +1,4 @@
-//! Errors of the disk, as messages that name the file and say what to do.
+//! Disk errors. Their messages name the file and tell the operator what to do.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -25,7 +25,7 @@ impl fmt::Display for Damage {
     }
 }
 
-/// The end of a log that a crash has left unfinished. It was never durable, and is cut off.
+/// A partial write that a crash left at the end of the log. It was never durable, so recovery cuts it off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
     /// The file and offset where the torn write begins, and what was found there.
@@ -66,7 +66,7 @@ pub enum OpenError {
     Foreign {
         /// The path of the directory's header file.
         place: String,
-        /// The name of the header's property that differs from the expected one.
+        /// Which header field does not match, for example "format".
         what: &'static str,
         /// The value in the header.
         found: String,

@@ -22,8 +22,8 @@ pub const LATEST_FORMAT: u32 = 4;
 const SEEDED_FORMAT: u32 = 4;
 
 const TITLE: &str = "leasekv directory, format ";
-/// The sequence number of the header's only frame. It is derived from the format version, so that a corrupted version
-/// in the header's first line no longer matches the frame.
+/// The header file is a text line with the format version, followed by one frame. Returns that frame's sequence number.
+/// The number depends on the version, so that a corrupted version shows up as a mismatch.
 fn frame_number(format: u32) -> u64 {
     u64::from(format - 1)
 }
@@ -92,8 +92,8 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32)
     let known = (FIRST_FORMAT..=LATEST_FORMAT).map(|format| (format, format!("{TITLE}{format}\n")));
     let found = { known }.find(|(_, title)| bytes.starts_with(title.as_bytes()));
     let (format, title) = found.ok_or_else(|| no_title(place.clone(), &bytes))?;
-    // A corrupted version in the first line also makes the frame look invalid, because the frame's number is derived
-    // from the version. So report any damage as starting at the version.
+    // If the frame looks invalid, the real damage may be in the version before it (see `frame_number`). So always
+    // report the offset of the version.
     let damage = |found: String| {
         OpenError::Damaged(Damage {
             place: place.clone(),
@@ -131,7 +131,7 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32)
     }
 }
 
-/// Explains why a file that does not begin with a known title line is not a valid header.
+/// Returns the error for a header with an unrecognized first line: either an unsupported format or a damaged file.
 fn no_title(place: String, bytes: &[u8]) -> OpenError {
     let line = bytes.split(|&byte| byte == b'\n').next();
     let line = line.and_then(|line| std::str::from_utf8(line).ok());

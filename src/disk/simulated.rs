@@ -1,5 +1,5 @@
-//! A simulated disk. A power loss discards unsynced data in part and in any order, so only a part of a write may
-//! survive. The disk can also fail, fill up, and flip bits. All randomness comes from a seed, so a run can be repeated.
+//! A simulated disk. After a power loss, a random subset of the unsynced data survives, so writes can be torn. The disk
+//! can also fail, fill up, and flip bits. All randomness comes from a seed, so a run can be repeated.
 //!
 //! This module must never depend on the contents of the files.
 
@@ -21,13 +21,13 @@ pub struct SimulatedDisk(Arc<Mutex<Disk>>);
 /// The faults to inject. Once they are set, the calls that modify the disk are numbered 1, 2, 3 and so on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// The number of the call during which the machine halts. That call is only partly carried out. Later calls have no
-    /// effect until [`SimulatedDisk::lose_power`] or [`SimulatedDisk::kill`] simulates a restart.
+    /// `Some(n)` halts the machine partway through the nth call that modifies the disk. Later calls have no effect
+    /// until [`SimulatedDisk::lose_power`] or [`SimulatedDisk::kill`] simulates a restart.
     pub stop_at: Option<u64>,
-    /// The number of the call that fails halfway with an I/O error. If that call is a sync, the data that it missed
-    /// stays readable, but later syncs succeed without making that data durable.
+    /// `Some(n)` makes the nth call that modifies the disk fail partway, with an I/O error. A failed sync leaves some
+    /// data readable but not durable. Later syncs skip that data, and still report success.
     pub fail_at: Option<u64>,
-    /// The capacity for all files together, in bytes, see [`SimulatedDisk::used`].
+    /// The disk's capacity in bytes: the limit for [`SimulatedDisk::used`].
     pub capacity_bytes: Option<u64>,
 }
 
@@ -433,8 +433,8 @@ impl Files for SimulatedDisk {
             // The machine stopped during the sync. The sectors stay dirty, and may or may not survive a power loss.
             Carried::InPart(_) if *is_stopped => {}
             Carried::InPart(_) => {
-                // A failed sync keeps the old durable length, which may end in the middle of a sector. Skip that
-                // sector. Otherwise it would be half written, and this would show if the file grows later.
+                // A failed sync does not change the durable length, so the last sector could be written only in part.
+                // Skip it, because sector writes must be atomic. A partial sector would show once the file grows.
                 it.dirty.remove(&(it.durable.len() / SECTOR_BYTES));
                 it.settle(it.durable.len(), || chance.random());
             }

@@ -1,5 +1,4 @@
-//! A hash function for strings that gives the same values on all replicas and in every build, and maps that use these
-//! hashes as keys.
+//! A string hash that is stable across replicas and builds. Also has map and set types keyed by such hashes.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -12,8 +11,7 @@ pub(super) type ByHash<T> = HashMap<u64, T, BuildHasherDefault<AsItIs>>;
 /// Hashes `text` together with the client ID `whose`; pass 0 if the client does not matter. Among a thousand strings,
 /// the probability of a collision is below 10^-13.
 ///
-/// The string is mixed in eight bytes at a time: the multiplication spreads each bit upwards, and the shift moves the
-/// upper half down.
+/// Each round consumes eight bytes. The multiplication mixes low bits into high bits, and the shift does the reverse.
 pub(super) fn hash(whose: u16, text: &str) -> u64 {
     /// 2^64 divided by the golden ratio: an odd number without a regular bit pattern.
     const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,5 +1,5 @@
-//! Checks the answers to clients. Each answer must agree with the committed log. An *attempt* (one transmission of a
-//! request) may be answered twice only for a reason, for example because a replica has lost its state.
+//! Checks the answers to clients. Each answer must agree with the committed log. An *attempt* is one transmission of a
+//! request. It may get a second answer only in special cases, for example after a replica has lost its state.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -27,7 +27,8 @@ struct Attempt {
 pub(super) struct Answers {
     /// The attempts, by the ID that the client gave to each (`MID`).
     attempts: BTreeMap<String, Attempt>,
-    /// The index of the last committed take-over: a log entry that makes another replica answer earlier puts.
+    /// The index of the last committed `TakeOver` entry. With that entry, the leader answers clients in place of a
+    /// silent follower, so earlier puts may be answered twice.
     last_take_over: Index,
     /// The replicas that have restarted without their stored state, one bit for each.
     forgetful: u64,
@@ -55,7 +56,8 @@ impl Answers {
         self.forgetful |= 1 << id.0;
     }
 
-    /// Records that a take-over is committed: a log entry that makes another replica answer earlier puts.
+    /// Records a committed `TakeOver` entry. With that entry, the leader answers clients in place of a silent follower,
+    /// so earlier puts may be answered twice.
     pub(super) fn taken_over(&mut self, index: Index) {
         self.last_take_over = self.last_take_over.max(index);
     }

@@ -31,11 +31,11 @@ use raft::{Checked, Raft, broken};
 /// A step of a replica.
 #[derive(Clone, Copy, Debug)]
 pub struct Step<'a> {
-    /// The time of the step on a clock that is common to all replicas.
+    /// When the step happened, in simulation time.
     pub time: Duration,
     /// The replica's state after the step.
     pub view: View<'a>,
-    /// The expiry of the replica's lease, converted from its own clock to the common clock; `None` without a lease.
+    /// When the replica's lease expires, in simulation time rather than by its own clock; `None` without a lease.
     pub lease_end: Option<Duration>,
     /// The outputs of the step.
     pub outputs: &'a [Output],
@@ -48,8 +48,8 @@ struct Before {
     led: Option<Term>,
     commit: Index,
     time: Duration,
-    /// The lease's expiry in simulation time, or `None` without a lease. This value is taken after the step, not
-    /// before.
+    /// When the replica's lease expires, in simulation time; `None` without a lease. Unlike `led` and `commit`, this is
+    /// read after the step.
     lease_end: Option<Duration>,
 }
 
@@ -58,8 +58,8 @@ struct Before {
 pub struct Promises {
     raft: Raft<Command>,
     answers: Answers,
-    /// For each replica, the highest index that it has ever applied, even before a restart. The replica has no puts
-    /// left to answer up to that index.
+    /// For each replica, the highest index that it has ever applied, across restarts. The checks assume that the
+    /// replica owes clients no answers for puts up to this index.
     answered: Vec<Index>,
 }
 
@@ -73,7 +73,7 @@ impl Promises {
         Promises::of(Raft::new(replicas), replicas)
     }
 
-    /// The checks for a new cluster of replicas with stable storage, which is empty at first.
+    /// Creates the checks for a new cluster whose replicas start with empty disks.
     ///
     /// # Panics
     ///
@@ -149,7 +149,7 @@ impl Promises {
         Ok(())
     }
 
-    /// Records the entries after index `before`, which replica `id` has just committed ahead of all other replicas.
+    /// Records the entries that replica `id` was the first to commit. `before` is the cluster's previous commit index.
     fn follow_commits(&mut self, id: Id, before: Index) -> Checked {
         for index in (before.next().0..=self.committed().0).map(Index) {
             let entry = self.raft.committed_entry(index);
@@ -162,8 +162,8 @@ impl Promises {
         Ok(())
     }
 
-    /// Checks that a replica was allowed to answer a get. It must have been the leader. If it relied on a lease, no
-    /// later term may have committed an entry yet.
+    /// Checks that a replica was allowed to answer a get. It must have been the leader. A read under a lease is also a
+    /// violation if a newer leader has already committed an entry.
     fn check_get(&self, view: &View<'_>, mid: &str, before: Before) -> Checked {
         let id = view.id();
         if view.role() != RoleName::Leader && before.led.is_none() {
@@ -197,8 +197,7 @@ impl Promises {
         self.raft.synced(id, write);
     }
 
-    /// Records that replica `id` has synced a snapshot of its own log to disk. The replica may not know yet that the
-    /// sync has finished.
+    /// Records that a snapshot taken by replica `id` is durable, even if the replica has not been told yet.
     pub fn snapshot_synced(&mut self, id: Id, snapshot: &Snapshot) {
         self.raft.snapshot_synced(id, snapshot);
     }
@@ -223,7 +222,7 @@ impl Promises {
         self.answers.forget(id);
     }
 
-    /// Hashes what the checks remember, for the model checker. Omits facts that can no longer lead to a violation, and
+    /// Hashes the state of these checks for the model checker. Omits facts that can no longer lead to a violation, and
     /// facts that follow from the replicas' state.
     pub fn fingerprint(&self, hasher: &mut impl Hasher) {
         self.raft.fingerprint(hasher);

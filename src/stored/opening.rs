@@ -1,8 +1,7 @@
 //! Recovers a replica's state from its directory.
 //!
-//! The directory is read in the order in which it was written, and little of it is in memory at the same time: pieces
-//! of the snapshot are added to the store immediately, and so are entries that are known to be committed. Only the last
-//! entries stay in the log.
+//! To save memory, recovery streams the data in the order in which it was written. The snapshot and the committed
+//! entries go straight into the store. Only the newest entries stay in the in-memory log.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -21,27 +20,27 @@ use crate::disk::{
 };
 use crate::id::Id;
 
-/// Recovery leaves up to this many bytes of the newest committed entries in the log. Then, after the whole cluster
-/// restarts, a member that is slightly behind can catch up without a snapshot.
+/// How many bytes of committed entries recovery keeps at the end of the log, at most. After the whole cluster restarts,
+/// these entries let a lagging member catch up without a snapshot.
 pub const LOG_BYTES: usize = 16 << 20;
 
 /// The recovered contents of a directory.
 #[derive(Debug)]
 pub struct Contents<C, S> {
-    /// The replica's state; `None` if no state of consensus was stored yet.
+    /// The replica's state; `None` if the directory holds no Raft state yet.
     pub memory: Option<Memory<C, S>>,
     /// The key-value pairs stored with [`keep`](super::jobs::keep). Each key has its latest value.
     pub kept: BTreeMap<u8, Vec<u8>>,
     /// The unfinished end of the log that was cut off after a crash.
     pub torn: Option<TornTail>,
-    /// The total length in bytes of the snapshot and of all entries after it. A start has to read all of them.
+    /// The size of the snapshot plus all later entries, in bytes. This much must be read at startup.
     pub bytes: usize,
 }
 
 /// A replica's recovered state: its Raft state, its store, and the caller's own metadata.
 #[derive(Debug)]
 pub struct Memory<C, S> {
-    /// The state of consensus.
+    /// The Raft state: term, vote, snapshot and log.
     pub consensus: Restored<C>,
     /// The store, restored from the snapshot in `consensus`; empty if there is no snapshot.
     pub store: S,
@@ -51,8 +50,8 @@ pub struct Memory<C, S> {
 
 /// A state machine that recovery can rebuild from the snapshot and the log on disk.
 pub trait Rebuilt<C>: Restorable {
-    /// Whether this piece of a snapshot ends on an item boundary. Earlier releases cut pieces at [`CUT_PIECE_BYTES`],
-    /// even within an item, so this is called only for pieces at least that long.
+    /// Whether these snapshot bytes end with a complete item. Earlier releases split snapshots at [`CUT_PIECE_BYTES`],
+    /// even in the middle of an item. Shorter pieces were not split, so recovery does not check them.
     fn are_whole(items: &[u8]) -> bool;
 
     /// Decodes the commit index from `beside`, the metadata that the caller stores with each write. Recovery may apply
@@ -82,8 +81,8 @@ pub struct Starting<S> {
     pub log_bytes: usize,
 }
 
-/// Opens or creates a replica's directory, and recovers the replica's state. Then starts a thread that writes into the
-/// directory. The thread calls `wake` after each change of its progress.
+/// Opens or creates a replica's directory, and recovers the replica's state. Then starts a writer thread. That thread
+/// calls `wake` whenever it has something to report, such as a finished sync.
 ///
 /// # Errors
 ///
@@ -132,8 +131,7 @@ pub fn read<F: Files, C: Recorded, S: Rebuilt<C>>(
     Ok((directory, contents))
 }
 
-/// Returns the identity that marks a directory as belonging to replica `id`. The cluster ID in it is a hash of all
-/// member IDs.
+/// Returns the owner to record in the directory of replica `id`. The cluster ID is a hash of all member IDs.
 pub fn whose(id: Id, peers: &[Id]) -> DirectoryOwner {
     const START: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
@@ -159,11 +157,11 @@ struct Reading<C, S> {
     begun: Vec<u8>,
     /// The last entry that was applied to the store.
     applied: LogId,
-    /// The first applied entry of each term, for at most the last `MAX_SPANS` terms.
+    /// The first applied entry of each term. Only the latest `MAX_SPANS` terms are kept.
     firsts: Vec<LogId>,
     /// The configuration in force at the last applied entry.
     configuration: Option<Configuration>,
-    /// The index through which entries are known to be committed, or `None` if all entries must stay in the log.
+    /// The stored commit index. Recovery may apply entries up to it. With `None`, recovery applies nothing.
     commit: Option<Index>,
     /// The entries after the applied ones, each with its length in bytes.
     entries: VecDeque<(Entry<C>, usize)>,
@@ -204,8 +202,8 @@ impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
                 let gone = self.entries.drain(self.entries.len().min(kept as usize)..);
                 self.held_bytes -= gone.map(|(_, bytes)| bytes).sum::<usize>();
             }
-            // This record normally holds the commit index, but earlier releases left it empty. The only voter of a
-            // cluster does not need the index: everything that it has stored is committed.
+            // This record normally holds the commit index, but earlier releases left it empty. If this replica is the
+            // only voter, that does not matter: every stored entry is committed.
             Found::Kept(BESIDE, []) if self.starting.members.votes_alone() => {
                 self.commit = Some(Index(u64::MAX));
             }
@@ -230,7 +228,7 @@ impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
             .take_in(&std::mem::take(&mut self.begun))
     }
 
-    /// Applies committed entries to the store until the remaining entries have at most `held_bytes` bytes.
+    /// Applies the oldest committed entries and drops them from the log, until the log fits into `held_bytes`.
     fn apply(&mut self, held_bytes: usize) -> Result<(), String> {
         while self.held_bytes > held_bytes
             && self.commit > Some(self.applied.index)

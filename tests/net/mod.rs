@@ -19,7 +19,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 pub(crate) struct Net {
     pub(crate) replicas: Vec<Child>,
     pub(crate) sockets: Vec<UdpSocket>,
-    /// The longest message between replicas for each type. Among equally long messages, the latest is kept.
+    /// For each message type, the longest message seen between replicas. On a tie, the latest is kept.
     pub(crate) longest: BTreeMap<String, Value>,
     /// The highest term in the replicas' messages.
     pub(crate) term: u64,
@@ -111,8 +111,7 @@ impl Net {
     }
 
     /// Sends a request until a replica answers with `ok`, and returns that answer. Follows redirects as the course's
-    /// clients do. If there is no answer, sends the request again, because a flood of datagrams may have displaced it
-    /// from a buffer.
+    /// clients do. Resends after a timeout, because a full socket buffer may have dropped the request.
     pub(crate) fn ask(&mut self, mut request: Value) -> Value {
         let deadline = Instant::now() + PATIENCE;
         let mut to = "0000".to_owned();

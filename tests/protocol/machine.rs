@@ -21,8 +21,8 @@ pub(crate) trait Machine {
     type Options: Clone;
 
     fn new(id: Id, peers: &[Id], options: &Self::Options, seed: u64, now: Time) -> Self;
-    /// Restarts a node from its disk. `stored` holds the recovered state, and the log index through which all puts are
-    /// known to be answered.
+    /// Restarts a node from its disk. `stored` holds the recovered Raft state and a log index. All puts up to that
+    /// index have been answered.
     fn restore(
         id: Id,
         peers: &[Id],
@@ -32,8 +32,7 @@ pub(crate) trait Machine {
         now: Time,
     ) -> Self;
     fn receive(&mut self, now: Time, from: Id, letter: Self::Letter);
-    /// Returns the next disk write, and the log index through which all puts are known to be answered. The caller
-    /// stores both.
+    /// Returns the next disk write, and a log index to store with it. All puts up to that index have been answered.
     fn writes(&mut self) -> Option<(Write<Self::Command>, Index)>;
     /// A new snapshot that must be stored.
     fn snapshot_to_store(&mut self) -> Option<Snapshot>;
@@ -157,7 +156,7 @@ impl consensus::Command for Word {
     }
 }
 
-/// A node that only replicates a log: Raft and the routing of its appends, without the key-value service.
+/// A bare Raft node, without the key-value service. `routes` chooses the paths that appends take to the followers.
 pub(crate) struct Agreement {
     pub(crate) consensus: Consensus<Word>,
     pub(crate) routes: Routes,

@@ -153,7 +153,7 @@ proptest! {
         let (mut without, mut with) = (Vec::new(), Vec::new());
         encode_letter(&mut without, Id(1), Id(2), &letter_of(vec![]));
         encode_letter(&mut with, Id(1), Id(2), &letter_of(vec![entry.clone()]));
-        // `<` rather than `<=`: the bound must also cover the comma between two entries.
+        // `<` rather than `<=`: `size_bound` must leave one byte for the comma between two entries.
         prop_assert!(with.len() - without.len() < entry.size_bound());
     }
 
@@ -383,7 +383,7 @@ fn a_message_takes_no_memory_but_what_is_kept_of_it() {
             answerer: Id(2),
         }))),
     }]);
-    // Besides the strings, decoding an append allocates three times: the entry list, the put's `Arc`, and the route.
+    // Apart from strings, decoding an append needs three allocations: `entries`, `route`, and the put's `Arc`.
     let of_append = texts + 3;
     let answer = Answer {
         client: Id(0x20),

@@ -1,7 +1,7 @@
 //! Measures pipelines of commands that add elements to hashes, sorted sets, lists and sets.
 //!
-//! Each request adds a new element to one of 100 collections, because Redis neither logs nor syncs a command that
-//! changes nothing. The collections grow all the time, so each measurement has new servers.
+//! Each request adds an element to one of 100 collections. The element must be new: otherwise Redis would have nothing
+//! to log or sync. So the collections keep growing, and each measurement starts with fresh servers.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use crate::systems::{Kind, System};
 use crate::table::Table;
 use crate::{ROUNDS, figures};
 
-/// The number of distinct elements. [`crate::language::key`] generates them, and cannot generate more.
+/// The number of distinct elements. This is as many as [`crate::language::key`] can generate.
 const ELEMENTS: u64 = 1_000_000_000_000;
 
-/// The type of collection that a measurement fills. Each `SET` of the load generator is replaced by a command that adds
-/// the generated key to such a collection.
+/// The type of collection that a measurement fills. The load generator normally sends `SET` with a generated key. Here
+/// it adds that key to a collection instead, for example with `SADD`.
 #[derive(Clone, Copy)]
 enum Add {
     Hash,

@@ -38,11 +38,10 @@ impl Freshness {
             .is_some_and(|at| now.since(at) >= IDLE_RENEWAL)
     }
 
-    /// How far this member's data may lag behind the leader's. `None` if this member has not caught up since it
-    /// started.
+    /// How stale this member's data may be. `None` if this member has not caught up since it started.
     ///
-    /// An idle leader renews its lease only every few seconds. Its lag still counts as zero between renewals, unless it
-    /// suspects that it has lost its quorum.
+    /// An idle leader confirms its leadership only every few seconds. In between, its data counts as fresh, unless the
+    /// leader suspects that it has lost its quorum.
     pub(super) fn age(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
         let age = self.fresh_at.map(|at| now.since(at))?;
         let has_no_doubt = consensus.leads() && !consensus.doubts_quorum();

@@ -1,7 +1,7 @@
 //! Adds decimal numbers, with the same result as Redis.
 //!
-//! Redis uses the 80-bit floating-point numbers of x86 processors, which have 64 significant bits. This module
-//! calculates the same with integers of any size, so that all members get the same digits.
+//! Redis uses the 80-bit floating-point numbers of x86 processors, which have 64 significant bits. This module emulates
+//! them with big integers, so that all members get identical digits on any processor.
 
 use num_bigint::{BigInt, BigUint, Sign};
 
@@ -96,7 +96,7 @@ impl Fraction {
         *self.numerator.magnitude() >= &self.denominator << MAX_BITS
     }
 
-    /// The number with up to 17 decimals, without an exponent.
+    /// Formats the number with up to 17 decimal places, and without an exponent.
     fn text(&self) -> String {
         let scaled = self.numerator.magnitude() * BigUint::from(10_u8).pow(DECIMALS as u32);
         let digits = nearest(&scaled, &self.denominator).to_string();

@@ -1,5 +1,5 @@
-//! The slots of Redis Cluster. Every member has the keys of all slots, but clients of a cluster use the slot of a key
-//! to select a member.
+//! The hash slots of Redis Cluster. Data is not sharded here: every member has all keys. Slots exist because cluster
+//! clients use them to route requests.
 
 /// The number of slots.
 pub const SLOTS: u16 = 16_384;

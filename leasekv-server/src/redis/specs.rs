@@ -11,8 +11,8 @@ use super::table::Kind::{Connection, Read, Write};
 use super::table::{Command, Kind, Run, Spec};
 use super::types::{Hash, Set, SortedSet};
 
-/// Default fields for a command without a handler function. A handler sees only the keys of one database. Commands that
-/// need more are run directly by the keyspace or the server, in a `match` on `command`.
+/// Default fields for a command that the keyspace or the server runs directly. Such a command needs more than an
+/// ordinary handler function gets, which is the keys of one database.
 const fn special(command: Command, kind: Kind) -> Spec {
     let version = match kind {
         Connection => FIRST_VERSION,
@@ -43,7 +43,7 @@ const fn write(function: Writer) -> Spec {
     }
 }
 
-/// `EXEC` as clients send it, without arguments.
+/// The plain `EXEC` that clients send. `EXEC_WRITES` and `EXEC_READS` are its internal forms.
 const EXEC: Spec = Spec {
     name: "exec",
     command: Exec,
@@ -81,7 +81,8 @@ const WATCH: Spec = Spec {
     summary: "Let the next EXEC run nothing if one of these keys changes before",
 };
 
-/// `WATCH` as it is stored in the log: `watch KEY ... ID`, with a random ID. See [`transaction`](super::transaction).
+/// The form of `WATCH` that is stored in the log. A random request ID follows the keys: `watch KEY ... ID`. See
+/// [`transaction`](super::transaction).
 pub static WATCH_WRITE: Spec = Spec {
     kind: Write,
     arity: -3,

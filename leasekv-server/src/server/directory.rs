@@ -12,11 +12,11 @@ use leasekv::consensus::{Time, Write};
 use leasekv::disk::{Failure, Job, Writer};
 use leasekv::stored::{codec, jobs, opening};
 
-/// A new snapshot is stored when the data on disk (snapshot and log) exceeds the size of the keyspace by at least this
-/// many bytes, and by at least 75%. A lower threshold means more snapshot writes; a higher one, slower starts.
+/// A new snapshot is stored when the data on disk is 75% larger than the keyspace. The difference must also exceed this
+/// many bytes. A lower threshold causes more snapshots, and a higher one slows down startup.
 const MIN_EXCESS_BYTES: usize = 64 << 20;
-/// Replaces [`MIN_EXCESS_BYTES`] while the disk is short of space. A snapshot is then stored when the data on disk
-/// exceeds the size of the keyspace by this many bytes, and by 12.5%.
+/// Replaces [`MIN_EXCESS_BYTES`] while the disk is nearly full, so that the log is compacted sooner. A snapshot is then
+/// due when the data on disk is just 12.5% larger than the keyspace.
 const SHORT_EXCESS_BYTES: usize = 4 << 20;
 
 /// Identifies one submission to the disk thread. Later submissions have higher tickets.
@@ -27,11 +27,11 @@ pub struct Ticket(u64);
 #[derive(Debug)]
 pub struct Directory {
     writer: Writer,
-    /// The number under which the last jobs were submitted to the writer.
+    /// The ticket of the latest submission to the disk thread.
     submitted: Ticket,
     /// The on-disk format version that the directory was last upgraded to.
     format: u32,
-    /// The values stored alongside the Raft state, by storage key, as they were found at startup.
+    /// The server's own metadata records, as read from the directory at startup.
     pub kept: BTreeMap<u8, Vec<u8>>,
     /// Raft's writes that are not durable yet, as (disk thread's ticket, Raft's write number, submission time).
     under_way: VecDeque<(Ticket, u64, Time)>,

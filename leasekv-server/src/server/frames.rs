@@ -1,7 +1,7 @@
 //! The protocol between members.
 //!
 //! A connection begins with [`MAGIC`], which no Redis client sends, and the protocol version. Frames follow. Each frame
-//! has a length (four bytes, little-endian) and as many bytes of data.
+//! is prefixed with the length of its data (four bytes, little-endian).
 //!
 //! - The first frame contains a [`Hello`] and an [`Introduction`].
 //! - The other side answers with a single frame: a zero byte and an [`Answer`], or a text with the reason why it
@@ -23,9 +23,9 @@ use leasekv::id::Id;
 
 /// The first bytes of a connection from another member.
 pub const MAGIC: [u8; 8] = *b"\0leasekv";
-/// The protocol version. It follows [`MAGIC`].
+/// The protocol version. It is sent right after [`MAGIC`].
 pub const VERSION: u32 = 1;
-/// The length of [`MAGIC`] and the version in bytes.
+/// The number of bytes before a connection's first frame: [`MAGIC`] plus the protocol version.
 pub const OPENING_BYTES: usize = MAGIC.len() + 4;
 /// The maximum length of a frame in bytes.
 pub const MAX_BYTES: usize = 64 << 20;
@@ -112,8 +112,9 @@ pub fn write_notice(notice: &Notice, to: &mut Vec<u8>) {
     to[start + 3] |= (NOTICE >> 24) as u8;
 }
 
-/// Refuses a connection, with `reason` as plain text. As a special case, an empty `reason` means "accepted": this is
-/// the answer that members of an older release expect.
+/// Answers a handshake with plain text: the reason why the connection is refused.
+///
+/// Also used to accept a member that runs an older release. Such a member takes an empty `reason` as success.
 pub fn write_refusal(reason: &str, to: &mut Vec<u8>) {
     write(to, |to| to.extend_from_slice(reason.as_bytes()));
 }

@@ -28,7 +28,7 @@ pub struct Settings {
     pub id: Option<Id>,
     /// The address on which the server listens for clients and other members.
     pub listen: SocketAddr,
-    /// The initial members for creating a cluster, each with its "host:port". This server may be left out.
+    /// The initial members of a new cluster, each with its "host:port". The list need not include this server.
     pub peers: BTreeMap<Id, String>,
     /// The addresses of an existing cluster to join. Used only if the data directory is empty.
     pub join: Vec<String>,
@@ -40,8 +40,8 @@ pub struct Settings {
     pub cluster: Option<u128>,
     /// The password for clients and other members.
     pub password: Option<Password>,
-    /// The error from reading the password, if that failed. The error is deferred because the password may not be
-    /// needed. Always `None` for [`Purpose::Serve`], where the error is fatal.
+    /// Why the password could not be read. This error is reported only if the password turns out to be needed. Always
+    /// `None` for [`Purpose::Serve`], which fails at once instead.
     pub no_password: Option<String>,
     /// The files for TLS. `None` if connections are not encrypted.
     pub tls: Option<TlsFiles>,
@@ -51,8 +51,7 @@ pub struct Settings {
     pub max_clients: usize,
     /// The maximum length of a request in bytes.
     pub max_request_bytes: usize,
-    /// The maximum memory for the unfinished requests of all clients, in bytes. The unread replies of all clients may
-    /// use the same amount in addition.
+    /// The memory limit for all clients' buffers together, in bytes. It applies separately to requests and to replies.
     pub max_buffer_bytes: usize,
     /// The maximum memory for the keys in bytes. `None` if there is no limit.
     pub max_memory: Option<usize>,
@@ -61,19 +60,19 @@ pub struct Settings {
     pub disk_reserve: Option<u64>,
     /// Whether the server stops when its parent process ends.
     pub ends_with_parent: bool,
-    /// Whether the cluster must write only data that the previous release can read.
+    /// Whether to keep writing the old data format, so that a rollback to the previous release stays possible.
     pub holds_version: bool,
 }
 
 /// The task that the program was started for. It determines which settings are required.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Running a server.
+    /// Run a server.
     Serve,
-    /// Printing all keys, either from a running server or from its data directory. Reading the directory needs no
-    /// password, so a missing password file is tolerated. (systemd removes that file when the service stops.)
+    /// Print all keys, from a running server or from its data directory. The directory can be read without a password.
+    /// So the password file may be missing, as it is after systemd has stopped the service.
     Dump,
-    /// Sending requests to a running server. No data directory is needed.
+    /// Act as a client of a running server. No data directory is needed.
     Ask,
 }
 
@@ -242,13 +241,14 @@ impl Settings {
         })
     }
 
-    /// This member's public address. `configured` is its address in the cluster's configuration, if any. The first of
-    /// these that applies is used:
+    /// Chooses the address at which others reach this member. `configured` is the address that the cluster has on
+    /// record for it, if any. In order of preference:
     ///
     /// 1. `--advertise`.
-    /// 2. This member's entry in `--peers`, if its port is the listening port or `configured` is `None`.
-    /// 3. `--listen`, if it is no wildcard, `--peers` does not list this member, and `configured` is an IP address.
-    /// 4. `configured`, or else `--listen`.
+    /// 2. This member's entry in `--peers`. If an address is on record, the entry must have the port of `--listen`.
+    /// 3. `--listen`, unless it is a wildcard, `--peers` lists this member, or the address on record is a host name.
+    /// 4. The address on record.
+    /// 5. `--listen`, even if it is a wildcard.
     pub fn own_address(&self, id: Id, configured: Option<&str>) -> String {
         if let Some(address) = &self.advertise {
             return address.clone();

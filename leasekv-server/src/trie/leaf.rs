@@ -62,7 +62,7 @@ impl<T: Item> Leaf<T> {
         ((rest * u64::from(self.len)) >> 32) as usize
     }
 
-    /// Returns the position of a key, or as an error the position where it would be inserted.
+    /// Searches for a key. Like `binary_search`, returns `Ok` with its position, or `Err` with the insertion point.
     pub(super) fn find(&self, hash: u64, key: &[u8], used_bits: u32) -> Result<usize, usize> {
         let first = self.first(hash, used_bits);
         for (at, entry) in self.entries().iter().enumerate().skip(first) {
@@ -137,7 +137,8 @@ impl<T: Item> Leaf<T> {
         entry.map_or(0, |entry| entry.hash)
     }
 
-    /// Prefetches the leaf's reference count into the processor's cache, before the leaf is cloned or dropped.
+    /// Warms the CPU cache before the leaf is cloned or dropped. Reads the first entry, because it lies next to the
+    /// `Arc`'s reference count.
     pub(super) fn touch(&self) -> u64 {
         self.slots.first().map_or(0, |entry| entry.hash)
     }

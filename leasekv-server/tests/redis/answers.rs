@@ -409,7 +409,7 @@ fn sorted(frames: Vec<OwnedFrame>) -> Vec<String> {
     texts
 }
 
-/// The cursor in a reply to SCAN, and the sorted keys.
+/// Splits a SCAN reply into its cursor and its keys, and sorts the keys.
 fn parts(frames: Vec<OwnedFrame>) -> Vec<Vec<String>> {
     let part = |frame| match frame {
         OwnedFrame::Array(keys) => sorted(keys),
@@ -521,13 +521,14 @@ fn decimal(chance: &mut Xoshiro256PlusPlus) -> String {
         3 => chance.random::<f64>().to_string(),
         4 => format!("{:e}", f64::from_bits(chance.random::<u64>() >> 1) / 4.0),
         5 => format!("{}e{}", digits(chance, 20), chance.random_range(-40..40)),
-        // Provoke rounding ties. An odd multiple of 2^-18 has 18 decimals and ends in 5, and sums are rounded to 17.
+        // Provoke rounding ties. Sums are rounded to 17 decimal places, and an odd multiple of 2^-18 ends with a 5 in
+        // the 18th place.
         _ => (f64::from(chance.random::<u16>()) / f64::from(1 << 18)).to_string(),
     };
     format!("{sign}{text}")
 }
 
-/// Checks that we enforce the maximum string length as Redis does. Both are set to 16 MiB.
+/// Checks that we enforce the maximum string length as Redis does. The limit is 16 MiB on both sides.
 pub(crate) fn compare_limits() {
     let redis = Redis::start();
     let mut both = Both::new(&redis, Protocol::Resp2);

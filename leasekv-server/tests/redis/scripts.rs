@@ -451,7 +451,7 @@ pub(crate) fn compare(protocol: Protocol) {
                     String::from_utf8_lossy(&ours),
                     String::from_utf8_lossy(&theirs),
                 ));
-                // The keys may differ now, so later replies cannot be compared.
+                // The script may have left different data on the two sides, so later replies cannot be compared.
                 break;
             }
         }

@@ -14,7 +14,7 @@ use crate::cluster::Cluster;
 use crate::server::{Redis, written};
 
 const SEQUENCES: u64 = 300;
-/// The number of pipelines in a sequence. Each is sent on one of the connections.
+/// The number of pipelines in each random test case. Each pipeline is sent on a random connection.
 const PIPELINES: usize = 20;
 const CONNECTIONS: usize = 3;
 

@@ -87,7 +87,7 @@ fn a_slow_reader_gets_everything_in_the_end() {
     });
 }
 
-/// A client is disconnected if its unread replies exceed the limit for all clients together.
+/// All clients share one memory limit for unread replies. A client that exceeds it alone is disconnected.
 #[test]
 fn a_client_that_never_reads_is_cut_off() {
     let cluster = Cluster::start(1, &["--max-buffers", "2000000"]);
@@ -111,7 +111,7 @@ fn a_client_that_never_reads_is_cut_off() {
     drop(client);
 }
 
-/// Incomplete requests cannot take more memory than the limit for all clients together.
+/// All clients share one memory limit for partly received requests.
 #[test]
 fn half_requests_are_kept_until_all_together_are_too_many() {
     let cluster = Cluster::start(1, &["--max-buffers", "2000000"]);

@@ -1,7 +1,7 @@
 //! Reads an object of a config file: checks that each value exists, has the right type and is in its range. An error is
 //! one line that describes the problem.
 //!
-//! This module must not depend on which keys exist.
+//! This module is generic: it must not know any particular config key.
 
 use std::fmt;
 use std::time::Duration;

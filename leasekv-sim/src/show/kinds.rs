@@ -19,20 +19,21 @@ const DRAWN_LETTERS: usize = 16;
 pub struct Kind {
     /// The config's name.
     pub config: String,
-    /// The key by which these runs were grouped, see [`common`].
+    /// The failure signature that these runs share, as computed by [`common`].
     pub common: String,
     /// The description of one of the failures, without the parts that differ from run to run.
     pub what: String,
-    /// The number of runs.
+    /// The number of runs that failed in this way.
     pub runs: usize,
-    /// The seed of the worst run.
+    /// The seed of the worst of these runs. Runs are ranked by failed requests, then by message count.
     pub worst_seed: u64,
     /// The path of the worst run's trace, if it could be kept.
     pub trace: Option<PathBuf>,
 }
 
-/// Returns the key for grouping similar failures, as `kind: detail`. For a crash, the detail is the last line of
-/// output. The kinds `incorrect` and `rule` say little by themselves, so their detail is the cause's description.
+/// Returns a signature of the form `kind: detail`, which is equal for similar failures. The detail is normally the last
+/// line of the replica's output, if the cause quotes any. For incorrect messages and broken rules, it is the cause's
+/// description.
 pub fn common(cause: &Cause) -> String {
     let detail = match cause.kind {
         "incorrect" | "rule" => &cause.text,
@@ -70,8 +71,10 @@ pub fn without_particulars(text: &str) -> String {
     }
 }
 
-/// Returns a table of the kinds of failures, the most frequent first; empty if there were none. Below it are the
-/// commands that render each kind's worst run as HTML. `draw` builds such a command from a trace.
+/// Returns a table of the kinds of failures, most frequent first; empty if there were none.
+///
+/// Below the table, each kind gets a shell command that renders its worst run as HTML. `draw` builds that command from
+/// the path of the run's trace.
 pub fn table(kinds: &[&Kind], sweeps: &[Sweep], draw: impl Fn(&Path) -> String) -> String {
     if kinds.is_empty() {
         return String::new();

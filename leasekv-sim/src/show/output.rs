@@ -38,7 +38,7 @@ pub fn value(metric: Metric, value: Option<f64>) -> String {
     }
 }
 
-/// Returns the first line of output. `seed` is `None` if the line stands above several runs.
+/// Returns the first line of output. `seed` is `None` if the heading covers several runs.
 pub fn heading(config: &str, program: &str, seed: Option<u64>, paint: Paint) -> String {
     let seed = seed.map_or_else(String::new, |seed| format!(", seed {seed}"));
     paint.heading(&format!("# Running {config} with {program}{seed}")) + "\n"
@@ -134,7 +134,7 @@ fn write_tiers(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Re
     Ok(())
 }
 
-/// Writes the line with the verdict, the cause of a failure, and its evidence.
+/// Writes the `PASSED` or `FAILED` line. For a failure, adds the cause and any linearizability violation.
 fn write_verdict(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Result {
     let name = &report.config.name;
     let good = report.is_good();
@@ -244,8 +244,8 @@ pub fn request_latency(latencies: &[Duration]) -> String {
     format!("{} / {} / {}", at(0.5), at(0.99), at(1.0))
 }
 
-/// Formats the durations of a run's outages: the times without an acknowledged put after the kill of a leader. Returns
-/// `none` if there were no outages.
+/// Lists how long each outage lasted, or returns `none`. An outage begins when a leader is killed, and ends with the
+/// next acknowledged put.
 pub fn outages(report: &Report) -> String {
     let outages = &report.counters.outages;
     match outages.is_empty() {
@@ -265,7 +265,8 @@ pub fn outages(report: &Report) -> String {
     }
 }
 
-/// Formats the histogram of burst sizes: how many main-loop rounds made 1, 2, 3 and more requests.
+/// Formats a histogram of requests per main-loop iteration. `5 with 2` means that five iterations sent two requests
+/// each.
 fn bursts(counters: &Counters) -> String {
     let texts: Vec<String> = (counters.bursts.iter())
         .map(|(requests, turns)| format!("{turns} with {requests}"))
@@ -333,8 +334,7 @@ fn write_errors(
         )?;
     }
     reasons::write_causes(text, report, indent, quote, paint)?;
-    // Skip the errors that were just printed as causes: deaths, incorrect messages, and errors that were quoted
-    // verbatim for lack of a diagnosis.
+    // Do not repeat the errors that `write_causes` has just printed.
     let incorrect = |error: &String| {
         let texts = report.evidence.incorrect.iter();
         error == "  and more like these" || texts.clone().any(|text| error.trim_start() == text)
@@ -392,7 +392,7 @@ pub fn why(report: &Report, found: Option<&Violation>, command: &str, paint: Pai
                 Some(fault) => {
                     let ago = (time_ns - nanoseconds(fault.time)) as f64 / 1e9;
                     let who = match fault.kind {
-                        // The sentence needs a subject. For a death, `fault.text` already begins with the replica.
+                        // This text already names who acted: the replica that died.
                         FaultKind::Died { .. } => "",
                         _ => "the simulator ",
                     };

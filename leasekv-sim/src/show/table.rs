@@ -13,15 +13,15 @@ use crate::config::Metric;
 use crate::verdict::report::Report;
 use crate::verdict::scoring::Tier;
 
-/// The footnote for a table in which the word `doomed` appears.
+/// The footnote that explains the word `doomed`. It is printed only if the table uses that word.
 const DOOMED: &str =
     "doomed: sent to a replica at the moment of its kill, nobody could have answered";
 
 /// The footnote mark for timings that were measured while other runs were using the machine.
 const SHARED: char = '*';
 
-/// Returns a table with one row for each run, and the number of passed runs out of `tests`. `columns` is the width of
-/// the terminal, if the output is one.
+/// Returns a table with one row per run, followed by how many of the `tests` passed. `columns` is the terminal's width,
+/// or `None` if the output is not a terminal.
 pub fn table(reports: &[Report], tests: usize, paint: Paint, columns: Option<u16>) -> String {
     let wide = rows(reports, paint, None).to_string();
     let width = wide.lines().map(console::measure_text_width).max();
@@ -63,7 +63,7 @@ fn rows(reports: &[Report], paint: Paint, narrow: Option<u16>) -> Table {
             .set_content_arrangement(ContentArrangement::Dynamic)
             .set_width(columns),
     };
-    // If the table must be narrow, this breaks `text` into lines at the separator `otherwise`.
+    // In a narrow table, replaces the separator `otherwise` with a line break.
     let or_line = |text: &str, otherwise: &str| match narrow {
         None => text.to_owned(),
         Some(_) => text.replace(otherwise, "\n"),

@@ -117,7 +117,7 @@ pub fn line_of_panic(config: &Config, seed: u64, command: &str, violation: Optio
     format!("{object}\n")
 }
 
-/// Returns the number of messages between replicas for each type and phase.
+/// Counts the messages between replicas, by message type and by the cluster's phase (idle, election, and so on).
 fn phases(report: &Report) -> Value {
     let types = report.observed.types.iter().map(|it| {
         let phases = Phase::ALL.iter().zip(it.phases);
@@ -138,7 +138,7 @@ fn duplicates(report: &Report) -> Value {
     all.collect()
 }
 
-/// Returns the unanswered attempts, and what happened to each.
+/// Lists the client messages that got no answer, and where each was last seen.
 fn unanswered(report: &Report) -> Value {
     let all = report.observed.unanswered.iter().take(MAX_LISTED);
     let all = all.map(|it| {

@@ -16,18 +16,17 @@ pub struct Sample {
     pub seed: u64,
     /// The metrics' values, in the order of [`Metric::ALL`].
     pub values: [Option<f64>; 4],
-    /// The metrics' tiers (the credit that the values earn), in the order of [`Metric::ALL`].
+    /// The grade for each metric (bonus, full, partial or no credit), in the order of [`Metric::ALL`].
     pub tiers: [Tier; 4],
-    /// The best tiers (bonus, full or partial credit) that any replica could have reached in this run, in the order of
-    /// [`Metric::ALL`].
+    /// The grades that an ideal implementation would have earned in this run, in the order of [`Metric::ALL`].
     pub reachable: [Tier; 4],
-    /// Whether the run counts as a pass under the university course's rules.
+    /// Whether the run passed under the university course's rules and broke no consensus invariant.
     pub passed: bool,
-    /// The first cause of a failure, or a hint. Empty if no cause is known.
+    /// Why the run failed: the root cause if it is known, or else a likely cause. Empty if there is neither.
     pub why: String,
     /// The first broken invariant, wrong answer or non-linearizable history in the run, if any.
     pub violation: Option<String>,
-    /// The number of attempts that remained unanswered because the replica was killed before it had time to answer.
+    /// The number of client messages that got no answer because the receiver was killed before it had time to respond.
     pub doomed: u64,
     /// The median, the 99th percentile and the maximum of the time from a request's first attempt to its `ok`.
     pub request_latency: Option<[Duration; 3]>,
@@ -39,7 +38,7 @@ pub struct Sample {
     pub history: Option<Vec<HistoryEvent>>,
 }
 
-/// The conditions under which runs were made. Latencies can be compared only between runs under the same conditions.
+/// How a series of runs was executed. The latencies of two series are comparable only if these settings match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Way {
     /// Whether the runs were made in virtual time.
@@ -64,8 +63,7 @@ pub struct Sweep {
 }
 
 impl Sample {
-    /// The results of a run. `broken` is the consensus invariant that an embedded replica has broken, if
-    /// any.
+    /// Extracts a run's results from its report. `broken` is the consensus invariant that the run violated, if any.
     pub fn of(report: &Report, broken: Option<&Violation>) -> Sample {
         let counters = &report.counters;
         let latency = |share| percentile(&counters.request_latencies, share);
@@ -91,7 +89,7 @@ impl Sample {
         }
     }
 
-    /// The result of a run that a replica's panic has ended. `said` is the panic's message.
+    /// The result of a run in which a replica panicked. `said` is the panic message.
     pub fn of_panic(seed: u64, said: String) -> Sample {
         Sample {
             seed,
@@ -111,7 +109,7 @@ impl Sample {
 }
 
 impl Sweep {
-    /// Creates a collection for the results of a config's runs, which is empty at first.
+    /// Starts an empty series of runs for `config`.
     pub fn new(config: &Config, command: String, way: Way) -> Sweep {
         Sweep {
             config: config.name.clone(),
@@ -148,8 +146,8 @@ impl Sweep {
         counts
     }
 
-    /// The average number of grading tiers that a run lost in this metric. The tiers are bonus, full, partial and no
-    /// credit. For example, a run loses 2 if it earns partial credit where the bonus was reachable.
+    /// How many grades the runs fell short of the best possible grade for this metric, on average. The grades are
+    /// bonus, full, partial and no credit. So partial credit instead of the bonus counts as 2.
     pub fn lost_tiers(&self, metric: usize) -> f64 {
         let lost = |sample: &Sample| lost_tiers(sample.tiers[metric], sample.reachable[metric]);
         let sum: u64 = self

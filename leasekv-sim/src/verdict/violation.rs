@@ -1,5 +1,5 @@
-//! Violations: errors that fail a run even if it stays within the limits of the university course. They are broken
-//! consensus invariants, incorrect messages or answers, and histories that are not linearizable.
+//! Violations: broken consensus invariants, incorrect messages or answers, and histories that are not linearizable. A
+//! violation always fails a run, even if the university course's rules would pass it.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,7 +14,7 @@ pub struct Violation {
     pub promise: &'static str,
     /// The time since the start of the run.
     pub time: Duration,
-    /// A description that names the replicas and log positions.
+    /// What went wrong, including the replicas and log positions involved.
     pub what: String,
 }
 
@@ -25,8 +25,8 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Describes the first violation of a run, if there is one. `broken` is the consensus invariant that an
-/// embedded replica has broken, if any.
+/// Describes a run's first violation, if any. If the run broke a consensus invariant, pass it as `broken`: it takes
+/// priority over the errors in `report`.
 pub fn violation(report: &Report, broken: Option<&Violation>) -> Option<String> {
     if let Some(broken) = broken {
         return Some(broken.to_string());

@@ -26,9 +26,10 @@ const MAX_TYPE_BYTES: usize = 160;
 const OTHER: &str = "(other)";
 /// A change of leader within this time after a fault is expected, and is not reported.
 const SETTLING: Duration = Duration::from_secs(2);
-/// If two replicas alternate in claiming leadership within this time, they are reported as simultaneous leaders.
+/// The time window for detecting two leaders at once. They are reported if A claims to lead, then B, then A again, all
+/// within this window.
 const IN_TURNS: Duration = Duration::from_secs(1);
-/// The number of seconds that get a message counter of their own. The rest of a longer run shares one counter.
+/// Messages are counted per second, for up to this many seconds. All later messages share one counter.
 const MAX_SECONDS: usize = 10_000;
 
 /// Collects the observations of a run.
@@ -36,7 +37,7 @@ const MAX_SECONDS: usize = 10_000;
 pub struct Observer {
     roster: Roster,
     seen: Observed,
-    /// Attempts that are unanswered, or for which a duplicate answer may still come.
+    /// The client messages that are unanswered or may still get a duplicate answer, by message ID.
     asked: FxHashMap<Mid, Asked>,
     /// For each request, how often it was redirected, and its latest redirects.
     redirected: Vec<Redirected>,
@@ -52,7 +53,7 @@ pub struct Observer {
     busy: Option<Duration>,
 }
 
-/// A client's attempt to make a request, and its fate.
+/// One transmission of a client's request, and what became of it.
 #[derive(Debug)]
 struct Asked {
     time: Duration,
@@ -68,7 +69,7 @@ struct Asked {
 pub struct Circumstance {
     /// Whether the network is partitioned, or a link is cut.
     pub split: bool,
-    /// Whether a living leader is known.
+    /// Whether the simulator knows of a leader, and that leader is alive.
     pub led: bool,
 }
 
@@ -114,8 +115,8 @@ impl Observer {
         seen.no_greeting.get_or_insert(why);
     }
 
-    /// Notes that a replica sends a message to itself. This is recorded only for an answer such as `ok`, which was
-    /// probably meant for a client.
+    /// Handles a message that a replica addressed to itself. Records it only if it is an answer such as `ok`, because
+    /// that was probably meant for a client.
     pub fn speaks_to_itself(&mut self, replica: usize, kind: &str, now: Duration) {
         if AnswerKind::ALL.iter().any(|it| it.name() == kind) {
             self.seen.misdirected.get_or_insert(Misdirected {
@@ -126,7 +127,7 @@ impl Observer {
         }
     }
 
-    /// Notes that the participant `by` sends a message to a replica that has not sent its `hello` yet.
+    /// Notes that `by` sent a message to `replica` before that replica had announced itself with `hello`.
     pub fn too_early(&mut self, replica: usize, by: Id, now: Duration) {
         let first = &mut self.seen.replicas[replica].too_early;
         first.get_or_insert((now, by));
@@ -137,7 +138,7 @@ impl Observer {
         self.seen.replicas[replica].killed.get_or_insert(now);
     }
 
-    /// Notes the restart of a replica that an event had killed. It must send a new hello.
+    /// Notes that a replica restarts after a planned kill. The replica must send `hello` again.
     pub fn started(&mut self, replica: usize, now: Duration) {
         let seen = &mut self.seen.replicas[replica];
         (seen.started, seen.hello, seen.killed) = (now, None, None);
@@ -167,7 +168,7 @@ impl Observer {
         }
     }
 
-    /// Notes that a replica sends `count` messages of a type to others.
+    /// Notes that replica `from` sends `count` messages of type `kind` to other replicas.
     pub fn sent(
         &mut self,
         (from, leader): (usize, Id),
@@ -255,7 +256,7 @@ impl Observer {
         self.puts.pass_on(from, to);
     }
 
-    /// Notes that a client makes an attempt, and what happens to its message.
+    /// Notes that a client sends or resends a request. `fate` says what became of the message.
     pub fn asks(
         &mut self,
         (mid, request, op): (Mid, u32, Op),
@@ -359,7 +360,7 @@ impl Observer {
         }
     }
 
-    /// Notes that a replica answers with a redirect or a fail. `to` is the target of a redirect.
+    /// Notes that a replica answers a client with `redirect` or `fail`. `to` is the target of a redirect.
     pub fn sends_away(&mut self, by: usize, mid: &str, to: Option<Id>, now: Duration) {
         self.answers(by, now);
         let asked = Mid::read(mid).and_then(|mid| self.asked.remove(&mid));
@@ -368,7 +369,7 @@ impl Observer {
         };
         let by = self.roster.replica(by);
         let target = self.roster.replica_index(to);
-        // A target that is not a replica is noted as unknown.
+        // If the redirect does not point to a replica, record its target as unknown.
         let to = target.map_or(Id::UNKNOWN, |at| self.roster.replica(at));
         let dead = target.and_then(|at| {
             let seen = &self.seen.replicas[at];

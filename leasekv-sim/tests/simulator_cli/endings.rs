@@ -1,4 +1,4 @@
-//! However a run ends, the simulator must report the end and leave no replica behind.
+//! Tests of the ways in which a run can end. The simulator must always report the end and leave no replica running.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
@@ -201,8 +201,8 @@ fn a_reader_that_goes_away_ends_the_run_without_a_panic() {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let first = lines.next().unwrap().unwrap();
     assert!(first.starts_with("# Running short.json with "), "{first}");
-    // Wait for the first `chat` line: by then the replicas have stopped sending messages. Only a timeout can now wake
-    // the simulator's main loop, which must still notice that stdout was closed.
+    // The script starts printing `chat` after a second, when the replicas have stopped sending messages. Close the
+    // simulator's stdout only then. The simulator must notice even though no message wakes it.
     lines.find(|line| line.as_ref().unwrap().ends_with("chat"));
     drop(lines);
     let begin = Instant::now();
@@ -262,7 +262,7 @@ fn the_watchdog_has_another_name_and_is_not_the_only_guard() {
     let mut command = bench.command(&echo());
     let mut child = command.stdout(Stdio::null()).spawn().unwrap();
     let simulator = child.id();
-    // Returns the processes that the simulator has started, each with its number and name.
+    // Returns the PID and name of each child process of the simulator.
     let started = || -> Vec<(u32, String)> {
         let of = |pid: u32| -> Option<(u32, String)> {
             let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;

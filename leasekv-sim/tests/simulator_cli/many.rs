@@ -130,7 +130,7 @@ fn runs_at_the_same_time_are_told_in_their_order_and_their_times_are_marked() {
     assert!(runs.iter().all(|run| run["jobs"] == 8));
 }
 
-/// Returns the ports in the command lines of all processes whose command line contains `name`.
+/// Finds the processes whose command line contains `name`, and returns their port arguments.
 fn ports_of(name: &str) -> BTreeSet<String> {
     processes_with(name)
         .into_iter()
@@ -163,12 +163,12 @@ exit"#;
     ] {
         let bench = Bench::new(json!({"lifetime": 60}));
         let replica = match own {
-            // Use a copy of the simulator's binary named `leasekv`, which makes it act as a replica. The copy's path
-            // also lets the test find the replicas' processes.
+            // The simulator's binary acts as a replica when it is named `leasekv`, so copy it to that name. The copy's
+            // unique path also lets the test find the replicas' processes.
             true => {
                 let copy = bench.path("leasekv");
-                // Copy in a subprocess. With `fs::copy`, a process forked by another test could keep the file open for
-                // writing, and running it would fail with "Text file busy".
+                // Copy in a subprocess. With `fs::copy`, another test could fork and inherit the open file. Executing
+                // the copy would then fail with "Text file busy".
                 let copied = Command::new("cp")
                     .arg(env!("CARGO_BIN_EXE_leasekv-sim"))
                     .arg(&copy)
@@ -185,8 +185,7 @@ exit"#;
         let name = replica.display().to_string();
         // Expect the simulator plus 3 runs of 5 replicas. A replica that is started by a script takes two processes.
         let expected = if own { 16 } else { 31 };
-        // Wait for the ports too: between fork and exec, a replica still shows the simulator's command line, which has
-        // no port.
+        // Counting processes is not enough: a replica's port appears in its command line only after `exec`.
         wait_until("all run", || {
             processes_with(&name).len() == expected && ports_of(&name).len() == 15
         });

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use crate::consensus::types::LogId;
 use crate::id::Id;
 
-/// A change of role that the current role requests.
+/// A request to switch to another Raft role, returned by the code of the current role.
 #[derive(Clone, Debug)]
 pub(crate) enum Transition {
-    /// Ask whether an election could be won.
+    /// Start a pre-vote, to find out whether this replica could win an election.
     AskForPreVotes {
         /// Whether the leader is suspected to have failed.
         leader_suspected: bool,
-        /// The replicas that have voted for this one in the current term.
+        /// The votes carried over from this replica's election in the current term, if that election has just timed
+        /// out.
         votes: Vec<Id>,
     },
     /// Stand for election in a new term.
@@ -21,12 +22,12 @@ pub(crate) enum Transition {
         leader_suspected: bool,
         /// The replicas to ask for votes.
         voters: Vec<Id>,
-        /// The last log entry of each replica that has responded to this replica's requests for votes or pre-votes.
+        /// Where each peer's log ends, as reported in its vote or pre-vote response.
         known: BTreeMap<Id, LogId>,
     },
     /// Lead the current term, in which a quorum has voted for this replica.
     Lead {
-        /// The last log entry of each replica that has responded to this replica's requests for votes or pre-votes.
+        /// Where each peer's log ends, as reported in its vote or pre-vote response.
         known: BTreeMap<Id, LogId>,
     },
     /// Become a follower that knows no leader yet.

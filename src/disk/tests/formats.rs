@@ -1,4 +1,5 @@
-//! A directory's format must be raised before anything is written that older programs cannot read.
+//! Tests of format upgrades. A directory must get a higher format version before it gets data that older releases
+//! cannot read.
 
 use super::model::{self, Change, State, batch};
 use crate::disk::directory::Directory;

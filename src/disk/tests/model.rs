@@ -92,7 +92,7 @@ impl State {
     }
 }
 
-/// Opens a directory. Also returns the recovered state and the torn end that was cut off the log.
+/// Opens a directory. Also returns the recovered state, and any partial write that recovery cut off the log.
 pub(super) fn open(
     disk: &SimulatedDisk,
     settings: Settings,

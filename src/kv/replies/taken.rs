@@ -1,7 +1,7 @@
-//! The puts that a replica has added to the log as the leader, and that may or may not take effect.
+//! The puts that a replica appended while it was the leader, and whose outcome is still open.
 //!
-//! A put's client is redirected only when another entry is *committed* in the put's place. Until then a later leader
-//! may still commit the put (Raft's Figure 8).
+//! A redirect tells the client that its put had no effect. But a put that was overwritten in this log may still be
+//! committed by a later leader (Raft's Figure 8). So the redirect waits until a conflicting entry is *committed*.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -28,13 +28,13 @@ impl Taken {
         assert!(before.is_none(), "a place in the log is taken once a term");
     }
 
-    /// Removes and returns the put at `at`, which is now committed, if this replica added it.
+    /// Call when the entry `at` is committed. If it is a put that this replica appended, removes and returns the put.
     pub(super) fn take_committed(&mut self, at: LogId) -> Option<Arc<Put>> {
         self.0.remove(&(at.index, at.term))
     }
 
-    /// Removes and returns the committed puts that a snapshot covers. For very old puts, the compacted log no longer
-    /// knows whether they were committed. Those are removed, but not returned.
+    /// Removes the committed puts that a snapshot covers, and returns them. Also drops puts that are so old that their
+    /// outcome can no longer be determined.
     pub(super) fn take_covered(&mut self, log: &Log<Command>) -> Vec<Arc<Put>> {
         self.0.retain(|(index, _), _| !log.has_forgotten(*index));
         let base = log.base().index;

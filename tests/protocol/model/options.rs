@@ -1,5 +1,4 @@
-//! Options for the replicas in the model check. They contain as few different durations as possible, because each one
-//! adds states.
+//! Options for the replicas in the model check. They use few distinct timeouts, to keep the state space small.
 
 use std::time::Duration;
 
@@ -28,7 +27,7 @@ pub(crate) fn coarse() -> Options {
         election_timeout: Duration::from_micros(600),
         first_election_timeout: ALMOST,
         leaderless_patience: Duration::from_micros(450),
-        // A follower may regard any leader as failed at any time.
+        // Allow an election at any time, even right after a message from the leader.
         leader_stickiness: Duration::ZERO,
         suspected_stickiness: Duration::ZERO,
         suspicion_patience: Duration::ZERO,
@@ -41,7 +40,7 @@ pub(crate) fn coarse() -> Options {
         quorum_doubt: ALMOST,
     };
     options.routes = routes::Options {
-        // Treat messages as free, so that the leader never delays a resend to save traffic.
+        // The leader weighs the cost of a resend against the time that it saves. At zero cost, it always resends.
         message_price: Duration::ZERO,
         burst_routes: 1,
         remembered_attempts: 0,
@@ -85,8 +84,8 @@ pub(crate) fn batched() -> Options {
     options
 }
 
-/// Options in which a leader waits one tick longer to answer a put on behalf of an unreachable replica, if the put is
-/// from an earlier term.
+/// The leader answers puts in place of a follower that has gone silent. With these options, it waits one extra tick
+/// before doing so for puts from earlier terms.
 pub(crate) fn patient() -> Options {
     let mut options = batched();
     options.kv.timing.answerer_return = TICK + ALMOST;

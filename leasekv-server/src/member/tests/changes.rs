@@ -24,7 +24,7 @@ fn members_come_and_go_whatever_breaks() {
     assert_kept(0..4, &changing(5));
 }
 
-/// The environment variables `SEEDS=A..B` and `MEMBERS=N` select other seeds and another initial cluster size.
+/// Set the environment variable `SEEDS=A..B` to choose the seeds. Add `MEMBERS=N` to choose the initial cluster size.
 #[test]
 #[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
 fn thousands_of_seeds_with_changes() {
@@ -64,7 +64,7 @@ fn join(world: &mut World) -> Id {
     reach(world, &goal)
 }
 
-/// Asserts that the cluster works, and that only its voters run.
+/// Asserts that the cluster works with this many voters, and that no other member is still running.
 fn assert_works_with(mut world: World, voters: usize) {
     world.run_for(3 * SECOND);
     assert_eq!(world.cluster.members().voters().len(), voters);

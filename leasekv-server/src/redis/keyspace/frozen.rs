@@ -1,4 +1,4 @@
-//! Frozen keyspaces, and their encoding in snapshots.
+//! Immutable copies of a keyspace, and their encoding in snapshots.
 //!
 //! A snapshot is a sequence of items. Each is [packed](crate::redis::pack) like a request, and its first word is its
 //! type:
@@ -11,16 +11,16 @@
 //! | `l`, `e`, `h`, `z`, `x` | a key with a collection: the expiry time as above, the key, rows (`types/rows.rs`) |
 //! | `w` | a watched key that has not changed: its database, its hash, the number of the `WATCH` |
 //!
-//! A snapshot begins with its only `t` item. Then come the tokens, the oldest first, then the keys in the order of
-//! their hashes, and then the watched keys. Numbers have eight bytes, the lowest first. A missing expiry time is an
-//! empty word. The bytes are the same on all members.
+//! A snapshot begins with its only `t` item. Then come the tokens, oldest first, then the keys in hash order, and then
+//! the watched keys. Numbers are 64-bit little-endian. A missing expiry time is an empty word. All members produce
+//! identical bytes.
 //!
 //! From version 3 on, a large collection is split into consecutive items with the same key. An item's number then has
 //! two parts: the high 32 bits count keys and other items, and the low 32 bits are the index of the item's first row.
 //!
-//! Keys of databases other than 0 have the same [prefix](crate::redis::database) as requests, and come before the keys
-//! of database 0. This order matters when a backup is restored into a store that has only database 0: all keys are
-//! written there, and the ones of database 0 must win.
+//! Keys outside database 0 carry a database [prefix](crate::redis::database), as requests do. The keys of database 0
+//! come last. The reason is that a backup may be restored into a store with only one database. If key names collide
+//! there, the key from database 0 must win.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ use crate::trie::Trie;
 /// A snapshot's trie is freed gradually. Each call of `dismantle` frees this many leaves.
 const DISMANTLED_AT_ONCE: usize = 128;
 
-/// A large collection is split into several snapshot items. A new item begins after this many bytes of elements.
+/// The target size of a snapshot item, in bytes. A larger collection is split into several items.
 const ITEM_BYTES: usize = 64 << 10;
 
 /// An immutable copy of a keyspace. It shares memory with the original.
@@ -50,7 +50,7 @@ pub struct Frozen {
     tokens: VecDeque<Arc<Answered>>,
     /// The databases that are not empty, with their numbers, the highest number first.
     databases: Vec<(usize, Trie<Item>)>,
-    /// The watched keys that have not changed: the database, the hash of the key, and the ID of the `WATCH` request.
+    /// The keys that are unchanged since a client watched them, as (database, key's hash, ID of the `WATCH` request).
     watched: Vec<[u64; 3]>,
 }
 
@@ -78,8 +78,8 @@ impl Frozen {
             << self.row_bits()
     }
 
-    /// The width of the offset field in an item number. A large collection is split into several snapshot items, so the
-    /// high bits of the number select the key, and the low bits hold an offset into its collection.
+    /// A large collection spans several snapshot items. So an item's number has two parts: the high bits select the
+    /// key, and the low bits are an offset into its collection. Returns the number of low bits.
     fn row_bits(&self) -> u32 {
         if self.clock.version() < TYPES_VERSION {
             0
@@ -94,8 +94,8 @@ impl Frozen {
         let mut part = Vec::new();
         let (mut next, bits) = (start, self.row_bits());
         let (start, mut row) = (start >> bits, (start % (1 << bits)) as usize);
-        // Appends an item if it fits. `rest` is the offset at which the next item resumes this key's collection, or
-        // `None` if the key is finished.
+        // Appends an item to `part` if it fits. If the collection continues in another item, `rest` is the offset of
+        // its next element.
         let mut add = |args: &[&[u8]], rest: Option<usize>| {
             let bytes: usize = args.iter().map(|arg| arg.len() + 5).sum();
             let has_room = part.is_empty() || part.len() + bytes <= max_bytes;
@@ -145,7 +145,7 @@ impl Frozen {
         (part, next)
     }
 
-    /// Converts the expiry time of an item to milliseconds since 1970.
+    /// Converts a key's expiry time from the replicated expiry clock to Unix time, in milliseconds.
     pub fn since_1970_ms(&self, end_ms: u64) -> u64 {
         self.clock.since_1970(end_ms)
     }
@@ -262,8 +262,8 @@ pub(super) fn take_in(
     Ok(())
 }
 
-/// Reads the log format's version and the time of day from a snapshot into `clock`. Snapshots have these two fields
-/// from version 2 on.
+/// Reads two fields of a snapshot into `clock`: the log format version and the wall-clock time. Snapshots of version 1
+/// have neither.
 fn set_version(clock: &mut Clock, words: &[&[u8]]) -> Result<(), String> {
     let version = number(words[0]).ok_or("a version without eight bytes")?;
     let known = u32::try_from(version).ok();
@@ -329,7 +329,7 @@ fn number(bytes: &[u8]) -> Option<u64> {
     bytes.try_into().ok().map(u64::from_le_bytes)
 }
 
-/// The beginning of received bytes as text, for an error message.
+/// Quotes the first 40 bytes of `text` for an error message.
 fn shown(text: &[u8]) -> String {
     format!("{:?}", String::from_utf8_lossy(&text[..text.len().min(40)]))
 }

@@ -52,7 +52,7 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
         if args.count() != 1 {
             return raise("ERR wrong number of arguments");
         }
-        // Like Redis, this treats other types as an empty text.
+        // As in Redis, an argument that cannot be converted to a string is hashed as the empty string.
         let text = text(args.get(1)).unwrap_or(Text::Own(Vec::new()));
         host.budget.make(4 * text.len())?;
         sha1(&text).into_lua_multi(args.lua)
@@ -66,7 +66,7 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     }),
 ];
 
-/// Adds the constants of `redis`.
+/// Adds constants such as `redis.LOG_DEBUG` to the Lua table `to`.
 pub(super) fn add_constants(to: &Table) -> Result<()> {
     let numbers = [
         ("LOG_DEBUG", 0),
@@ -94,7 +94,7 @@ fn wrong_arguments(args: &Arguments) -> Result<Table> {
     error_table(args.lua, b"ERR wrong number or type of arguments")
 }
 
-/// `redis.error_reply`. A text without a space gets the code `ERR`.
+/// `redis.error_reply`. A message should start with an error code. A one-word message is prefixed with `ERR`.
 fn error_reply(args: &Arguments, _: &Host) -> Result<MultiValue> {
     let reply = match (args.count(), args.get(1)) {
         (1, Value::String(text)) => {
@@ -111,7 +111,7 @@ fn error_reply(args: &Arguments, _: &Host) -> Result<MultiValue> {
     reply.into_lua_multi(args.lua)
 }
 
-/// Removes line ends at both ends of a text.
+/// Removes leading and trailing line breaks.
 fn trimmed(mut text: &[u8]) -> &[u8] {
     while let [b'\r' | b'\n', rest @ ..] | [rest @ .., b'\r' | b'\n'] = text {
         text = rest;
@@ -132,7 +132,8 @@ fn log(args: &Arguments, _: &Host) -> Result<MultiValue> {
     }
 }
 
-/// `redis.set_repl`, which has no effect: every member runs the script.
+/// `redis.set_repl`, which only checks its argument. Every member runs the whole script, so a script cannot exclude
+/// writes from replication.
 fn set_repl(args: &Arguments, _: &Host) -> Result<MultiValue> {
     if args.count() != 1 {
         return raise("ERR redis.set_repl() requires two arguments.");
@@ -157,7 +158,7 @@ fn set_protocol(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(MultiValue::new())
 }
 
-/// Looks up a command, or returns the error with which it is refused in scripts.
+/// Looks up the command in `args`. Returns an error message if the script may not call it.
 fn refusal(args: &[&[u8]], is_readonly: bool) -> std::result::Result<&'static Spec, &'static str> {
     let spec = look_up(args).map_err(|_| {
         let has_subcommand = args.len() > 1 && find(args[0]).is_some_and(|it| it.arity == -2);
@@ -188,7 +189,7 @@ fn has_block_option(spec: &Spec, words: &[&[u8]]) -> bool {
     spec.may_block() && Reading::read(words).is_ok_and(|reading| reading.timeout.is_some())
 }
 
-/// The words of a command.
+/// Converts the Lua arguments of `redis.call` to strings.
 fn words(args: &Arguments) -> std::result::Result<Vec<Text>, &'static str> {
     if args.count() == 0 {
         return Err("ERR Please specify at least one argument for this redis lib call");
@@ -226,8 +227,8 @@ impl Commands<'_> {
                 host.budget.earn();
                 host.budget.spend(bytes / BYTES_PER_STEP)?;
             }
-            // An entry in an older log format must cost the same on replay as it did originally. Those formats charge
-            // for the arguments as if the script had built one string of their total length.
+            // Older log formats charge the script's budget as if the arguments were one new string. Keep that rule, so
+            // that replaying an old log entry gives its original result.
             false => host.budget.make(bytes)?,
         }
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();

@@ -1,4 +1,5 @@
-//! Lua's patterns. Every comparison costs a step, because some patterns take exponential time.
+//! Lua's pattern matching. Some patterns take exponential time, so every comparison is charged to the script's
+//! execution budget.
 
 use super::budget::Budget;
 use super::thrown::Thrown;
@@ -10,7 +11,7 @@ const MAX_DEPTH: usize = 200;
 
 const ESCAPE: u8 = b'%';
 
-/// A part of the text that matches a part of the pattern.
+/// What a parenthesized group in a Lua pattern has matched. For example, `(%d+)` captures `42` in `a42`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Capture {
     /// The bytes between two positions.
@@ -160,8 +161,7 @@ impl Search<'_> {
         }
     }
 
-    /// Skips one character class of the pattern, such as `x`, `%d` or `[a-z]`. Takes its offset, and returns the offset
-    /// after it.
+    /// A character class, such as `x`, `%d` or `[a-z]`, starts at `pattern[at]`. Returns the offset just after it.
     fn class_end(&self, at: usize) -> Result<usize, Thrown> {
         match self.pattern[at..] {
             [ESCAPE] => Err(malformed("malformed pattern (ends with '%')")),
@@ -187,7 +187,7 @@ impl Search<'_> {
         }
     }
 
-    /// Whether the text's character at `place` matches the character class at `at..end` of the pattern.
+    /// Whether `text[place]` belongs to the character class `pattern[at..end]`.
     fn matches(&self, place: usize, at: usize, end: usize) -> bool {
         let Some(&byte) = self.text.get(place) else {
             return false;
@@ -316,7 +316,7 @@ fn in_class(byte: u8, class: u8) -> bool {
     is_in != class.is_ascii_uppercase()
 }
 
-/// Whether a set such as `[^%a_0-9]` has a byte.
+/// Whether `byte` matches a character set such as `[^%a_0-9]`.
 fn in_set(byte: u8, set: &[u8]) -> bool {
     let mut rest = &set[1..set.len() - 1];
     let is_complement = rest.first() == Some(&b'^');

@@ -22,9 +22,9 @@ use leasekv::id::Id;
 const MAX_NAMES: usize = 100_000;
 /// The maximum length of the name of a channel or a pattern, in bytes.
 const MAX_NAME_BYTES: usize = 4_096;
-/// The approximate memory for a subscription in addition to its name, in bytes.
+/// The approximate memory that a subscription uses, in bytes, not counting the channel name or pattern.
 const OVERHEAD_BYTES: usize = 200;
-/// The length of unread messages above which a subscriber is disconnected. Redis has the same limit.
+/// A subscriber is disconnected if its unread messages exceed this many bytes. Redis has the same limit.
 const MAX_UNREAD_BYTES: usize = 32 << 20;
 
 /// The channels and patterns to which a client has subscribed.
@@ -44,7 +44,7 @@ impl Subscriptions {
         self.channels.len() + self.patterns.len()
     }
 
-    /// Removes the connection with this number from the member's subscribers.
+    /// Unsubscribes a client from all its channels and patterns. `number` identifies the client's connection.
     pub fn end(&self, number: u64, member: &Member) {
         let mut all = member.keyspace().channels();
         self.channels
@@ -90,7 +90,7 @@ pub fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
     })
 }
 
-/// Runs `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE` or `PUNSUBSCRIBE`. There is one reply for each name.
+/// Runs `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE` or `PUNSUBSCRIBE`. Each channel or pattern gets its own reply.
 pub(super) fn run(
     caller: &mut Caller<'_>,
     spec: &Spec,
@@ -191,8 +191,8 @@ pub fn announce(before: Id, shared: &Shared) {
     }
 }
 
-/// Writes the messages published in this step to their subscribers, and adds these connections' indices to `dirty`.
-/// Returns the indices of the connections that must be closed, because their unread messages take too much memory.
+/// Writes newly published messages to the subscribers' connections, and adds the connections' indices to `dirty`.
+/// Returns the connections that must be closed because their unread messages take too much memory.
 pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     let (mut all, connections) = (
         shared.node.member.keyspace().channels(),

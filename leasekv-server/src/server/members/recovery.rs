@@ -20,7 +20,7 @@ use leasekv::stored::opening;
 ///
 /// # Errors
 ///
-/// An error message: the directory has no data, a server uses it, or it cannot be read or written.
+/// If the directory has no data, is in use by a server, or cannot be read or written.
 pub fn recover(settings: &Settings) -> Result<String, String> {
     let no_data = || {
         format!(

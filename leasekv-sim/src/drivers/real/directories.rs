@@ -1,7 +1,7 @@
 //! The replicas' directories, in which they store data that must survive a restart.
 //!
-//! Each replica gets the path of its directory in its environment. Unless the user has chosen a place, the directories
-//! are temporary and are removed after the run. If the simulator is killed, the watchdog removes them. This module must
+//! An environment variable tells each replica the path of its directory. By default, the directories are temporary and
+//! are removed after the run. If the simulator is killed, a separate watchdog process removes them. This module must
 //! never look at their contents.
 
 use std::fs::{self, DirBuilder};

@@ -13,14 +13,14 @@ use std::time::Duration;
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 use signal_hook::{flag, low_level::pipe};
 
-/// A second stop signal forces an immediate exit, unless it comes within this time of the first. The exception is for
-/// the `timeout` command, which signals twice in a row: the process, then its group.
+/// Stop signals within this time of the first one count as one signal. A later one forces an immediate exit. The grace
+/// period is needed because the `timeout` command sends its signal twice: to the process and to its group.
 const IMPATIENT_AFTER: Duration = Duration::from_millis(300);
 
 /// The signals that request a stop.
 const REQUESTS: [i32; 3] = [SIGINT, SIGTERM, SIGHUP];
 
-/// The signals that the simulator handles, from [`Signals::install`] until the process ends.
+/// Access to the simulator's signal handlers. After [`Signals::install`], they stay active until the process exits.
 #[derive(Debug)]
 pub struct Signals {
     /// A socket that becomes readable after any of the signals.

@@ -38,22 +38,23 @@ use leasekv::machine::disk::{Disk, Found, Work};
 use leasekv::replica::{Input as CoreInput, Options, Output, Restored};
 use leasekv::stored::codec;
 
-/// The shortest and the longest time that a datagram takes between a replica and the simulator. The values were
-/// measured with real processes on one machine, where the eight hops of a put take about 0.27 ms.
+/// The minimum latency of a datagram between a replica and the simulator. It is based on measurements of real processes
+/// on one machine, where the eight hops of a put take about 0.27 ms in total.
 const HOP_MIN: Duration = Duration::from_micros(20);
+/// The maximum latency of a datagram between a replica and the simulator.
 const HOP_MAX: Duration = Duration::from_micros(50);
 
 /// The largest number of datagrams that wait for a paused replica. Further ones are lost. This is about the capacity of
 /// a socket's buffer on Linux.
 const MAX_WAITING: usize = 300;
-/// The largest number of waiting datagrams that a replica receives before it acts, as in the event loop of a real
-/// process.
+/// The maximum number of datagrams that a replica handles in one batch. The real event loop has this limit too.
 const MAX_RECEIVED_AT_ONCE: usize = 512;
 
 /// The maximum number of steps in a run. It keeps a cluster that never becomes idle from holding up the other runs.
 const MAX_STEPS: u64 = 20_000_000;
 
-/// The time limit for the recovery after the final restart. It is long enough for several elections.
+/// A run with disks ends by restarting all replicas. They must recover within this time, which is long enough for
+/// several elections.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A message in flight to a replica: (receiver's index, message, message's number in the run's journal).
@@ -63,7 +64,7 @@ pub(super) struct Driver {
     pub(super) simulation: Simulation<Posted>,
     roster: Roster,
     cores: Vec<Core>,
-    /// The cached result of `Driver::next_core`. It is cleared when an embedded replica acts, pauses or dies.
+    /// The cached result of `Driver::next_core`. It is cleared when a replica takes a step, pauses or dies.
     next_core: Option<(Duration, usize)>,
     /// The cached result of `Driver::next_disk`. It is cleared when a disk gets work or completes some.
     next_disk: Option<(Duration, usize)>,
@@ -76,7 +77,7 @@ pub(super) struct Driver {
     hops: StreamRng,
     disks: StreamRng,
     hop: Uniform<Duration>,
-    /// The model of how late the simulator wakes up after a timeout. `None` if the config sets `punctual`.
+    /// Random delays that make the simulator wake up late, like a real process. `None` if the config sets `punctual`.
     waits: Option<Waits>,
     pub(super) now: Duration,
     pub(super) steps: u64,
@@ -215,8 +216,8 @@ impl Driver {
         })
     }
 
-    /// Delivers the next message. A replica that is able to act receives all messages that arrive at the same moment
-    /// together, like the event loop of a real process.
+    /// Delivers the next message. If several messages reach a running replica at the same moment, they are delivered as
+    /// one batch, as in the real event loop.
     fn arrive(&mut self) {
         let Some(Parcel(to, input, number)) = self.queue.pop() else {
             return;
@@ -249,7 +250,7 @@ impl Driver {
         self.next_core = None;
         let core = &mut self.cores[index];
         if !core.alive {
-            // A disk fault has already ended the replica.
+            // There is nothing to pause: a disk fault has already stopped the replica.
             return;
         }
         core.paused = Some(VecDeque::new());
@@ -288,7 +289,7 @@ impl Driver {
         self.cores[index].clock_read_at = None;
     }
 
-    /// Calls an embedded replica with these inputs, or without inputs because its deadline has come.
+    /// Runs one step of replica `index`. `inputs` is empty if a timer triggered the step.
     fn step_core(&mut self, index: usize, inputs: impl IntoIterator<Item = CoreInput>) {
         self.steps += 1;
         self.next_core = None;
@@ -368,8 +369,8 @@ impl Driver {
         self.carry_out();
     }
 
-    /// Records the output of a step in which a replica broke an invariant. The run ends
-    /// before this output reaches the simulator.
+    /// Records a replica's last outputs after it has broken an invariant. The run ends before they reach the simulator,
+    /// so they would otherwise be missing from the journal.
     fn note_unheard(&mut self, index: usize, outputs: &[Output]) {
         let (from, now) = (self.roster.replica(index), self.now);
         let Some(journal) = self.simulation.journal() else {
@@ -410,7 +411,7 @@ impl Driver {
                     FaultKind::Resume { .. } => self.resume(replica),
                     _ => unreachable!("not a fault of a process"),
                 },
-                // The message is in the transcript already.
+                // A note only goes into the transcript, which was done above.
                 Action::Note(_) => {}
             }
         }
@@ -527,8 +528,8 @@ impl Driver {
     // The next functions are the final check of a run with disks. All replicas restart from their disks. They must then
     // recover all committed entries, without clients or other help.
 
-    /// Restarts all replicas from their disks, in a network without faults. Does nothing if the run has no disks, or if
-    /// the disks of half of the replicas or more were emptied.
+    /// Restarts all replicas from their disks, in a network without faults. Does nothing unless a majority of the
+    /// replicas have a disk that was never wiped.
     pub(super) fn start_once_more(&mut self) {
         let has_disks = self.cores.iter().all(|core| core.disk.is_some());
         let kept = self.cores.iter().filter(|core| !core.is_wiped).count();
@@ -550,8 +551,10 @@ impl Driver {
         self.recorder = recorder;
     }
 
-    /// Runs the cluster until every replica has all committed entries. If a replica's disk was wiped, a majority is
-    /// enough. That replica may become the leader, and peers that ignore it then never catch up.
+    /// Runs the cluster until every replica has all committed entries.
+    ///
+    /// If a disk was wiped, a majority is enough. Peers ignore a replica once they notice that it has lost its state.
+    /// So if the wiped replica becomes the leader, those peers never catch up.
     fn come_to_rest(&mut self) {
         let (through, end) = (self.checks.committed(), self.now + PATIENCE);
         while !self.checks.have_failed() && !self.enough_hold(through) {
@@ -581,7 +584,7 @@ impl Driver {
         }
     }
 
-    /// Delivers all messages between replicas directly. There are no clients.
+    /// Delivers messages from replica to replica, bypassing the simulated network. Drops answers to clients.
     fn pass_on(&mut self) {
         for index in 0..self.cores.len() {
             while let Some(output) = self.inboxes.take(index, self.now) {

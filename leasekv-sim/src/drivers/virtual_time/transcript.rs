@@ -1,7 +1,7 @@
 //! The transcript of a run: one line for each event, in the order in which they happen.
 //!
-//! A transcript contains all inputs and outputs completely, and times in nanoseconds. So two runs with equal
-//! transcripts are the same. A transcript is written only if requested, and must never influence a run.
+//! A transcript shows every input and output in full, with times in nanoseconds. So equal transcripts mean identical
+//! runs. A transcript is written only if requested, and must never influence a run.
 
 use std::fmt::{self, Write as _};
 use std::time::Duration;
@@ -44,8 +44,7 @@ impl Transcript {
         }
     }
 
-    /// Notes that the replica with this index has stopped because its disk failed, or cannot start because it cannot
-    /// use the contents of its disk.
+    /// Records a disk problem that stopped replica `index` or kept it from starting.
     pub(super) fn disk(&mut self, now: Duration, index: usize, problem: &str) {
         self.line(now, format_args!("disk of {index:04X}: {problem}"));
     }
@@ -60,8 +59,7 @@ impl Transcript {
         self.line(now, format_args!("{index:04X} wants {output:?}"));
     }
 
-    /// Notes a message to the replica with this index that is lost, because the replica is dead, or paused with a full
-    /// socket buffer.
+    /// Records that replica `index` missed a message. The replica is either dead, or paused with a full socket buffer.
     pub(super) fn missed(&mut self, now: Duration, index: usize, input: &Input) {
         self.line(now, format_args!("{index:04X} misses {input:?}"));
     }

@@ -1,6 +1,6 @@
-//! Models the simulator's wake-up latency: a real process always resumes slightly after its timeout. In real time, this
-//! sometimes puts two requests that are 0.1 s apart into one iteration of the main loop. The model lets that happen in
-//! virtual time, too.
+//! Models the simulator's wake-up latency. A real process always wakes up slightly late. So the simulator sometimes
+//! finds two requests due at once, although they were scheduled 0.1 s apart. This model reproduces that in virtual
+//! time.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const LEAST: Duration = Duration::from_micros(100);
 const MEAN_AT_REST: Duration = Duration::from_micros(100);
 /// The mean wake-up latency on a busy machine, on top of `LEAST`.
 const MEAN_WHEN_BUSY: Duration = Duration::from_millis(1);
-/// The longest simulated delay. No longer delay was measured.
+/// The cap on the simulated wake-up latency. No measurement exceeded it.
 const MOST: Duration = Duration::from_millis(20);
 
 /// A source of random wake-up latencies for the simulator. Each run models either an idle or a busy machine, chosen at

@@ -275,8 +275,8 @@ fn a_get_must_show_the_value_that_is_current_when_its_answer_arrives() {
         assert!(counts, "whatever its value");
         assert_eq!(bench.hear(&get, AnswerKind::Ok, wrong), Reaction::Duplicate);
     }
-    // While a get waits for its answer, another put to the same key is acknowledged. Then the get must return the new
-    // value.
+    // A put to the same key is acknowledged while a get is in flight. The client then rejects the old value, which is
+    // stricter than linearizability.
     let get = bench.make().request;
     let client = usize::from(get.client.0) - 21;
     let put = loop {

@@ -96,10 +96,10 @@ impl<'a> Reading<'a> {
         self.keys.iter().zip(self.ids).map(start).collect()
     }
 
-    /// Several clients may be blocked on identical requests. Returns how many of them the available entries can serve.
+    /// Returns how many blocked clients the available entries can serve, assuming that all of them sent this request.
     ///
-    /// XREADGROUP fails if its stream or group is gone. XREAD fails if one key has the wrong type and another key is a
-    /// stream. If no key is a stream, XREAD keeps waiting.
+    /// A blocked XREADGROUP fails if its stream or group is gone. A blocked XREAD fails if a key has the wrong type,
+    /// but only once at least one of its keys holds a stream.
     pub(crate) fn supply(&self, items: &Items) -> Result<usize, Error> {
         let Ok(starts) = self.starts(items) else {
             let is_stream = |key: &&[u8]| matches!(items.find::<Stream>(key), Ok(Some(_)));
@@ -191,8 +191,8 @@ pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
     })
 }
 
-/// Delivers entries that the group has not read yet. Unless NOACK was given, each entry becomes pending, with the
-/// consumer and the time taken from `delivery`.
+/// Delivers entries that the group has not read yet. Unless NOACK was given, also marks them as pending. `delivery`
+/// supplies the consumer and the delivery time.
 fn deliver_new(
     stream: &mut Stream,
     mut group: Group,

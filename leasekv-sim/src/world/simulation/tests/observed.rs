@@ -1,4 +1,4 @@
-//! Tests of the observations that help to explain a run.
+//! Tests of the observer, which collects the facts that explain a run's result.
 
 use super::*;
 use crate::record::observed::{Phase, Unanswered};
@@ -85,7 +85,7 @@ fn messages_are_counted_in_the_phase_in_which_they_are_sent() {
     assert_eq!(seen.types.len(), 1);
     let phases: Vec<_> = Phase::ALL.iter().map(|it| it.name()).collect();
     assert_eq!(phases, ["idle", "steady", "elections", "partitions"]);
-    // The one message under `elections` is the leader's announcement: no leader was known when it was sent.
+    // The leader's first message counts towards the phase `elections`, because no leader was known before it.
     assert_eq!(seen.types[0].phases, [5, 1, 1, 4]);
     assert_eq!(seen.types[0].senders, [10, 1, 0, 0, 0]);
 }
@@ -102,8 +102,8 @@ fn a_leader_is_followed_without_a_fault_or_with_one() {
     speak(&mut quiet, 1, 4.5);
     speak(&mut quiet, 0, 4.6);
     let seen = quiet.report().observed;
-    // The leadership moves from replica 0 to replica 1 and back. Replica 0 was silent for long in between, so this
-    // counts as two leader changes, not as two leaders at once.
+    // The leadership moves from replica 0 to replica 1 and back. This counts as two leader changes. It does not count
+    // as two leaders at once, because replica 0 was silent for over a second.
     assert_eq!(seen.deposed.count, 2);
     assert_eq!(seen.deposed.first[1].silence, Duration::from_millis(100));
     let deposed = &seen.deposed.first[0];

@@ -3,8 +3,8 @@
 
 use super::*;
 
-/// Creates a run in which requests and events wait for the next round of the main loop, as in the university course's
-/// simulator. A request is due every 0.1 s, starting at 1 s.
+/// Creates a run with a request due every 0.1 s, starting at 1 s. As in the university course's simulator, requests and
+/// events are not punctual: they fire only when the main loop next wakes up.
 fn in_turns(changes: Value) -> Stage {
     let mut all = json!({"requests": 50, "punctual": false});
     let changes = changes.as_object().expect("an object").clone();
@@ -15,8 +15,8 @@ fn in_turns(changes: Value) -> Stage {
 }
 
 impl Stage {
-    /// Runs one round of the main loop at time `seconds`, triggered by a dummy message from replica 0. Returns the
-    /// resulting actions, without message deliveries.
+    /// Wakes the main loop at time `seconds` with a dummy message from replica 0. Returns the simulator's actions,
+    /// except for message deliveries.
     fn turn(&mut self, seconds: f64) -> Vec<Action<u32>> {
         self.now = Duration::from_secs_f64(seconds);
         let mut actions = self.send(0, self.simulation.leader, Body::Unicast(0, 0));
@@ -48,7 +48,7 @@ fn nothing_is_fired_before_a_datagram_comes_or_a_tenth_of_a_second_has_passed() 
     assert_eq!(deadline(&stage), 1.19);
     assert_eq!(count(&stage.until(1.19)), 1);
     assert_eq!(count(&stage.turn(1.2001)), 1, "a datagram ends the wait");
-    // The main loop was delayed, so several requests are made in one of its rounds.
+    // The main loop wakes up late, so it sends three overdue requests at once.
     assert_eq!(count(&stage.until(1.55)), 3);
     let bursts = &stage.simulation.output.counters.bursts;
     assert_eq!(*bursts, [(1, 3), (3, 1)].into());
@@ -109,7 +109,8 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
         in_turns(json!({"clients": 1, "events": [{"type": "kill_leader", "time": 0.2}]}));
     stage.elect(Id(3));
     stage.fire();
-    // Send and retry one request in the round before the kill. That request must not count as `doomed`.
+    // Send and retry a request well before the leader is killed. There is time to answer it, so it must not count as
+    // unanswerable (`doomed`).
     let (to, early) = requests(&stage.turn(1.0)).remove(0);
     let (_, retried) = requests(&stage.answer(to, &early, AnswerKind::Redirect)).remove(0);
     stage.fire();
@@ -127,7 +128,7 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
         leader_had_one_of_before,
         "that of the turn before might have been answered"
     );
-    // A request to the killed leader stops counting as `doomed` if another replica answers it.
+    // Another replica answers the killed leader's requests. So they no longer count as unanswerable (`doomed`).
     for (_, request) in &fired {
         stage.answer(0, request, AnswerKind::Ok);
     }
@@ -277,7 +278,7 @@ fn of_a_message_that_goes_nowhere_the_leader_is_noted_all_the_same() {
 }
 
 /// The simulator checks an answer in this order: it has a message ID and a valid type, it is not a duplicate, and it
-/// belongs to a known request. An answer that passes is counted, even if its value is wrong.
+/// belongs to a known request. Only then is its latency recorded, whether or not its value is right.
 #[test]
 fn the_checks_of_an_answer_come_in_the_contracts_order_after_its_leader_is_noted() {
     let mut stage = stage(json!({})).ready();
