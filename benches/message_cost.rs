@@ -20,8 +20,8 @@ const CLIENT: Id = Id(0x20);
 /// Every Nth request is a get, and the others are puts. The tests of the university course have similar shares of gets.
 const GET_EVERY: u64 = 4;
 
-/// The number of warm-up requests. The measured requests are numbered from here on, not from 0: the number serves as
-/// the message ID (`MID`), and replicas do not answer a put that reuses an ID.
+/// The number of warm-up requests. The measured requests continue their numbering, because a request's number is also
+/// its message ID (`MID`). A put that reused an ID would get no answer.
 const WARM_UP: u64 = 1_000;
 
 /// A phase of handling a message.

@@ -240,7 +240,7 @@ fn messages_of_all_types(net: &mut Net) -> Vec<Value> {
     net.route_until_sent(&["vote", "vote_response", "pre_vote", "pre_vote_response"]);
     net.cut_off = None;
     net.route_until_sent(&["append_response", "snapshot", "snapshot_response"]);
-    // All replicas have caught up. One more put yields a sample append that every follower can accept.
+    // All replicas have caught up. Send one more put, so that the recorded append is one that every follower accepts.
     net.put("k", "v");
     net.longest.values().cloned().collect()
 }

@@ -1,9 +1,10 @@
-//! Measures the speed of virtual time with all checks enabled, and prints how the time is spent.
+//! Measures how fast the simulator runs in virtual time with all checks enabled, and prints where the time goes.
 //!
-//! `cargo bench --bench virtual_time`. Each run does what a run of a large series does: it records the clients'
-//! history, checks the replicas' invariants after every step, judges the run, and checks the history for
-//! linearizability, all on one thread. Each seed is run several times and the shortest time counts, because other work
-//! on the machine can only add to it. The table shows medians over many seeds.
+//! Run it with `cargo bench --bench virtual_time`. Each run records the clients' history, checks the replicas'
+//! invariants after every step, computes the verdict and checks linearizability, all on one thread.
+//!
+//! Each seed is run several times and the shortest time counts, because other work on the machine can only slow a run
+//! down. The table shows medians over many seeds.
 
 use std::hint::black_box;
 use std::path::Path;
@@ -30,7 +31,7 @@ const SEEDS: u64 = 100;
 /// The number of runs for each seed. The shortest time counts.
 const REPETITIONS: usize = 5;
 
-/// The times and counts of one seed.
+/// The measurements for one seed.
 struct Taken {
     whole: Duration,
     without_checks: Duration,

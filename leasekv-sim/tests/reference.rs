@@ -1,7 +1,6 @@
-//! The tables of the reference pages in `docs/` must list exactly the options, keys, events and results that the
-//! program has.
+//! Checks that the reference tables in `docs/` list exactly the simulator's options, config keys, events and results.
 //!
-//! The tests get these lists from the program itself. For example, if a config has an unknown key, the error message
+//! The tests get these lists from the simulator itself. For example, if a config has an unknown key, the error message
 //! names all known keys.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -187,7 +186,7 @@ fn with(key: &str, value: Value) -> Value {
     config
 }
 
-/// Returns the names that the program lists in its error message when it refuses a config.
+/// Runs the simulator on an invalid config, and returns the valid alternatives that the error message lists.
 fn known(config: &Value) -> Names {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("wrong.json");
@@ -268,7 +267,7 @@ fn first_column(name: &str, heading: &str) -> Names {
     rows.iter().flat_map(|row| quoted(&row[0])).collect()
 }
 
-/// Returns the parts of a text in backticks.
+/// Returns every substring of `text` that is enclosed in backticks.
 fn quoted(text: &str) -> Vec<String> {
     let parts = text.split('`').skip(1).step_by(2);
     parts.map(str::to_owned).collect()

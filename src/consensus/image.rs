@@ -1,5 +1,5 @@
-//! A model of what is on stable storage after a series of writes. Simulated disks use it, and tests check against it
-//! that data reported as durable really is.
+//! A model of what is on stable storage after a series of writes. Simulated disks use it. Tests also use it to verify
+//! that data is stored before it is reported as durable.
 //!
 //! This module must not decide when a write reaches storage; its caller does.
 
@@ -28,7 +28,8 @@ impl<C> Default for Image<C> {
 }
 
 impl<C: Clone> Image<C> {
-    /// The number of steps in which a write reaches storage. A crash can interrupt the write after any of them.
+    /// The number of parts in `write`. For example, each entry is one part. The parts are stored one at a time, so a
+    /// crash can fall between any two.
     pub fn parts(write: &Write<C>) -> usize {
         usize::from(write.snapshot.is_some())
             + usize::from(write.truncate_after.is_some())
@@ -129,8 +130,8 @@ impl<C> Image<C> {
         snapshot.map_or(Index::ZERO, |snapshot| snapshot.last.index)
     }
 
-    /// The log ID at an index; the zero log ID for index 0. `None` beyond the end, or if the snapshot no longer
-    /// records the entry's term.
+    /// The log ID of the entry at `index`, or the default ID for index 0. `None` if `index` is past the end of the log,
+    /// or if compaction has discarded the entry's term.
     pub fn id_at(&self, index: Index) -> Option<LogId> {
         if index == Index::ZERO {
             return Some(LogId::default());

@@ -110,13 +110,13 @@ impl Members {
     }
 }
 
-/// The highest value that at least `needed` of the values reach. For example, 2 of `[5, 3, 9]` reach 5. Zero if there
-/// are fewer than `needed` values.
+/// Returns the nth largest of `values`, where n is `needed`. For example, `[5, 3, 9]` with `needed = 2` gives 5.
+/// Returns zero if there are too few values.
 pub(super) fn reached_by<T: Copy + Ord + Default>(
     needed: usize,
     values: impl Iterator<Item = T> + Clone,
 ) -> T {
-    // This avoids allocating and sorting a list: the leader calls it several times in each step, with few values.
+    // A quadratic search avoids allocating a list to sort. There are few values, and the leader calls this often.
     let mut highest = T::default();
     for value in values.clone() {
         if value > highest && values.clone().filter(|&other| other >= value).count() >= needed {

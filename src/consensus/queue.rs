@@ -1,5 +1,5 @@
-//! A queue for many items, stored in blocks. Adding an item never moves the existing ones, so it takes the same time
-//! for any length.
+//! A queue for many items, stored in blocks. Adding an item never moves the existing ones, so it stays fast however
+//! long the queue is.
 
 use std::collections::VecDeque;
 

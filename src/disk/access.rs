@@ -15,7 +15,6 @@ use super::settings::Settings;
 #[derive(Debug)]
 pub(super) struct Access<F> {
     files: F,
-    /// The settings of the directory.
     pub(super) settings: Settings,
     failure: Option<Failure>,
 }
@@ -28,7 +27,6 @@ pub(super) struct Handle<File> {
 }
 
 impl<F: Files> Access<F> {
-    /// Creates access to these files.
     pub(super) fn to(files: F, settings: Settings) -> Access<F> {
         Access {
             files,

@@ -1,5 +1,5 @@
-//! Classic mistakes that tests can build in deliberately, to check that the disk's tests find each of them. They exist
-//! only in builds with the `mistakes` feature; in all other builds the compiler removes them.
+//! Classic storage bugs that can be switched on, to prove that the disk tests catch them. They are compiled in only
+//! with the `mistakes` feature.
 
 /// A typical mistake of storage engines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

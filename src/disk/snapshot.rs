@@ -123,8 +123,8 @@ pub(super) struct Read {
     pub(super) about: About,
     /// The total length of the snapshot's pieces, in bytes.
     pub(super) bytes: u64,
-    /// The number of the first log frame whose entries still count. The snapshot replaces the entries in earlier
-    /// frames.
+    /// The number of the first log frame from which recovery takes entries. The snapshot replaces the entries in
+    /// earlier frames.
     pub(super) log_from: u64,
 }
 

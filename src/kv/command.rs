@@ -10,7 +10,8 @@ use crate::id::Id;
 pub enum Command {
     /// A client's put.
     Put(Arc<Put>),
-    /// Makes the leader answer clients in place of a follower that seems to have failed. The store does not change.
+    /// Followers normally answer puts. If one seems to have failed, this command makes the leader answer for it. The
+    /// store does not change.
     TakeOver(TakeOver),
 }
 
@@ -25,20 +26,21 @@ pub struct Put {
     pub client: Id,
     /// The message ID that the client chose for its request. The answer contains the same ID.
     pub mid: String,
-    /// The replica that answers the client when the put is committed.
+    /// The replica that answers the client when the put is committed. Unlike in standard Raft, it is normally a
+    /// follower.
     pub answerer: Id,
 }
 
-/// Each put is assigned to one replica, which answers the client. If that replica seems to have failed, this command
-/// reassigns its puts to the leader. See `replies/answers.rs`.
+/// A command that makes the leader answer puts for a replica that seems to have failed. Unlike in standard Raft, a put
+/// is normally answered by a follower, which is named in the put's log entry. See `replies/answers.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TakeOver {
     /// The replica that was supposed to answer the puts, but seems to have failed.
     pub from: Id,
     /// The replica that answers the puts from now on: the leader of this entry's term.
     pub by: Id,
-    /// The log index up to which `from` is known to have answered its puts. The takeover covers the puts between that
-    /// index and this entry.
+    /// The log index after which the takeover starts. Replica `from` is known to have answered its puts up to here. The
+    /// takeover ends at its own log entry.
     pub after: Index,
 }
 
@@ -96,8 +98,7 @@ impl Put {
     }
 }
 
-/// An upper bound for the size of strings in a datagram, in bytes: their length in UTF-8, plus room for an escape
-/// sequence for each character that text formats usually escape.
+/// An upper bound for the encoded size of `texts` in bytes, including escape sequences.
 pub(super) fn text_size_bound(texts: [&str; 3]) -> usize {
     texts.into_iter().map(escaped_size_bound).sum()
 }

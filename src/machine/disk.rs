@@ -1,10 +1,11 @@
 //! The disk of a machine in virtual time. A replica's directory is written exactly as on a real disk, but the files are
 //! simulated: they can lose data, tear writes and fail.
 //!
-//! A sync takes some time. Work that arrives meanwhile waits for the next sync and shares it. The effects of a sync
-//! happen when it ends; if a crash comes first, only a part of them happens. At each start, the contents of the
-//! directory are compared with what was written: everything durable must be there, and nothing besides it except the
-//! work that was unfinished at the crash.
+//! A sync takes some time, and takes effect when it ends. Work that arrives meanwhile is batched into the next sync. A
+//! crash during a sync leaves only a part of its work on the disk.
+//!
+//! Each start checks the recovered data. All synced work must be there. Work that was unfinished at the crash may be
+//! there. Nothing else may.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use crate::stored::opening::{self, Memory, Rebuilt, Starting};
 
 type Millis = std::ops::RangeInclusive<f64>;
 
-/// The usual duration of a sync, in milliseconds: that of a solid-state disk.
+/// The usual duration of a sync, in milliseconds. It is typical of an SSD.
 const SYNC: Millis = 0.1..=1.0;
 /// The duration of a slow sync, in milliseconds.
 const SLOW_SYNC: Millis = 5.0..=60.0;
@@ -33,10 +34,10 @@ const STUCK_SYNC: Millis = 1_000.0..=4_000.0;
 /// The delay before a replica is restarted after a fatal disk fault, in milliseconds. It simulates a process
 /// supervisor.
 const STARTS_AGAIN: Millis = 100.0..=500.0;
-/// The range of segment lengths, in bytes. They are short, so that many segments are created and removed.
+/// The range of log segment sizes, in bytes. Small segments ensure that a run creates and removes many of them.
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 2_000..=60_000;
-/// The maximum size of the committed entries that stay in the log during recovery, in bytes. Older entries are applied
-/// to the store instead. The limit is small, so that this happens to most entries.
+/// How many bytes of committed entries recovery keeps in the log. Older entries are compacted into the store. The value
+/// is small, so that recovery compacts most entries.
 const LOG_BYTES: usize = 500;
 /// The probability that a start is interrupted by another crash.
 const INTERRUPTED: f64 = 0.1;
@@ -59,11 +60,11 @@ pub struct DiskFaults {
 /// A piece of work for the disk.
 #[derive(Clone, Debug)]
 pub enum Work<C> {
-    /// Changes to the replica's Raft state, and opaque bytes that the caller stores with them.
+    /// Changes to the replica's Raft state, plus caller-defined bytes that are stored with them.
     Write(Write<C>, Vec<u8>),
-    /// A snapshot that the replica took of its own state. Later log entries stay valid.
+    /// A snapshot that the replica took itself, rather than received from a leader. The log entries after it are kept.
     Copy(Snapshot),
-    /// Extra values to store alongside the replica's state, each under a numeric key.
+    /// Caller-defined metadata to store in the directory, as key-value pairs.
     Keep(BTreeMap<u8, Vec<u8>>),
     /// An upgrade of the data directory to this format version.
     Raise(u32),
@@ -104,8 +105,7 @@ pub struct OldCopy<C> {
 /// The result of reading the directory when a replica starts.
 #[derive(Debug)]
 pub enum Found<C, S> {
-    /// Recovery succeeded. Holds the replica's state (`None` if it has stored none yet), and the extra values from
-    /// `Work::Keep`.
+    /// Recovery succeeded. Holds the replica's state, if any was stored, and the metadata saved with `Work::Keep`.
     Memory(Option<Box<Memory<C, S>>>, BTreeMap<u8, Vec<u8>>),
     /// Opening the directory failed with this error message. The replica cannot start this time.
     Refused(String),
@@ -173,8 +173,8 @@ impl<C: Recorded> Disk<C> {
         self.sync_ms = ms * 0.8..=ms * 1.2;
     }
 
-    /// Queues `write`: changes to the Raft state, plus opaque bytes to store with them. If no snapshot is pending, also
-    /// calls `snapshot` and queues the result.
+    /// Queues a replica's `write` for the next sync. Also queues the snapshot that `snapshot` returns, but calls it
+    /// only if no other snapshot is waiting or being synced.
     pub fn take(
         &mut self,
         now: Duration,
@@ -200,8 +200,7 @@ impl<C: Recorded> Disk<C> {
         }
     }
 
-    /// Queues extra values to store alongside the replica's state. Each replaces the previous value under its numeric
-    /// key.
+    /// Queues caller-defined metadata for the next sync. Each value overwrites the one stored under the same key.
     pub fn keep(&mut self, now: Duration, values: BTreeMap<u8, Vec<u8>>, rng: &mut impl Rng) {
         self.waiting.push(Work::Keep(values));
         self.sync(now, rng);
@@ -397,7 +396,7 @@ impl<C: Recorded> Disk<C> {
         let opened = opening::read(self.files.clone(), self.settings.clone(), starting);
         let (directory, contents) = match opened {
             Ok(opened) => opened,
-            // No read error was injected, and a crash alone never damages a directory. So this refusal is a bug.
+            // Recovery failed although no read error was injected. That is a bug: no crash may damage the files.
             Err(problem) if !may_be_misread => return Found::Broken(problem),
             Err(problem) => {
                 self.files.kill();

@@ -1,18 +1,21 @@
-//! The constants for sending entries along routes, with their units and reasons.
+//! The settings for replication along *routes*: chains of followers that forward entries to each other.
 
 use std::time::Duration;
 
-/// The constants for sending entries along routes through the followers.
+/// The settings for how the leader gets new entries to its followers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {
     /// The strategy for sending new entries.
     pub plan: Plan,
-    /// The maximum number of routes (chains of forwarding followers) for a batch of entries. A batch of n entries uses
-    /// n routes, up to this limit. Two routes reach all followers in a cluster of five. A limit of 1 fails the
-    /// university course's test suite, which mistakes the low message count for missing replication.
+    /// The maximum number of routes for one batch of entries. A route is a chain of followers that forward the batch. A
+    /// batch of n entries is sent along n routes, up to this limit. In a cluster of five, two routes reach all
+    /// followers.
+    ///
+    /// With a limit of 1, the university course's tests fail: they see so few messages that they assume that nothing is
+    /// replicated.
     pub burst_routes: u32,
-    /// How much latency one extra message must save to be worth sending. For example, at 150 ms a retry of two messages
-    /// is sent once it is expected to save 300 ms of waiting; see `worth.rs`. At 0, every retry is sent.
+    /// The latency that an extra message must save to be worth sending; see `worth.rs`. For example, with a price of
+    /// 150 ms, a retry that costs two messages must be expected to save 300 ms. With 0, every retry is sent.
     pub message_price: Duration,
     /// How many recent replication attempts the leader uses to estimate the failure rate. Model checkers set this to 0,
     /// which makes the leader assume that every attempt succeeds.

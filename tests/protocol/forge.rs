@@ -1,4 +1,4 @@
-//! Forged data for scripts: logs from former leaders, and messages that no machine has sent.
+//! Lets test scripts make up a replica's log, or inject a message that no replica has sent.
 
 use std::time::Duration;
 
@@ -31,8 +31,8 @@ pub(crate) fn give_log<M: Subject>(
         };
         let payload = match previous.term < term {
             true => Payload::Noop,
-            // Each put entry says which replica must answer the client. The forged entry must be identical in all logs,
-            // so this choice depends only on the term.
+            // A put names the replica that answers its client. Derive that replica from the term, so that the forged
+            // entry is the same in every log.
             false => {
                 let named = members[(term.0 % members.len() as u64) as usize];
                 Payload::Command(M::command(&format!("x{at}"), at, named))
@@ -40,7 +40,7 @@ pub(crate) fn give_log<M: Subject>(
         };
         let append = Append {
             entries: vec![Entry { term, payload }],
-            // The receiver must not commit the entries yet. Only the leader in the script commits them.
+            // Keep the forged entries uncommitted, so that the test's real leader decides when they commit.
             deferred: true,
             ..empty(previous)
         };
@@ -118,7 +118,7 @@ pub(crate) fn forged<M: Subject>(story: &Story<M>, command: &Command) -> Result<
         Body::AppendResponse(AppendResponse {
             receipts: vec![receipt],
             commit,
-            // The response belongs to an append that was sent just now.
+            // Pretend that this responds to an append that was sent just now.
             sent_at: asker.clock.shows(story.cluster.now),
         })
     };

@@ -1,4 +1,4 @@
-//! Scripted tests of whole replicas: consensus, replication routes and the key-value store together.
+//! Scripted tests of whole replicas: consensus, entry forwarding and the key-value store together.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -37,9 +37,9 @@ impl Subject for Replica {
         Letter { message, note }
     }
 
-    /// Creates the log command for a word in a script. Usually this is a put with the value `name`, and replica `named`
-    /// has to answer its client. Two words are special:
-    /// - `stranger` assigns the answer to a replica outside the cluster.
+    /// Creates the log command that a test script calls `name`. Usually this is a put with `name` as its value. `named`
+    /// is the replica that must answer the client. Two names are special:
+    /// - `stranger` creates a put that a replica outside the cluster must answer.
     /// - `take_over:FROM:BY:AFTER` creates an entry that reassigns the puts after index AFTER from replica FROM to BY.
     fn command(name: &str, _: LogId, named: Id) -> kv::Command {
         let parts: Vec<u64> = name

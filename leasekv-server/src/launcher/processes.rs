@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// The time that the servers have to stop after SIGTERM. Servers that still run then are killed.
+/// The grace period after SIGTERM. A server that is still running afterwards is killed.
 const ENDING_PATIENCE: Duration = Duration::from_secs(8);
 
 /// A server process that the launcher has started.
@@ -26,8 +26,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts the server with this number. `addresses` are those of all servers, and `directory` will contain its data
-    /// and its log file. On Linux, the server also stops if the launcher is killed.
+    /// Starts server `number`, counting from 1. `addresses` lists all servers of the cluster. The server's data and log
+    /// file go under `directory`. On Linux, the server also stops if the launcher is killed.
     ///
     /// # Errors
     ///

@@ -107,8 +107,7 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
             let state = state(server, &seen);
             let rate = |name| {
                 let more = seen.number(name).saturating_sub(last.number(name));
-                // A rate is computed from two consecutive polls. If the previous poll failed, its term reads as 0, and
-                // the rate is shown as 0.
+                // A rate needs two consecutive polls. A term of 0 means that the previous poll gave no data.
                 let is_known = last.number("term") > 0;
                 if is_known {
                     (more as f64 / seconds).round()

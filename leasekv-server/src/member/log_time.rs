@@ -10,8 +10,8 @@ use leasekv::id::Id;
 
 /// The tolerance for comparing two clocks. Readings are whole milliseconds, so rounding alone can make them differ.
 const ROUNDING_MS: u64 = 1;
-/// The leader records its wall-clock time in the log. If the wall clock then jumps by more than this, and any key has a
-/// TTL, the leader logs the new time in an extra entry. A smaller jump is logged with the next write.
+/// The threshold for a large jump of the leader's wall clock. The leader normally logs a clock change with the next
+/// write. After a large jump, it does not wait for a write, unless no key has a TTL.
 const JUMP_MS: u64 = 1_000;
 
 /// A clock's reading, and the monotonic time at which it was taken.
@@ -34,11 +34,10 @@ impl Reading {
 /// advances with the machine's own clocks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogTime {
-    /// The replicated expiry clock. A leader takes it from its last log entry. Other members take it from their last
-    /// applied entry.
+    /// The replicated expiry clock, as of the last applied entry. On a leader, it is as of the last appended entry.
     clock: Clock,
-    /// The base for estimating the expiry clock: an earlier reading, and when it was taken. It starts as `None`, and is
-    /// set when this member becomes leader or applies a newly received entry.
+    /// The latest reading of the expiry clock, from which the current time is extrapolated. `None` until this member
+    /// becomes leader or applies a newly received entry.
     log: Option<Reading>,
     /// The time of day of this machine.
     day: Reading,
@@ -46,10 +45,10 @@ pub(super) struct LogTime {
     term: Option<Term>,
     /// The last log entry that this member restored from disk at startup.
     restored: LogId,
-    /// For each peer, this member's last log index when it last lost the connection to that peer or became leader.
+    /// For each peer, the highest log index that the peer may have restored from disk in a restart. Restored entries
+    /// have stale timestamps, so the peer needs a later entry to learn the current time.
     ///
-    /// The peer may have restarted and restored entries up to this index from disk, with outdated timestamps. Once the
-    /// peer acknowledges a later entry, it has a fresh timestamp.
+    /// The value is set to our last log index when the peer disconnects, and when this member becomes leader.
     restored_by_peers: BTreeMap<Id, Index>,
 }
 
@@ -61,8 +60,7 @@ impl LogTime {
         }
     }
 
-    /// The log format version. A leader takes it from its last log entry. Other members take it from their last applied
-    /// entry.
+    /// The log format version, as of the last applied entry. On a leader, it is as of the last appended entry.
     pub(super) fn version(&self) -> u32 {
         self.clock.version()
     }
@@ -89,8 +87,7 @@ impl LogTime {
         self.version() > FIRST_VERSION && told.abs_diff(self.day.ms_at(now)) > tolerated_ms
     }
 
-    /// Sets the local expiry clock from another member's log entry. `clock` is the expiry clock after that entry.
-    /// `held_since` is when the entry arrived here.
+    /// Sets this member's expiry clock to `clock`, the time according to `entry`. The entry arrived at `held_since`.
     fn hear(&mut self, clock: Clock, entry: LogId, held_since: Time) {
         self.clock = clock;
         self.log = (entry > self.restored).then_some(Reading {
@@ -128,7 +125,7 @@ impl LogTime {
         batch
     }
 
-    /// Notes that the connection from another member has broken, which may mean that the other member restarts.
+    /// Notes that the connection from `peer` has broken. The peer may be restarting, and then needs a fresh timestamp.
     pub(super) fn note_loss(&mut self, consensus: &Consensus<Batch>, peer: Id) {
         self.restored_by_peers
             .insert(peer, consensus.log().last_index());
@@ -141,8 +138,8 @@ impl LogTime {
         self.version() > FIRST_VERSION && consensus.matched().any(is_uninformed)
     }
 
-    /// Records this machine's wall-clock time, `day_ms`. If this member was just elected, this also resumes the expiry
-    /// clock from the last log entry.
+    /// Records this machine's wall-clock time, `day_ms`. A newly elected leader also resumes the expiry clock here,
+    /// starting from its last log entry.
     ///
     /// `applied` is the index of the last applied entry, and `clock` is the expiry clock after that entry.
     pub(super) fn keep(
@@ -186,8 +183,8 @@ impl LogTime {
         }
     }
 
-    /// Synchronizes with `clock`, the expiry clock after a newly applied entry. Does nothing on a leader, which is the
-    /// source of the timestamps.
+    /// Sets a follower's expiry clock to `clock` after `entry` was applied. Does nothing on a leader, because the
+    /// leader creates the timestamps.
     pub(super) fn note_applied(
         &mut self,
         consensus: &Consensus<Batch>,

@@ -1,13 +1,13 @@
-//! One member of a cluster for Redis clients, without I/O: a keyspace that is replicated by consensus. All I/O is done
-//! by the module's caller, which is called the *driver*.
+//! One member of a Redis-compatible cluster: a keyspace that is replicated by consensus. This module does no I/O. That
+//! is the job of its caller, the *driver*.
 //!
-//! All writes that the driver has read in one iteration of its event loop become one log entry. So they share one
-//! append and one sync. Each client is connected to one member, and only that member can answer it. So the leader
-//! answers, in the order of each connection's requests. It answers reads under its lease, without sending a message.
+//! All writes from one iteration of the driver's event loop become one log entry, so they share one append and one
+//! sync. Clients connect to the leader, which answers each connection's requests in order. While the leader holds its
+//! lease, it answers reads without contacting other members.
 //!
-//! The log's contents have a version. Members of different releases can run together during an upgrade. Until all
-//! members can read the latest version, the log keeps the version that it has. Then the leader logs the switch
-//! to the latest one. The switch applies to all later entries, and cannot be undone.
+//! The log format has a version, so that different releases can run together during an upgrade. Once all members
+//! support the latest version, the leader logs a switch to it. The switch applies to all later entries, and cannot be
+//! undone.
 //!
 //! This module must not use a socket, read a clock, start a thread or open a file. The module `redis` defines requests,
 //! replies and the keyspace; `consensus` replicates the log.
@@ -72,14 +72,13 @@ pub use replies::{Answer, Connection};
 pub use requests::Request;
 pub use store::run_without_replies;
 
-/// One call of `advance` stops applying entries after this many bytes of requests, so that it returns quickly. The next
-/// call follows immediately and continues.
+/// The number of request bytes after which `advance` stops applying entries. This keeps each call short. The next call
+/// follows immediately and applies more.
 const APPLIED_AT_ONCE: usize = 1 << 20;
 /// The retry interval for the leadership transfer during a shutdown. The successor is usually elected within this time.
 const HANDOVER_PATIENCE: Duration = Duration::from_millis(30);
 
-/// The reply to a write that needs disk space while too many members are short of it. The text is Redis' error for an
-/// append-only file on a full disk.
+/// The error for a write while too many members are low on disk space. Redis uses this text when its disk is full.
 const DISK_FULL: Error =
     Error::constant("MISCONF Errors writing to the AOF file: No space left on device");
 const MEMORY_FULL: Error =
@@ -102,10 +101,10 @@ pub fn founders(id: Id, addresses: &BTreeMap<Id, String>) -> Members {
 
 /// One member of the cluster.
 ///
-/// The driver passes all inputs to [`receive`](Self::receive), [`ask`](Self::ask) and similar functions, and then calls
-/// [`advance`](Self::advance) once. So inputs that have arrived together are processed together. It also calls
-/// `advance` when the [`deadline`](Self::deadline) is reached. After that it sends the [`messages`](Self::messages) and
-/// the [`replies`](Self::replies), and stores the [`writes`](Self::writes).
+/// The event loop first passes in all available inputs, through [`receive`](Self::receive), [`ask`](Self::ask) and
+/// similar functions. Then it calls [`advance`](Self::advance) once, which processes them as a batch. Finally it sends
+/// the [`messages`](Self::messages) and the [`replies`](Self::replies), and stores the [`writes`](Self::writes). Even
+/// without input, it must call `advance` at the [`deadline`](Self::deadline).
 #[derive(Debug)]
 pub struct Member {
     consensus: Consensus<Batch>,
@@ -125,17 +124,18 @@ pub struct Member {
     lacks_disk: bool,
     /// The latest version of the log format that all members can read.
     allowed_version: u32,
-    /// A lower bound for `allowed_version`. It forces a log format upgrade, even if an unreachable member might not
-    /// support the new format.
+    /// A lower bound for `allowed_version`. Raising it forces a log format upgrade, without waiting for every member to
+    /// confirm its support. A failed member would never confirm.
     required_version: u32,
     /// The highest log format version among the entries that are on disk or on their way there.
     stored_version: u32,
     /// Whether a read was answered since the last entry was proposed.
     has_readers: bool,
-    /// When to try the next leadership transfer. It is set only while this member is shutting down or being removed.
-    /// Meanwhile new writes are held back, because the next leader will serve them.
+    /// The time of the next attempt to transfer the leadership; `None` unless this member is shutting down or being
+    /// removed. While it is set, new writes wait for the next leader.
     resigns_at: Option<Time>,
-    /// The deadline for a leader that is being removed from the cluster. It then steps down even without a successor.
+    /// The time at which this leader steps down even without a successor. Set while it is being removed from the
+    /// cluster.
     steps_down_at: Option<Time>,
 }
 
@@ -144,8 +144,8 @@ pub struct Member {
 enum Leadership {
     /// This member leads in the given term and serves clients.
     Leading(Term),
-    /// This member leads in the given term, but doubts that it can reach a quorum, or is about to hand over the
-    /// leadership. Requests that need a log entry are held, because new entries might never be committed.
+    /// This member leads in the given term, but may have lost its quorum or is about to resign. New entries might never
+    /// be committed, so requests that need an entry have to wait.
     Doubting(Term),
     Following(Id),
     Leaderless,
@@ -246,8 +246,8 @@ impl Member {
         self.consensus.durable(now, number);
     }
 
-    /// Notes that the connection from another member has broken. If that member leads, it has probably failed, so
-    /// this member prepares an election.
+    /// Notes that the connection from `peer` has broken. If `peer` is the leader, it has probably failed, so the next
+    /// election is brought forward.
     pub fn lost(&mut self, now: Time, peer: Id) {
         self.consensus.set_clock(now);
         self.log_time.note_loss(&self.consensus, peer);
@@ -257,8 +257,8 @@ impl Member {
         }
     }
 
-    /// Exchanges state with `peers`: updates it from consensus, then reads the other members' versions, disk space and
-    /// addresses from it. Must be called before each [`advance`](Self::advance).
+    /// Passes the current consensus state to `peers`, and reads back the other members' versions, disk space and
+    /// addresses. Must be called before each [`advance`](Self::advance).
     pub fn consult(&mut self, now: Time, peers: &mut Peers) {
         self.consensus.set_clock(now);
         peers.follow(&self.consensus);
@@ -268,13 +268,13 @@ impl Member {
         self.follow_addresses(peers);
     }
 
-    /// Sets the latest version of the log format that all members are known to read.
+    /// Allows the log format to be upgraded to version `latest`. All members must be able to read that version.
     pub fn allow_version(&mut self, latest: u32) {
         self.allowed_version = latest.clamp(self.required_version, LATEST_VERSION);
     }
 
-    /// Begins an orderly shutdown: this member hands over the leadership as soon as all requests in its log are
-    /// answered.
+    /// Begins an orderly shutdown. A leader first answers the requests that it has already logged, and then hands over
+    /// the leadership.
     pub fn resign(&mut self, now: Time) {
         self.consensus.set_clock(now);
         self.resigns_at.get_or_insert(now);
@@ -293,9 +293,10 @@ impl Member {
         }
     }
 
-    /// Returns the error for a request that would exceed the limit of memory or disk space. The event loop must not
-    /// pass such a request to [`ask`](Self::ask). Only the leader refuses requests; the other members redirect clients
-    /// to it. Reads are always accepted, and so are writes that delete keys or let them expire, so that clients can
+    /// Checks a request against the limits for memory and disk space. If this returns an error, the request must not be
+    /// passed to [`ask`](Self::ask).
+    ///
+    /// Only the leader enforces the limits. Reads always pass. So do writes that delete or expire keys, because they
     /// free space.
     pub fn refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
         // Transactions and `ONCE` (an at-most-once wrapper) need memory only if the commands inside them do.
@@ -329,8 +330,8 @@ impl Member {
     /// Handles a client's request. If the request [may block](Spec::may_block), the event loop must hold back the
     /// connection's later requests until this one is answered.
     pub fn ask(&mut self, request: Request, args: &[&[u8]]) {
-        // Check who leads, unless this is a write on the leader. Such a write is only queued here, and `advance` checks
-        // the leadership before appending it to the log.
+        // Bring `leadership` up to date before serving the request. A write on the leader can skip this: it is only
+        // queued here, and `advance` checks the leadership before logging it.
         if !(request.writes() && matches!(self.leadership, Leadership::Leading(_))) {
             self.consensus.set_clock(request.arrived_at);
             self.follow_leadership();
@@ -401,8 +402,8 @@ impl Member {
         }
     }
 
-    /// Whether `read` must wait for a pending pop from one of its keys. For example, a push has just unblocked a
-    /// `BLPOP`. As in Redis, no other client may see the pushed element.
+    /// Whether `read` must wait because a blocked client is about to pop from one of the keys. In Redis, a push goes
+    /// straight to a waiting `BLPOP`, so no read may see the element between the push and the pop.
     fn is_popped(&self, read: &Request, args: &[&[u8]]) -> bool {
         let popping = &self.requests.blocked.popping;
         !popping.is_empty()
@@ -496,7 +497,7 @@ impl Member {
         self.hand_over();
         self.pace.measure(&self.consensus);
         self.consensus.flush(now);
-        // Check again: after sending messages in `flush`, a leader may suspect that it has lost its quorum.
+        // Update `leadership` again, because `flush` can make a leader suspect that it has lost its quorum.
         self.follow_leadership();
         self.freshness.note(&self.consensus, self.is_behind());
         self.assert_invariants();
@@ -555,8 +556,8 @@ impl Member {
                     Some(group) => self.store.run(batch, &group, now_ms, &mut self.requests),
                     None => {
                         run_without_replies(&mut self.store.keyspace, batch);
-                        // While this member catches up after a start, it replays old `PUBLISH` commands. Drop their
-                        // messages, because clients may have subscribed only later.
+                        // A member that is catching up after a start replays old `PUBLISH` commands. Drop those
+                        // messages: they may be older than the clients' subscriptions.
                         if self.age(self.consensus.now()).is_none() {
                             self.store.keyspace.channels().messages.clear();
                         }
@@ -603,8 +604,8 @@ impl Member {
         }
     }
 
-    /// Whether this leader can hand over the leadership: all requests in the log are answered, and the last entry has a
-    /// recent timestamp from which a successor can resume the expiry clock.
+    /// Whether this leader is ready to hand over the leadership. It must have answered all logged requests. It must
+    /// also have logged a recent timestamp, which the next leader needs for key expiry.
     fn can_hand_over(&self) -> bool {
         self.leadership.term().is_some()
             && self.requests.proposed().len() == 0
@@ -612,7 +613,7 @@ impl Member {
     }
 
     /// Whether this leader must log a fresh timestamp before it hands over the leadership. The next leader resumes the
-    /// expiry clock from the last entry. If that entry was already old on arrival, the clock would fall behind.
+    /// expiry clock from the last timestamp in the log, so a stale one could make keys expire late.
     fn must_inform_successor(&self) -> bool {
         let consensus = &self.consensus;
         let has_peers = !consensus.members().votes_alone();
@@ -665,8 +666,8 @@ impl Member {
         self.requests.replies.take(give);
     }
 
-    /// Returns the changes since the last call that must be stored, if there are any. The event loop calls this after
-    /// each [`advance`](Self::advance).
+    /// Returns the new changes that must be written to disk, if any. The event loop calls this after each
+    /// [`advance`](Self::advance).
     pub fn writes(&mut self) -> Option<Write<Batch>> {
         let write = self.consensus.writes()?;
         let versions = write
@@ -725,15 +726,15 @@ impl Member {
         self.store.keyspace.clock().version()
     }
 
-    /// The format version that the data directory must have. It covers everything that [`writes`](Self::writes) and
-    /// [`snapshot_to_store`](Self::snapshot_to_store) have returned so far, and never decreases.
+    /// The format version that the data directory needs to hold this member's [`writes`](Self::writes) and
+    /// [snapshots](Self::snapshot_to_store) so far. It never decreases.
     pub fn disk_format(&self) -> u32 {
         // Log version 1 needs directory format 2, version 2 needs format 3, and so on.
         self.stored_version.max(self.version()) + 1
     }
 
-    /// Whether any of this member's entries or snapshots uses log format 2 or later. From then on, not even
-    /// [`allow_version`](Self::allow_version) can bring back version 1.
+    /// Whether this member has an entry or a snapshot in version 2 or later of the log format. If so, it can never
+    /// return to version 1.
     pub fn has_switched(&self) -> bool {
         self.stored_version.max(self.version()) > FIRST_VERSION
     }

@@ -10,7 +10,7 @@ use super::inline;
 use super::number::integer;
 use super::packed::Args;
 
-/// The maximum length of a line, in bytes. A line is a count, a length or an inline request.
+/// The maximum length in bytes of an inline request, or of a header line such as `*3` or `$5`.
 const MAX_LINE_BYTES: usize = 64 * 1024;
 /// The limits for an unauthenticated client: (arguments per request, bytes per argument).
 const MAX_UNKNOWN: (usize, usize) = (10, 16 * 1024);
@@ -45,7 +45,7 @@ pub struct Parser {
     /// The byte ranges of the arguments parsed so far, relative to the start of the request. For an inline request, the
     /// ranges refer to the `inline` buffer instead.
     found: Vec<Range<usize>>,
-    /// The number of arguments that were not found yet.
+    /// The number of arguments still to be parsed.
     missing: usize,
     /// The position where parsing continues, relative to the beginning of the request.
     position: usize,
@@ -59,7 +59,7 @@ pub struct Parser {
 
 /// The result of parsing the beginning of the input.
 enum Found {
-    /// A complete request as an array, with its encoded length. It may have no arguments, and is then ignored.
+    /// A complete request in RESP array form, with its length in bytes. An empty array is ignored.
     Array(usize),
     /// A complete inline request, with the length of its line.
     Inline(usize),
@@ -277,7 +277,8 @@ mod tests {
         }
     }
 
-    /// If the parser started again with each piece, this test would take minutes.
+    /// The parser must resume where it stopped. If it reparsed the request for each new piece, this test would take
+    /// minutes.
     #[test]
     fn a_request_that_comes_in_many_pieces_is_read_once() {
         let stream = format!("*200000\r\n{}", "$1\r\na\r\n".repeat(200_000));

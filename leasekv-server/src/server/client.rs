@@ -28,11 +28,11 @@ pub struct Client {
     pub is_readonly: bool,
     /// Whether the client has sent a request that only the leader answers.
     pub needs_leader: bool,
-    /// The time since which all requests have been redirected to the leader; `None` if the last request was not.
+    /// The start of the client's current streak of redirected requests; `None` if its last request was not redirected.
     pub redirected_since: Option<Time>,
     /// The commands since `MULTI`; `None` outside a transaction.
     pub transaction: Option<Box<Transaction>>,
-    /// The `WATCH` requests for the next [transaction](crate::redis::transaction), already encoded in its format.
+    /// The client's active `WATCH` requests, encoded as a part of its next [transaction](crate::redis::transaction).
     pub watches: Vec<u8>,
     /// The number of the selected database.
     pub database: usize,
@@ -46,13 +46,13 @@ pub struct Client {
     pub last: (&'static str, Time),
     /// A pending export of the whole keyspace to this client. It is sent after all earlier replies.
     pub export: Option<Export>,
-    /// The unanswered requests, oldest first, as `(request, n)`. Once a request is answered, the next `n` bytes of
-    /// `later` can be sent.
+    /// The unanswered requests, oldest first. Each comes with the number of bytes in `later` that must be sent right
+    /// after its reply.
     asked: VecDeque<(Asked, usize)>,
     /// The sum of the `reply_bytes` of all requests in `asked`.
     expected_bytes: usize,
-    /// An upper bound on the size of any unanswered write. It helps to estimate the size of replies, because a
-    /// pipelined read may return the data just written.
+    /// An upper bound on the size of the client's largest pending write. A pipelined read may return that write's data,
+    /// so its reply may be this large, too.
     longest_write: Longest,
     /// Replies that are ready, but must be sent after the reply to a request in `asked`.
     later: Vec<u8>,
@@ -69,18 +69,19 @@ pub struct Asked {
     pub at: Time,
     /// Whether the request is a write.
     pub is_write: bool,
-    /// The length of a blocking request; `None` for other requests.
+    /// The request's size in bytes if it is a blocking one, such as `BLPOP`. Otherwise `None`.
     pub blocking_bytes: Option<usize>,
     /// The estimated length of the reply.
     pub reply_bytes: usize,
 }
 
-/// An upper bound on the lengths in a FIFO queue, updated in constant time. The queue is treated as two generations,
-/// older and newer, and only each generation's maximum is stored. When the older generation has left the queue, the
-/// newer one takes its place.
+/// An upper bound on the largest value in a FIFO queue, updated in constant time.
+///
+/// The queue is split into an older and a newer part, and only each part's maximum is stored. New values join the newer
+/// part. Once the older part is drained, the newer part becomes the older one.
 #[derive(Clone, Copy, Debug, Default)]
 struct Longest {
-    /// The number of queue elements left in the older generation.
+    /// The number of values left in the older part of the queue.
     older: usize,
     of_older: usize,
     of_newer: usize,
@@ -193,8 +194,8 @@ impl Client {
         *following += self.later.len() - before;
     }
 
-    /// Writes a Pub/Sub message. The message may overtake unanswered requests, but not finished replies: if any wait in
-    /// `later`, it queues behind them.
+    /// Writes a Pub/Sub message. If finished replies are waiting in `later`, the message queues behind them. Otherwise
+    /// it goes straight to the output, even if requests are still unanswered.
     pub fn message(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
         match self.later.len() == self.taken {
             true => write(&mut Reply::new(self.protocol, output.end())),
@@ -222,7 +223,8 @@ impl Client {
         Some(asked)
     }
 
-    /// Refuses a request. All later requests are refused, too, until the client has read the earlier replies.
+    /// Refuses a request because unread replies take too much memory. Later requests are refused, too, until the client
+    /// has read its replies.
     pub fn refuse(&mut self) {
         self.refused += 1;
     }
@@ -243,7 +245,7 @@ impl Client {
         }
     }
 
-    /// Removes all requests without a reply, because the connection is about to be closed.
+    /// Drops all unanswered requests, because the connection is about to be closed.
     pub fn give_up(&mut self) {
         self.asked.clear();
         self.expected_bytes = 0;

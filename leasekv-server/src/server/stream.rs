@@ -38,8 +38,8 @@ impl Stream {
         }
     }
 
-    /// Whether another read may return more data. The last read returned `filled` bytes and had room for `buffer`. A
-    /// short read proves that the socket is drained, but only without TLS.
+    /// Whether more data may be available after a read that returned `filled` of `buffer` requested bytes. On plain
+    /// TCP, a short read means that the socket is drained. With TLS, it does not.
     pub fn may_have_more(&self, filled: usize, buffer: usize) -> bool {
         filled == buffer || !matches!(self, Stream::Plain(_))
     }
@@ -98,7 +98,7 @@ pub struct Output {
     bytes: Vec<u8>,
     /// The number of bytes at the beginning of `bytes` that are already sent.
     sent: usize,
-    /// The largest capacity that the buffer keeps after everything has been sent.
+    /// The capacity to which the buffer shrinks once everything has been sent.
     kept_bytes: usize,
 }
 

@@ -43,8 +43,8 @@ fn a_million_pings_behind_a_write_are_answered() {
     assert_eq!(others, BTreeSet::from(["PONG".to_owned()]));
 }
 
-/// If a client's unread replies would take too much memory, its further requests are refused with errors. So the client
-/// can tell which requests were run.
+/// If a client's unread replies would take too much memory, its further requests are refused. Each of those gets an
+/// error reply, so that the client can tell which requests were run.
 #[test]
 fn requests_whose_replies_find_no_room_are_refused() {
     const COUNT: usize = 3_000;
@@ -104,8 +104,8 @@ fn a_pipeline_to_a_follower_is_sent_to_the_leader() {
     assert_eq!(others.count(), 0);
 }
 
-/// Without a leader, a request is refused after a few seconds. The server reads a long pipeline in many parts, and this
-/// delay must not repeat for each part.
+/// Without a leader, a request waits a few seconds and then fails. A long pipeline must wait only once, although the
+/// server reads it in many chunks.
 #[test]
 fn without_a_leader_a_long_pipeline_is_refused() {
     const COUNT: usize = 100_000;

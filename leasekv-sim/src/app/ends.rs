@@ -1,4 +1,4 @@
-//! The summary of many runs: the last line of output, the HTML page and the grades.
+//! The summary after a batch of runs: the last line of output, the HTML page and the grades.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -10,14 +10,14 @@ use crate::grading::{gradescope, junit};
 use crate::page;
 use crate::verdict::samples::Sweep;
 
-/// The results of many runs.
+/// The results of a batch of simulator runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Summary<'s> {
-    /// The runs, by config.
+    /// The results of the runs, grouped by config.
     pub sweeps: &'s [Sweep],
     /// The planned number of runs.
     pub planned: u64,
-    /// The total duration.
+    /// The time that the whole batch of runs took.
     pub took: Duration,
     /// Whether the user interrupted the runs, so that some were not made.
     pub was_interrupted: bool,

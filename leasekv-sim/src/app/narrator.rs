@@ -1,5 +1,5 @@
-//! `RUST_LOG` in virtual time: shows the log messages of embedded replicas like the output of processes, with the time
-//! of the run and the replica's ID.
+//! `RUST_LOG` support for replicas that run inside the simulator. Each log message is shown with the virtual time and
+//! the replica's ID, in the same format as the output of a replica process.
 
 use std::io::{self, Write};
 

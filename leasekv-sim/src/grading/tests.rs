@@ -3,7 +3,7 @@
 use crate::show::golden;
 use crate::verdict::samples::{Sample, Sweep, Way};
 
-/// Two passed runs of `crash-3`, and three runs of `put` of which one has failed.
+/// Example results for two configs: `crash-3` passes both of its runs, and `put` passes two of three.
 pub(super) fn examples() -> Vec<Sweep> {
     let report = golden::report();
     let way = Way {

@@ -1,5 +1,5 @@
-//! Converts a trace to the compact JSON form that a page contains: one list for each column, and numbers instead of
-//! names. `assets/model.js` reads it.
+//! Converts a trace to the compact JSON that is embedded in its HTML page. To save space, tables are stored by column,
+//! and names are replaced by numbers. `assets/model.js` reads this JSON.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -16,8 +16,8 @@ use crate::trace::record::{End, Start, State, Trace, Violation};
 use leasekv::course::state::StateChange;
 use leasekv::id::Id;
 
-/// The largest size of a page's data, in bytes. It keeps every page below 10 MB. A page with more data is reduced, but
-/// the trace still contains everything.
+/// The maximum size of the data in an HTML page, in bytes. It keeps the page below 10 MB. If a trace is too large, the
+/// page leaves out details.
 const MAX_BYTES: usize = 9_000_000;
 /// The initial limits for a page's contents. They are halved until the data is small enough.
 const FIRST: Budget = Budget {
@@ -28,13 +28,13 @@ const FIRST: Budget = Budget {
 };
 /// An oversized page is never reduced to fewer messages than this.
 const LEAST_MESSAGES: usize = 1_000;
-/// The length below which datagrams are not cut, in bytes.
+/// The minimum number of bytes that remain of a truncated datagram.
 const MIN_CUT_BYTES: usize = 64;
 /// The maximum number of message types that are shown separately. A third-party replica may send any number of types.
 const MAX_KINDS: usize = 24;
 /// The length at which the name of a message type is truncated. A third-party replica may send names of any length.
 const MAX_KIND_CHARACTERS: usize = 32;
-/// The name under which all other message types are shown.
+/// The shared label for the message types that exceed the limit `MAX_KINDS`.
 const OTHER_KINDS: &str = "(other types)";
 
 #[derive(Serialize)]
@@ -48,7 +48,7 @@ struct Data<'a> {
     messages: Messages<'a>,
     /// The number of messages in the trace.
     total: usize,
-    /// Summaries of the messages that are not shown individually. Each band stands for a group of similar messages.
+    /// Summaries of the messages that are not shown individually, one for each group of similar messages.
     bands: Vec<Band>,
     attempts: Attempts<'a>,
     states: States<'a>,
@@ -73,11 +73,11 @@ struct Messages<'a> {
     effect: Vec<i8>,
     attempt: Vec<i32>,
     copies: BTreeMap<usize, usize>,
-    /// The number of each message in the trace. The list is empty if the page contains all messages of the trace.
+    /// Each message's position in the full trace. Empty if the page leaves out no messages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     number: Vec<usize>,
-    /// The Raft term in each message, or -1 if it has none. The list is empty if the replicas report their own states,
-    /// because the page then gets the terms from those reports.
+    /// The Raft term in each message, or -1 if it has none. Empty if the replicas send state reports, which already
+    /// contain the terms.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     term: Vec<i64>,
     /// For each message between replicas, the client requests whose message IDs (MIDs) occur in it.
@@ -113,15 +113,15 @@ struct States<'a> {
 struct Budget {
     /// The maximum total size of the datagrams, in bytes. To stay within it, the longest datagrams are truncated first.
     datagrams_bytes: usize,
-    /// The approximate maximum number of messages that are shown individually. Others are grouped into bands.
+    /// The approximate maximum number of messages that are shown individually. The rest are only summarized.
     messages: usize,
-    /// The largest number of state changes.
+    /// The maximum number of replica state changes on the page.
     states: usize,
     /// The largest total length of the replicas' output, in bytes.
     output_bytes: usize,
 }
 
-/// Converts a trace to the JSON data of its page.
+/// Converts a trace to the JSON for its HTML page. `term_key` names the message field that holds the Raft term.
 pub(super) fn of(trace: &Trace, term_key: &str) -> String {
     let mut budget = FIRST;
     loop {
@@ -312,10 +312,10 @@ fn kinds<'a>(messages: &[&'a Message]) -> (Vec<String>, HashMap<&'a str, usize>)
     (names, number_of)
 }
 
-/// Returns the clients' attempts whose message IDs (MIDs) occur as strings anywhere in a datagram.
+/// Searches a datagram for the message IDs (MIDs) of client requests. Returns their indices from `by_mid`.
 fn related(datagram: &str, by_mid: &HashMap<&str, usize>) -> Vec<usize> {
     let mut found: Vec<usize> = Vec::new();
-    // A MID consists of letters and digits, so it never contains escapes.
+    // Splitting at quotes is enough to find a message ID: it has only letters and digits, so JSON never escapes it.
     for text in datagram.split('"') {
         if let Some(attempt) = by_mid.get(text)
             && !found.contains(attempt)

@@ -26,7 +26,7 @@ pub struct HistoryEvent {
     pub client: Id,
     /// The attempt's unique message ID (MID).
     pub mid: Mid,
-    /// The number of the user's request, from 0. One request can take several attempts.
+    /// The request's sequence number, from 0. A retry keeps this number, but gets a new `mid`.
     pub request: u32,
     /// The key.
     #[serde(serialize_with = "text")]

@@ -1,4 +1,4 @@
-//! Progress bars for single runs and for many runs.
+//! Progress bars for a single run and for a batch of runs.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
@@ -10,15 +10,15 @@ const DRAWN_PER_SECOND: u8 = 10;
 /// The contents of a progress bar.
 #[derive(Debug)]
 pub(crate) enum Sight {
-    /// The state of a single run.
+    /// The progress of a single run.
     Run(Status),
-    /// The state of many runs.
+    /// The progress of a batch of runs.
     Runs {
         /// The number of finished runs.
         done: usize,
         /// The total number of runs.
         total: usize,
-        /// The number of runs at the same time.
+        /// The number of runs that execute in parallel.
         at_a_time: usize,
     },
 }

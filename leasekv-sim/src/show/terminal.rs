@@ -12,11 +12,11 @@ use std::thread::JoinHandle;
 use super::progress::{Progress, Sight};
 use crate::record::status::Status;
 
-/// The largest number of lines that wait to be written. If there are more, the threads that read the replicas' output
-/// have to wait.
+/// The capacity of the writer thread's queue, in lines. When it is full, the threads that forward the replicas' output
+/// block.
 const MAX_WAITING: usize = 4096;
-/// The maximum number of lines to buffer when the terminal is slow. Applies to the simulator's own output, which must
-/// not block: further lines are dropped.
+/// The maximum number of the simulator's own lines that are buffered for a slow terminal. Further lines are dropped,
+/// because the simulator must not block.
 const MAX_BACKLOG: usize = 100_000;
 
 enum Order {
@@ -50,7 +50,7 @@ pub struct Terminal {
 }
 
 impl Terminal {
-    /// Opens stdout and, if stderr is a terminal, a progress bar on it.
+    /// Starts the thread that writes to stdout. If stderr is a terminal, the thread also draws a progress bar there.
     ///
     /// # Errors
     ///
@@ -150,7 +150,7 @@ impl Terminal {
         self.show(|| Sight::Run(status));
     }
 
-    /// Updates the progress bar for many runs.
+    /// Updates the progress bar for a batch of runs. `at_a_time` is the number of parallel runs.
     pub fn progress_of_runs(&mut self, done: usize, total: usize, at_a_time: usize) {
         self.show(|| Sight::Runs {
             done,

@@ -1,8 +1,8 @@
 //! Statistical tests: whether two sets of measurements differ significantly.
 //!
-//! They are rank tests, which assume nothing about the distribution of the values. A single extreme value has little
-//! effect on them. The p-values use the normal approximation with corrections for ties and continuity. For very small
-//! probabilities, which matter here, these p-values are larger than the exact ones.
+//! They are rank tests, so they assume no particular distribution, and an outlier has little effect. The p-values use
+//! the normal approximation with corrections for ties and continuity. It overestimates very small p-values, so the
+//! tests are conservative.
 
 use std::f64::consts::FRAC_1_SQRT_2;
 
@@ -39,13 +39,13 @@ pub fn of_groups(before: &[f64], now: &[f64]) -> Difference {
     let mean = ranks.iter().sum::<f64>() / count;
     let spread = ranks.iter().map(|rank| (rank - mean).powi(2)).sum::<f64>();
     let sum: f64 = ranks[before.len()..].iter().sum();
-    // If there is only noise, the values of the second set have random ranks.
+    // Under the null hypothesis, the ranks of `now` are a random sample of all ranks.
     let variance = drawn * (count - drawn) / (count * (count - 1.0).max(1.0)) * spread;
     difference(sum - drawn * mean, variance)
 }
 
-/// Returns how many pairs are needed to get a p-value below `level`. This assumes the best case, in which all pairs
-/// change in the same direction.
+/// Returns the fewest (before, now) pairs with which `of_pairs` can reach a p-value below `level`. This assumes the
+/// best case, in which all pairs change in the same direction.
 pub fn pairs_needed(level: f64) -> usize {
     let mut rising = Vec::new();
     while rising.len() < 1_000 && of_pairs(&rising).p >= level {

@@ -30,13 +30,14 @@ use crate::record::stats::Counters;
 use crate::record::status::Status;
 use leasekv::id::Id;
 
-/// The number of retries that ends a run. Replicas that redirect clients in a circle must not use up all memory.
+/// A run is aborted after this many client retries. Otherwise a redirect loop among the replicas could use up all
+/// memory.
 const MAX_RETRIES: usize = if cfg!(test) { 10_000 } else { 1_000_000 };
 
 /// The state of a run.
 ///
-/// A driver calls [`step`](Simulation::step) for each input, [`fire`](Simulation::fire) at the end of each round of its
-/// main loop, and [`next_action`](Simulation::next_action) after each of them.
+/// The main loop calls [`step`](Simulation::step) for each input, and [`fire`](Simulation::fire) at the end of each
+/// iteration. After either call, it fetches the resulting actions with [`next_action`](Simulation::next_action).
 #[derive(Debug)]
 pub struct Simulation<P> {
     config: Arc<Config>,
@@ -57,7 +58,7 @@ pub struct Simulation<P> {
 }
 
 impl<P: Clone> Simulation<P> {
-    /// Creates a run at its start. `keep_history` records the clients' history.
+    /// Sets up a new run. If `keep_history` is set, the clients' requests and answers are recorded.
     pub fn new(config: Arc<Config>, seed: u64, keep_history: bool) -> Self {
         let roster = config.roster();
         let clients = Clients::new(roster, Workload::of(&config), seed, keep_history);
@@ -200,7 +201,7 @@ impl<P: Clone> Simulation<P> {
         self.output.now
     }
 
-    /// The present state of the run.
+    /// A summary of the run so far, for the progress bar.
     pub fn status(&self) -> Status {
         Status {
             config: self.config.name.clone(),
@@ -371,7 +372,8 @@ impl<P: Clone> Simulation<P> {
             .incorrect(format!("malformed message from {from}: {why}"));
     }
 
-    /// Counts messages between replicas. `who` is the pair (sender's index, leader according to the sender).
+    /// Adds `count` messages between replicas to the statistics. `who` holds the sender's index and the messages'
+    /// `leader` field.
     fn count(&mut self, who: (usize, Id), kind: &str, count: u64) {
         let leader = self.roster.replica_index(self.leader);
         let circumstance = Circumstance {
@@ -430,7 +432,7 @@ impl<P: Clone> Simulation<P> {
 
     // The next functions process clients' requests and their answers.
 
-    /// Passes an answer on to its client, unless it is lost.
+    /// Delivers a replica's answer to the client, unless the simulated network drops the answer.
     fn tell_client(&mut self, (from, src): (usize, Id), leader: Id, answer: &Answer<'_>) {
         let fate = match self.transit.loses_for_client() {
             true => Fate::Lost,
@@ -592,7 +594,7 @@ impl<P: Clone> Simulation<P> {
     }
 
     fn cut(&mut self, from: Who, to: Who, rng: &mut StreamRng) {
-        // If one end of the cut is random, find the other end first, so that the random one is a different replica.
+        // Resolve a random endpoint last, so that it can be chosen to differ from the other endpoint.
         let (from, to) = if from == Who::Random {
             let to = self.find(to, None, rng);
             (self.find(from, to, rng), to)
@@ -704,8 +706,8 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Ignores all further messages from a replica that is being killed. The replica can no longer answer the requests
-    /// that it has just received (in this round of the main loop), so they are marked as doomed.
+    /// Ignores all further messages from a replica that is being killed. Requests that reached it in this iteration of
+    /// the main loop had no chance of an answer, so they are marked as doomed.
     fn silence(&mut self, replica: usize) {
         for attempt in self.turn.handed_to(replica) {
             self.clients.doom(attempt);
@@ -713,7 +715,7 @@ impl<P: Clone> Simulation<P> {
         self.standings.kill(replica);
     }
 
-    /// Finds a living replica that matches `who`. A random choice excludes the replica `not`.
+    /// Finds a living replica that matches `who`. `not` is a replica to avoid if the choice is random.
     fn find(&self, who: Who, not: Option<usize>, rng: &mut StreamRng) -> Option<usize> {
         let lives = |replica: &usize| self.standings.is_alive(*replica);
         match who {
@@ -748,7 +750,7 @@ impl<P: Clone> Simulation<P> {
         self.output.fault(self.network.partition(), text);
     }
 
-    // The next functions handle replicas that end although no planned event ended them.
+    // The next functions handle replicas that die unexpectedly.
 
     /// Handles a replica whose process has ended by itself.
     fn note_exit(&mut self, replica: usize, how: &str) {

@@ -1,6 +1,6 @@
 //! The state of each replica from the simulator's point of view: whether it is alive, ready, paused or ignored.
 //!
-//! This module must not depend on what a replica sends, nor on the reasons for its state.
+//! This module only records the states. It must not depend on why they change, or on the contents of messages.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use crate::protocol::roster::Roster;
 /// The states of all replicas of a run.
 #[derive(Clone, Debug)]
 pub struct Standings {
-    /// For each replica, whether it can be the target of a request or a fault. It is a separate list because clients
-    /// need a slice.
+    /// For each replica, whether it can be the target of a request or a fault. It is stored outside `all`, so that it
+    /// can be borrowed as a `&[bool]`.
     alive: Vec<bool>,
     all: Vec<Standing>,
     /// The replicas that died although no planned event killed them, each with a description.
@@ -35,7 +35,7 @@ struct Standing {
 }
 
 impl Standings {
-    /// Creates the states of living replicas that have not sent their hello yet.
+    /// Creates the initial state: every replica counts as alive, but has not sent its hello yet.
     pub fn new(replicas: usize) -> Self {
         let standing = Standing {
             ready: false,
@@ -115,8 +115,8 @@ impl Standings {
         self.all[replica].starts = Some((at, wiped));
     }
 
-    /// If the replica's restart is due, marks it as restarted and accepts its messages again. Returns `None` if no
-    /// restart is due, and otherwise whether the replica restarts with an empty data directory.
+    /// If the replica's restart is due, marks it as restarted and returns `Some(wiped)`. `wiped` means that it starts
+    /// with an empty data directory. Its messages are accepted again from now on.
     pub fn start_in_time(&mut self, replica: usize, now: Duration) -> Option<bool> {
         let standing = &mut self.all[replica];
         let (_, wiped) = standing.starts.take_if(|(at, _)| *at <= now)?;
@@ -125,7 +125,7 @@ impl Standings {
         Some(wiped)
     }
 
-    /// Whether the replica is down only until its restart.
+    /// Whether the replica is down, but expected to come back through a restart.
     pub fn comes_back(&self, replica: usize) -> bool {
         let standing = &self.all[replica];
         standing.starts.is_some() || standing.dead && !standing.silenced

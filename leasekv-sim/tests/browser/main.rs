@@ -1,10 +1,11 @@
 //! Tests of the HTML reports in a real browser, as a user opens them. The browser is a headless Chromium, which the
 //! tests control through its WebDriver.
 //!
-//! The tests compare what the pages show with the traces behind them. They need Chromium and its driver, so `cargo
-//! test` ignores them and says so. `cargo test --test browser -- --ignored` runs them, and CI does that, too. Without a
-//! browser they then fail, so that an unchecked page never counts as `ok`. With `LEASEKV_SCREENSHOTS=DIR`, each test
-//! also saves a screenshot in that directory.
+//! The tests compare each page with the trace that it was made from. They are ignored by default, because they need
+//! Chromium and its driver. Run them with `cargo test --test browser -- --ignored`, as CI does. If the browser is
+//! missing, they fail rather than pass unchecked.
+//!
+//! With `LEASEKV_SCREENSHOTS=DIR`, each test also saves a screenshot in that directory.
 
 mod foreign;
 mod results;

@@ -1,4 +1,4 @@
-//! Tests of pages about many runs.
+//! Tests of the HTML pages that summarize a batch of runs.
 
 use serde_json::{Value, json};
 
@@ -58,8 +58,8 @@ fn a_sweep_shows_how_its_metrics_are_spread_and_its_worst_seeds() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// The overview page starts with links to the configs that have failed runs. If runs were made in parallel, their
-/// timings are marked, both in the overview and on each run's own page.
+/// The overview page starts with links to the configs that have failed runs. Running in parallel can distort timings,
+/// so both the overview and each run's page say how many runs shared the machine.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn a_page_of_many_configs_leads_to_those_that_failed() {
@@ -120,8 +120,8 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// To earn a grade, a value must be strictly below the threshold. So if a value equals the threshold, its bar belongs
-/// on the worse side of the line. That also holds for the only or the largest value in a chart.
+/// A value that equals a grade's threshold misses that grade. So its bar must be drawn on the worse side of the
+/// threshold line, even if it is the chart's last or only bar.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn bars_stand_on_the_right_side_of_thresholds() {

@@ -15,8 +15,8 @@ fn config(changes: &Value) -> Value {
         "requests": 200,
         "mix": 0.5,
         "tests": {
-            // The limits are generous, so that a slow machine still passes. Also, a client that has no key to read yet
-            // sends a put instead of a get. Allow that any number of times.
+            // The limits are generous, so that a slow machine still passes. The last setting lets clients replace any
+            // number of gets with puts, which they do while they have no key to read.
             "benchmarks": {
                 "total_msgs": [5000, 10000, 20000],
                 "failures": [1, 3, 10],
@@ -32,7 +32,7 @@ fn config(changes: &Value) -> Value {
     config
 }
 
-/// Runs the config. Returns the run's JSON and its history.
+/// Runs the simulator on `config(changes)`. Returns the results and the clients' history.
 fn run(changes: &Value) -> (Value, Vec<Value>) {
     let directory = tempfile::tempdir().expect("a directory");
     let file = |name: &str| directory.path().join(name);
@@ -120,9 +120,8 @@ fn a_killed_leader_is_replaced() {
     let (result, history) = run(&json!({"events": [{"type": "kill_leader", "time": 2}]}));
     let outages = result["outages_ms"].as_array().expect("a list");
     assert_eq!(outages.len(), 1, "{result:#}");
-    // Two kinds of request may go unanswered. `doomed` counts those that reached the leader just before the kill, in
-    // the same round of the simulator's loop; a slow machine can have many. We allow two more out of the 200, for
-    // requests that were in flight between replicas.
+    // Requests that reach the leader just as it is killed get no answer. The simulator counts them as `doomed`, and a
+    // slow machine can have many. Allow 2 more of the 200 to be lost while in flight between replicas.
     let doomed = result["doomed"].as_u64().expect("a number") as usize;
     assert!(count_ok(&history) + doomed >= 198, "{result:#}");
 }
@@ -132,9 +131,9 @@ fn killed_followers_are_not_missed() {
     let events = json!([
         {"type": "kill_non_leader", "time": 1}, {"type": "kill_non_leader", "time": 3}
     ]);
-    // If a follower is killed before it answers a client, the leader answers instead after `answerer_doubt`; `end_wait`
-    // leaves time for that. The long `start_wait` lets every follower receive heartbeats before its kill, even if some
-    // are lost.
+    // Followers answer puts here. If one is killed, the leader answers for it after a timeout (`answerer_doubt`), so
+    // `end_wait` must be long. The long `start_wait` lets every follower receive a heartbeat first, despite message
+    // loss.
     let changes = json!({"events": events, "drops": 0.05, "start_wait": 6, "end_wait": 6});
     let (result, history) = run(&changes);
     assert_eq!(result["unanswered"], 0);

@@ -141,8 +141,8 @@ fn a_stand_in_without_replication_fails_and_every_file_is_well_formed() {
 
 #[test]
 fn a_history_that_cannot_be_explained_is_a_finding_beside_the_courses_verdict() {
-    // The echo replicas do not replicate their data, so the history is not linearizable. The course's rules miss this,
-    // because they do not check values when clients share keys.
+    // The echo replicas are stubs that replicate nothing, so the history is not linearizable. The university course's
+    // checks miss this, because they ignore values when clients share keys.
     let bench = Bench::new(json!({
         "shared_keys": 2, "tests": {
             "maximum_appends_batched_fraction": 1,

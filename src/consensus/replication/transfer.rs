@@ -1,9 +1,8 @@
 //! Sending a snapshot to one follower in parts. Each part is sent when the previous one has been acknowledged.
 //!
-//! A late response does not mean that the part was lost. The network may be slow for a large part, or the follower may
-//! still be storing the snapshot. So instead of resending the part, the leader sends a progress query: an empty part
-//! positioned past the snapshot's end. The follower replies with the number of items that it has. That number shows
-//! whether the part was lost.
+//! A late response does not prove a part was lost: the network may be slow, or the follower may still be storing the
+//! snapshot. So before resending, the leader asks how many of the snapshot's items the follower has. This *progress
+//! query* is encoded as an empty part that lies past the snapshot's end.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -19,11 +18,11 @@ use crate::consensus::types::LogId;
 #[derive(Clone, Debug)]
 pub(crate) struct Transfer {
     snapshot: Snapshot,
-    /// The number of items that the follower has received.
+    /// The number of snapshot items that the follower has confirmed.
     have: u64,
     /// The time at which the last part or progress query was sent; `None` if the next part can be sent immediately.
     sent_at: Option<Time>,
-    /// The number of messages sent for the current part: the part itself, and queries whether it has arrived.
+    /// The number of messages sent for the current part: one for the part itself, plus one for each progress query.
     tries: u32,
 }
 
@@ -56,7 +55,7 @@ impl Transfer {
     }
 
     /// Returns the snapshot part to send at `now`. If the previous part is still unacknowledged, returns an empty part
-    /// instead, which asks the follower how many items it has.
+    /// instead, which makes the follower report its progress.
     pub(crate) fn next_part(
         &mut self,
         now: Time,
@@ -98,15 +97,15 @@ impl Transfer {
         }
     }
 
-    /// Handles the follower's report of how many items it has. The next part starts from that count.
+    /// Handles the follower's report of how much of the snapshot it has. The next part starts there.
     ///
-    /// A response to an older message is used only if the count has grown. A response to the latest message is used
-    /// even without growth, because a part may have been lost or the follower may have restarted.
+    /// A response to the latest message may even move the transfer back, because the follower may have restarted. If it
+    /// shows no progress, the part was lost and is resent. Older responses count only if they show progress.
     pub(crate) fn answered(&mut self, response: SnapshotResponse) {
         let is_latest = self.sent_at == Some(response.sent_at);
         let is_news = is_latest || response.have > self.have;
-        // A follower that has all items replies with an `AppendResponse` instead, so a valid count here is below the
-        // total. `max(1)` allows a count of 0 for an empty snapshot.
+        // `have` must be below the total, because a follower with the complete snapshot sends an `AppendResponse`
+        // instead. `max(1)` allows `have == 0` for an empty snapshot.
         let is_possible = response.have < self.snapshot.state.items().max(1);
         if response.last == self.snapshot.last && is_news && is_possible {
             self.have = response.have;

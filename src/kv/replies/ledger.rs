@@ -1,5 +1,5 @@
-//! A table of the puts in the log that may not have been answered yet, and of the replicas that have to answer them.
-//! It avoids searching the log. A put that is known to have been answered is *settled*.
+//! Tracks which puts may still need an answer, and which replica must send it. The table saves searching the log. A put
+//! is *settled* once it is known to have been answered.
 //!
 //! The table covers the whole log, including entries that are not committed. Which replica has to answer a put must
 //! follow from the log alone, so that all replicas agree.
@@ -15,25 +15,25 @@ use crate::id::Id;
 use crate::kv::command::{Command, Put, TakeOver};
 use crate::kv::hash::{ByHash, hash};
 
-/// An assignment to answer a put's client. The log entry at index `since` gives this task to replica `whose`. That
-/// entry is the put itself or a [`TakeOver`]. Once the replica has applied the entry, it has answered the client.
+/// The duty of replica `whose` to answer a put's client. The log entry at index `since` assigns it: either the put
+/// itself or a [`TakeOver`]. The replica sends the answer when it applies that entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Duty {
     pub whose: Id,
     pub since: Index,
 }
 
-/// A put whose client may not have been answered yet, and the replicas that are or were assigned to answer it.
+/// A put in the table, with a record of which replicas were assigned to answer its client.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Item {
     pub put: Arc<Put>,
     first: Duty,
-    /// The later reassignments, in log order. Each makes another replica responsible for answering the put's client.
+    /// The `TakeOver` entries that made another replica responsible for answering this put, in log order.
     taken_over: Vec<Duty>,
     /// Whether this replica has answered the put.
     pub is_answered: bool,
-    /// Whether the put is known to have been answered. Such a put stays in the table until all earlier puts have been
-    /// answered, too.
+    /// Whether some replica is known to have answered the put. The put still stays in the table until all earlier puts
+    /// are answered, too.
     pub is_settled: bool,
 }
 
@@ -43,7 +43,7 @@ impl Item {
         *self.taken_over.last().unwrap_or(&self.first)
     }
 
-    /// Whether any log entry up to `index` assigned replica `whose` to answer the put's client.
+    /// Whether the given replica was ever assigned to answer this put, according to the log up to `index`.
     pub(super) fn was_ever(&self, whose: Id, index: Index) -> bool {
         let mut duties = self.taken_over.iter().chain([&self.first]);
         duties.any(|duty| duty.whose == whose && duty.since <= index)
@@ -61,7 +61,7 @@ impl Item {
 pub(super) struct Ledger {
     /// The puts with their indices, in the order of the log.
     items: VecDeque<(Index, Item)>,
-    /// The last index of the log that has been processed.
+    /// The index of the last log entry that this table reflects.
     seen: Index,
     /// The key hash of each put in `items`, in the same order. A separate array is faster to search.
     keys: VecDeque<u64>,
@@ -115,12 +115,12 @@ impl Ledger {
         self.holders.iter().map(|(_, count)| count).sum()
     }
 
-    /// All replicas that may still have to answer a put.
+    /// The replicas that may still owe a client the answer to a put.
     pub(super) fn holders(&self) -> impl Iterator<Item = Id> {
         self.holders.iter().map(|(id, _)| *id)
     }
 
-    /// The puts in the table that set `key`, in the order of the log.
+    /// The table's puts to `key`, in log order.
     pub(super) fn of_key(&self, key: &str) -> impl DoubleEndedIterator<Item = (Index, &Item)> {
         let wanted = hash(0, key);
         let places = self.keys.iter().enumerate();
@@ -130,7 +130,7 @@ impl Ledger {
             .filter(move |(_, item)| item.put.key == key)
     }
 
-    /// Whether a client has a put to a key that may not have been answered yet.
+    /// Whether `client` may still be waiting for the answer to a put to `key`.
     pub(super) fn has_open(&self, client: Id, key: &str) -> bool {
         self.own_open.contains_key(&own(client, hash(0, key)))
     }
@@ -153,8 +153,8 @@ impl Ledger {
         }
     }
 
-    /// Marks a put as answered. The put stays in the table until all earlier puts are answered, too. It is needed to
-    /// detect that an earlier put to the same key is superseded. A superseded put gets no answer.
+    /// Marks a put as answered. It stays in the table until all earlier puts are answered, too. The reason: an earlier
+    /// put to the same key must no longer be answered, and only this record shows that.
     pub(super) fn settle(&mut self, index: Index) {
         if let Some(place) = self.place(index)
             && let (_, item) = &mut self.items[place]
@@ -228,7 +228,7 @@ impl Ledger {
         }
     }
 
-    /// Restarts with an empty table after a snapshot has replaced the log through `base`.
+    /// Empties the table, because a snapshot has replaced the log up to and including `base`.
     pub(super) fn restart_behind(&mut self, base: Index) {
         *self = Ledger {
             seen: base,
@@ -241,10 +241,10 @@ impl Ledger {
         let Ledger {
             items,
             seen,
-            // Both `keys` and `own_open` follow from the items.
+            // `keys` and `own_open` are derived from `items`, so they need no hashing.
             keys: _,
-            // The counts in `holders` follow from the items, but their order does not, so it is hashed. If several
-            // replicas fail, the order decides whose clients the leader answers first.
+            // `holders` is hashed because its order matters. If several replicas fail, the leader takes over their puts
+            // in this order.
             holders,
             own_open: _,
         } = self;
@@ -252,7 +252,8 @@ impl Ledger {
     }
 }
 
-/// A hash of a client and a key. If two pairs have the same hash, a get may wait for longer than necessary.
+/// Combines a client ID and a key hash into a key for `own_open`. A collision is harmless: it only makes a get wait for
+/// an unrelated put.
 fn own(client: Id, key: u64) -> u64 {
     key ^ u64::from(client.0) << 48
 }

@@ -32,7 +32,8 @@ impl<C> Default for Entries<C> {
 }
 
 impl<C: Command> Entries<C> {
-    /// Appends `entry` at `index` to the log prefix with the ID `before`, and returns the longer prefix's ID.
+    /// Records `entry` at `index`. `before` identifies the log prefix before the entry. Returns the ID of the prefix
+    /// that includes the entry.
     ///
     /// Returns `None` if Raft's Log Matching property is violated: an entry with this index and term was seen before,
     /// but with different content or different predecessors.
@@ -55,7 +56,7 @@ impl<C: Command> Entries<C> {
         Some(self.chains)
     }
 
-    /// Looks up the entry at `index`. Logs may differ there, so `chain` identifies the log prefix through that entry.
+    /// Looks up the entry at `index`. Different logs may have different entries there, so `chain` selects the log.
     pub(super) fn find(&self, index: Index, chain: Chain) -> Option<&Entry<C>> {
         let here = self.seen.get(index.0 as usize - 1)?;
         let seen = here.iter().find(|seen| seen.chain == chain)?;
@@ -63,8 +64,8 @@ impl<C: Command> Entries<C> {
     }
 }
 
-/// The checker's copy of a replica's log, including compacted entries. For each entry, it holds the term and an ID of
-/// the log prefix that ends there.
+/// The invariant checker's copy of a replica's log. It is never compacted. For each index, it holds the entry's term
+/// and an ID for the whole log up to that index.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Mirror(Vec<(Term, Chain)>);
 
@@ -80,7 +81,8 @@ impl Mirror {
         self.0.get(place as usize).copied()
     }
 
-    /// Whether this copy contains the last entry that `log` has compacted away. `true` if nothing is compacted.
+    /// Whether this mirror contains the base of `log`, which is its last compacted entry. `true` if nothing is
+    /// compacted.
     pub(super) fn holds_base<C: Command>(&self, log: &Log<C>) -> bool {
         let base = log.base();
         let own = self.at(base.index).map(|(term, _)| term);

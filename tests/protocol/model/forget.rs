@@ -2,11 +2,11 @@
 //! safety, leader completeness and state machine safety still hold. They do not show that each put is answered only
 //! once.
 //!
-//! At the start there is a leader, and all replicas have heard from it. (The very first election is excluded. All logs
-//! are empty then, so a wiped replica cannot notice its restart and may vote twice.)
+//! Each check starts with a leader that all replicas have heard from. The very first election is not covered: all logs
+//! are empty then, so a wiped replica looks like a new one and may vote twice.
 //!
-//! There are two known violations. In both, the wipe goes undetected, because the peers that could notice it never
-//! heard from the replica before. Two tests expect these violations, and will fail once they are fixed.
+//! There are two known safety violations. Both need a peer that never heard from the replica before the wipe, and so
+//! cannot detect it. Two tests expect these violations, and will fail once they are fixed.
 
 use leasekv::id::Id;
 
@@ -27,8 +27,8 @@ fn forgotten() -> Bounded {
     }
 }
 
-/// A scenario in which any replica may time out or be wiped. All replicas have heard from each other before, so they
-/// detect a wiped replica and ignore it.
+/// A scenario in which any replica may time out or lose all its state. The replicas already know each other, so they
+/// notice when a peer has lost its state, and ignore that peer.
 fn introduced() -> Bounded {
     Bounded {
         scenes: vec![stored(&coarse(), true)],
@@ -39,8 +39,8 @@ fn introduced() -> Bounded {
     }
 }
 
-/// A scenario in which replica 1 is wiped, and does not campaign. Replica 2 has never heard from it, and so cannot
-/// detect the wipe. Replica 1 itself must refuse to vote until it has all committed entries again.
+/// A scenario in which replica 1 loses all its state and never campaigns. Replica 2 cannot detect the loss, because it
+/// has never heard from replica 1. So replica 1 must abstain from voting until it has all committed entries again.
 fn not_introduced() -> Bounded {
     Bounded {
         scenes: vec![stored(&coarse(), false)],
@@ -61,8 +61,9 @@ fn a_wiped_replica_refuses_its_vote() {
     check("forgotten, not introduced", not_introduced());
 }
 
-/// A known violation. A replica helps to commit an entry, and is then wiped. Once it campaigns, it assumes that its log
-/// was always empty. So it votes for a candidate that lacks the entry.
+/// A known safety violation. A replica helps to commit an entry, and then loses all its state. It should not vote until
+/// it has caught up, but after campaigning it acts like a new replica. So it votes for a candidate that lacks the
+/// entry.
 #[test]
 fn a_wiped_replica_that_has_stood_for_election_votes() {
     let bounded = Bounded {

@@ -29,8 +29,8 @@ pub(super) struct Node {
     pub(super) linked: Vec<Id>,
     /// Whether the machine is out of use: it has not joined yet, was removed, or is lost.
     pub(super) is_off: bool,
-    /// The number of voters after the member's last step. During a membership change, the lower of the old and new
-    /// numbers.
+    /// The number of voters in the cluster, as this member last saw it. During a membership change, the smaller
+    /// configuration counts.
     pub(super) voters: usize,
     /// Whether the member has ever been the only voter.
     pub(super) was_alone: bool,
@@ -42,7 +42,7 @@ pub(super) struct Node {
     pub(super) has_forgotten: bool,
     /// An outdated backup of the data directory, and the value of `kept` at the time of the backup.
     pub(super) copy: Option<(OldCopy<Batch>, Kept)>,
-    /// The number of processes that have ended on this machine. Events for earlier processes are ignored.
+    /// A counter that increases whenever the member's process ends. Events scheduled under an older value are ignored.
     pub(super) life: u64,
     pub(super) clock: Clock,
     pub(super) day: TimeOfDay,
@@ -51,7 +51,8 @@ pub(super) struct Node {
     pub(super) disk_at: Duration,
     /// The index of the last log entry at the member's start.
     restored: Index,
-    /// Whether the member has received a log entry since it started. Entries carry the time used for key expiry.
+    /// Whether the member knows the replicated time for key expiry. After a start, it learns that time from the first
+    /// new log entry.
     pub(super) knows_time: bool,
     /// The member's role, log format version and leader, as last printed.
     pub(super) told: (RoleName, u32, Option<Id>),
@@ -98,7 +99,7 @@ impl Node {
         self.day.ahead_ms = wrong_by_ms(rng);
     }
 
-    /// The reading of the monotonic clock at `now`, a time since the beginning of the run.
+    /// Converts the simulation time `now` to a reading of this machine's monotonic clock.
     pub(super) fn now(&self, now: Duration) -> Time {
         self.clock.shows(now)
     }
@@ -130,7 +131,6 @@ impl Node {
         self.may_speak = true;
     }
 
-    /// Whether the member runs and takes part in the cluster.
     pub(super) fn takes_part(&self, now: Duration) -> bool {
         self.member.is_some() && self.peers.takes_part(self.clock.shows(now))
     }
@@ -155,8 +155,8 @@ impl Node {
         self.member = Some(member);
     }
 
-    /// Whether this member would refuse `peer` if `peer` restarted from an outdated backup. `copy` is the metadata in
-    /// that backup. Only this member's durable state counts, because it may lose power before `peer` returns.
+    /// Whether this member would reject `peer` if `peer` restarted from an outdated backup with the metadata `copy`.
+    /// The check uses only what this member has on disk, because a power loss could erase the rest.
     pub(super) fn refuses(&self, peer: Id, copy: &Kept) -> bool {
         let start = |kept| {
             start_peers(
@@ -172,8 +172,8 @@ impl Node {
         answer.is_some_and(|answer| answer.refusal.is_some())
     }
 
-    /// Sets `knows_time` once the member has received a new log entry. After a start, only entries can tell the member
-    /// the cluster's time for key expiry. Called after each step of the member.
+    /// Sets `knows_time` once the member has received a new log entry, and with it a fresh timestamp. Called after each
+    /// step of the member.
     pub(super) fn note_time(&mut self) {
         if let Some(member) = &self.member {
             let consensus = member.consensus();

@@ -18,40 +18,40 @@ use crate::trie::{Place, Trie};
 /// The length of a key's hash in bits. SCAN uses hashes as cursors, and some clients read cursors as floating-point
 /// numbers, which are exact only up to 53 bits.
 const HASH_BITS: u32 = 48;
-/// A cleared database is freed gradually. Each write frees this many leaves of its trie.
+/// A flushed database is freed gradually. Each write frees this many leaves of the old trie.
 const DISMANTLED_AT_ONCE: usize = 8;
-/// A cleared database is freed gradually. Each write frees this many of its expiry times.
+/// A flushed database is freed gradually. Each write frees this many elements of the old expiry index.
 const ENDS_FORGOTTEN_AT_ONCE: usize = 256;
 
-/// The average expiry time is estimated from the N earliest and the N latest expiry times. This is N. The estimate is
-/// exact for up to N expiring keys.
+/// The sample size for estimating the average expiry time. This many keys are sampled from each end of the expiry
+/// index. With no more expiring keys than this, the average is exact.
 const AVERAGED: usize = 50_000;
 
 #[derive(Debug)]
 pub(crate) struct Items {
     /// The seed for hashing keys. It keeps clients from crafting hash collisions.
     seed: u64,
-    /// The replicated expiry clock after the last write. A key that has expired by this time is treated as missing,
-    /// even if it is not removed yet.
+    /// The replicated time of the last write. A key that has expired by then counts as missing, even if it is still
+    /// stored.
     pub(super) clock: Clock,
-    /// All items, indexed by key hash. A hash fills the top `HASH_BITS` bits of a `u64`, and the other bits are zero.
+    /// All items, indexed by key hash. A hash uses only the top `HASH_BITS` bits of its `u64`.
     trie: Trie<Item>,
     /// The total memory of the items, in bytes.
     bytes: usize,
     /// The expiry index: a sorted set of `(expiry time, key hash)`. Two keys may share a pair if their hashes collide.
     ends: Ends,
-    /// The keys that clients `WATCH`. A key leaves this set when it changes.
+    /// The keys that clients `WATCH` and that have not changed since.
     pub(super) watched: Watched,
     /// Items and expiry times that were cleared and are not freed yet.
     cleared: Vec<(Trie<Item>, Ends)>,
-    /// The collections that the current log entry has changed, as key hashes. Clients blocked on these keys must be
-    /// woken. A `None` means that every key may have changed.
+    /// The key hashes of the collections that the current log entry has changed. They are used to wake blocked clients.
+    /// An element `None` stands for all keys.
     pub(super) changed: Vec<Option<u64>>,
-    /// The state of the random number generator: a counter. Each write resets it, so that all members draw the same
-    /// numbers.
+    /// The counter from which random numbers are derived. Before each write, all members set it to the same value, so
+    /// they draw the same numbers.
     pub(super) draws: AtomicU64,
-    /// A running total of the cost of examining elements, in script steps. When a script calls a command, the increase
-    /// is charged to the script's budget.
+    /// A running total of the work that commands have spent examining elements. A script is charged for the increase
+    /// that its commands cause. The unit is one step of the script's budget.
     pub(super) visits: AtomicUsize,
 }
 
@@ -168,7 +168,7 @@ impl Items {
         self.trie.is_last(place)
     }
 
-    /// Inserts an item at the position of its key, or replaces the present one.
+    /// Stores `item` at `place`, replacing any item that is there.
     pub(super) fn put(&mut self, place: &Place, item: Item) {
         if place.is_taken() {
             return self.change(place, |old| *old = item);
@@ -281,7 +281,7 @@ impl Items {
         Ok(self.find(key)?.map(Cow::Borrowed).unwrap_or_default())
     }
 
-    /// The first of these keys that exists.
+    /// Returns the first of `keys` that exists. Fails if its value is not a `T`.
     pub(super) fn first<'k, T: Type>(&self, keys: &[&'k [u8]]) -> Result<Option<&'k [u8]>, Error> {
         keys.iter()
             .find_map(|key| Some(typed::<T>(self.get(key)?).map(|_| *key)))
@@ -338,8 +338,8 @@ impl Items {
             % end as u64) as usize
     }
 
-    /// Records the cost of examining an element, for a script's execution budget. This covers work that the sizes of
-    /// the request and the reply do not reflect.
+    /// Records that a command has examined `element`, so that a calling script can be charged for the work. A command
+    /// may examine many elements even if its request and reply are short.
     pub(super) fn note_visit(&self, element: &[u8]) {
         self.visits.store(
             self.visits

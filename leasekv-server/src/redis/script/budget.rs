@@ -5,11 +5,11 @@
 //! typical work, because a single instruction can be slow:
 //!
 //! - An instruction may compare two strings of any length. So instructions cost more once the script has a long string.
-//! - Adding a key may copy a whole Lua table. If the table is exactly full, that happens whenever one key replaces
-//!   another. A script that does only this can run for seconds. With the extra steps for calling commands
-//!   ([`MAX_CREDIT`]), it can run for minutes. For other scripts see `cargo bench --bench scripts`.
+//! - Adding a key may copy a whole Lua table. In the worst case, a script keeps replacing keys in a full table, and
+//!   causes a copy each time. It can then run for seconds, or for minutes if it also earns extra steps by calling Redis
+//!   commands ([`MAX_CREDIT`]). For the timings of other scripts, run `cargo bench --bench scripts`.
 //!
-//! The count must be the same on every member, so a change of any cost needs a new version of the log format.
+//! Every member must stop a script at the same point, so changing any cost needs a new version of the log format.
 
 use std::cell::Cell;
 
@@ -17,10 +17,11 @@ use super::thrown::Thrown;
 
 /// The maximum number of steps of a script.
 pub const MAX_STEPS: usize = 2_000_000;
-/// The extra steps that a script earns per Redis command. They pay only for Lua instructions. Job queues need them: one
-/// script processes thousands of jobs, and stopping it halfway would lose jobs.
+/// The credit that a script earns for each Redis command that it calls. Credit is extra budget, in steps, that can be
+/// spent only on Lua instructions. Without it, a script that works through a long job queue would be stopped halfway
+/// and lose jobs.
 const CREDIT_PER_COMMAND: usize = 4_000;
-/// The maximum total of extra steps that a script is granted for calling commands.
+/// Each Redis command that a script calls earns it some extra steps. This is the most that one script can earn.
 pub const MAX_CREDIT: usize = 8_000_000;
 /// Creating a string costs one step per this many bytes.
 pub const BYTES_PER_STEP: usize = 64;
@@ -34,13 +35,13 @@ pub(super) const COUNTED_TOGETHER: u32 = 1_000;
 /// The base cost of calling a library function, in steps.
 pub(super) const CALL_STEPS: usize = 20;
 
-/// The steps that a script has taken.
+/// Tracks a script's work, so that the script can be stopped at its limit.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     spent: Cell<usize>,
-    /// The extra steps granted so far for calling commands.
+    /// The total credit that the script has earned, in steps. Each Redis command adds some, up to `MAX_CREDIT`.
     earned: Cell<usize>,
-    /// The earned steps that are still unspent. They pay only for Lua instructions.
+    /// The part of `earned` that is still unspent. It can be spent only on Lua instructions.
     credit: Cell<usize>,
     /// The length of the longest string that the script has made or received, in bytes.
     longest: Cell<usize>,
@@ -73,7 +74,7 @@ impl Budget {
         self.spend(steps - covered)
     }
 
-    /// Adds the credit for a command.
+    /// Grants the script extra steps because it has called a Redis command.
     pub(super) fn earn(&self) {
         let more = CREDIT_PER_COMMAND.min(MAX_CREDIT - self.earned.get());
         self.earned.update(|earned| earned + more);

@@ -1,17 +1,18 @@
 //! Rewrites some operators in a script's source, so that our own functions evaluate them.
 //!
 //! - `a .. b` can build a huge string in one instruction. It becomes `a ..joint.. b`. `joint` is a helper value with a
-//!   metamethod that counts the bytes. The operator is only repeated, so precedence and associativity do not change.
+//!   metamethod that counts the bytes. The result still uses `..`, so precedence and associativity do not change.
 //! - `a ^ b` can round differently on different processors. It becomes `a ^joint^ b`, which also calls a metamethod.
 //! - `...` can copy any number of values in one instruction. It becomes the call `values(...)`, which counts them.
 //!
-//! Lines keep their numbers.
+//! Line numbers do not change.
 
 use std::borrow::Cow;
 
 /// The prefix of our own Lua globals. Scripts must not use names that start with it.
 const RESERVED: &[u8] = b"__script_";
-/// The Lua global whose metamethods evaluate `..` and `^`. For example, `a .. b` becomes `a ..__script_joint.. b`.
+/// The name of a Lua helper object that intercepts `..` and `^`. It is inserted as an extra operand, so that Lua calls
+/// its metamethod: `a .. b` becomes `a .. __script_joint .. b`.
 pub(super) const JOINT: &str = "__script_joint";
 /// The Lua function that is wrapped around `...` to count how many values it expands to.
 pub(super) const VALUES: &str = "__script_values";
@@ -25,7 +26,7 @@ enum Place {
     Inside,
 }
 
-/// Rewrites `..`, `^` and `...` in a script's source.
+/// Rewrites a Lua script so that `..`, `^` and `...` go through our own functions.
 ///
 /// # Errors
 /// If the script uses a reserved name. The error is that name.

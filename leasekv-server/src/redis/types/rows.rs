@@ -34,7 +34,7 @@ impl Collection {
         }
     }
 
-    /// An empty collection of the type with this letter, if there is such a type.
+    /// Creates an empty collection from its type tag in a snapshot, such as `l` for a list. `None` for an unknown tag.
     pub(crate) fn of_letter(letter: &[u8]) -> Option<Collection> {
         Some(match letter {
             b"l" => Collection::List(Box::default()),
@@ -90,7 +90,7 @@ impl Collection {
     }
 }
 
-/// The words of a request.
+/// A list of Redis command arguments.
 pub(crate) type Words = Vec<Vec<u8>>;
 
 /// Converts the snapshot rows of a collection to a Redis command that recreates them. For a hash, for example, it
@@ -160,7 +160,7 @@ pub(crate) fn restoring_stream(
             "",
         )],
         Row::Past(past) => {
-            // A stream without entries is created by adding one and trimming it away.
+            // To create an empty stream, add a dummy entry and trim it away with `MAXLEN 0`.
             let creation =
                 is_first.then(|| request("XADD", &[], &format!("MAXLEN 0 {} x y", EntryId(0, 1))));
             let max_deleted = past.max_deleted.min(past.last_id);

@@ -134,7 +134,7 @@ pub(crate) struct Stream {
     owned: Rope<Pending>,
 }
 
-/// Replaces the element in `places`, or inserts one there if that range is empty.
+/// Inserts or replaces `element`. `places` is the result of searching `rope` for it: an empty range if it is new.
 fn put<T: Element>(rope: &mut Rope<T>, places: Range<usize>, element: T) {
     match places.is_empty() {
         true => rope.insert(places.start, element),

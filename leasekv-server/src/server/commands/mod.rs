@@ -1,6 +1,6 @@
 //! Commands about connections, the server and the cluster.
 //!
-//! The replies equal those of Redis in everything that clients use. This module must never change the keyspace.
+//! The replies match those of Redis wherever clients depend on them. This module must never change the keyspace.
 
 pub mod channels;
 mod cluster;

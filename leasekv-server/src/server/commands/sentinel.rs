@@ -4,8 +4,8 @@
 //! leader that can reach a majority, it gives no address and reports the master as down. Clients then ask the other
 //! members, and try again later.
 //!
-//! The master has no replicas for these clients. Many libraries read from a replica if there is one. A follower would
-//! redirect them to the leader, which only clients of Redis Cluster understand.
+//! Followers are not listed as replicas, because many client libraries would send reads to them. A follower would
+//! answer with a redirect, which only Redis Cluster clients understand.
 
 use super::cluster::{self, Seen};
 use crate::redis::{Error, Reply};

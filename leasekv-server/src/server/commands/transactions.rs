@@ -22,18 +22,19 @@ use leasekv::consensus::Time;
 const MAX_BYTES: usize = MAX_VALUE_BYTES;
 /// The maximum number of queued commands of a client. They are run in one step, during which other clients wait.
 const MAX_COMMANDS: usize = 100_000;
-/// The maximum total length of a client's watched keys, in bytes. A database also limits its number of watched keys.
-/// This value is low enough that one client alone cannot reach that limit.
+/// The maximum total length of one client's watched keys, in bytes. It keeps a single client from filling a database's
+/// whole table of watches.
 const MAX_WATCHED_BYTES: usize = 65_536;
 
-/// The reply to `EXEC` after a command could not be queued. Some clients compare the whole text.
+/// The reply to `EXEC` after a command could not be queued. The text must match Redis exactly, because some clients
+/// check it.
 const ABORTED: Error =
     Error::constant("EXECABORT Transaction discarded because of previous errors.");
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
 const NESTED: Error = Error::constant("ERR MULTI calls can not be nested");
 const NO_WATCH_INSIDE: Error = Error::constant("ERR WATCH inside MULTI is not allowed");
-/// The error for `SELECT` in a transaction after `WATCH`. The `SELECT` would not run if a watched key changed. So the
-/// server could not tell which database the next pipelined request is for.
+/// The error for `SELECT` in a transaction after `WATCH`. Whether such a transaction runs is known only once it is
+/// applied. But the server needs to know the selected database earlier, for the next pipelined request.
 const NO_SELECT_AFTER_WATCH: Error =
     Error::constant("ERR SELECT is not allowed in a transaction after WATCH");
 
@@ -45,8 +46,8 @@ pub struct Transaction {
     count: usize,
     /// The database that will be selected once the queued commands have run.
     database: usize,
-    /// Whether `EXEC` must go through the log, because a write or a `SELECT` is queued. With `SELECT`, a transaction
-    /// can read several databases, but a read that bypasses the log checks only one for expired keys.
+    /// Whether the transaction must go through the log, because it contains a write or a `SELECT`. `SELECT` counts
+    /// because reads that bypass the log can handle key expiry in only one database.
     needs_entry: bool,
     /// Whether any command could not be queued. `EXEC` then runs nothing.
     is_aborted: bool,
@@ -171,7 +172,8 @@ pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<b
     if client.transaction.is_some() {
         return Err(NO_WATCH_INSIDE);
     }
-    // A redundant `WATCH` can be skipped, but not in version 1 of the log format, where every `WATCH` must fail.
+    // Skip a `WATCH` that adds no keys. Version 1 of the log format does not support `WATCH`, so there the request must
+    // go on and get its error.
     if shared.node.member.has_switched() && watches_all(client, &args[1..]) {
         return Ok(false);
     }
@@ -197,8 +199,8 @@ fn watches_all(client: &Client, keys: &[&[u8]]) -> bool {
     keys.iter().all(|key| watched.contains(key))
 }
 
-/// Tells all members to forget a client's watched keys, by submitting an empty transaction. Needed when the client
-/// stops watching without an `EXEC`. Pass [`Client::watches`] as `watches`.
+/// Releases a client's watches when the client will send no `EXEC`. Watches are replicated, so this submits an empty
+/// transaction, which releases them on all members. Pass [`Client::watches`] as `watches`.
 pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
     if watches.is_empty() {
         return;
@@ -297,15 +299,16 @@ pub fn discarded(error: &Error) -> Error {
     Error::new([b"EXECABORT Transaction discarded because of: ", reason].concat())
 }
 
-/// Updates a client's transaction state after a refused request. The server refuses requests when a client leaves too
-/// many replies unread. If the request was a `WATCH` or part of a transaction, the next `EXEC` must abort.
+/// Notes that the command `name` was refused because too many replies are unread. If it was a `WATCH` or part of a
+/// transaction, the client's next `EXEC` must abort.
 pub fn note_refusal(client: &mut Client, name: &[u8]) {
     let ends = name.eq_ignore_ascii_case(b"exec") || name.eq_ignore_ascii_case(b"discard");
     match &mut client.transaction {
         Some(_) if ends => client.transaction = None,
         Some(transaction) => transaction.abort(),
         None if name.eq_ignore_ascii_case(b"watch") => {
-            // Make the next `EXEC` abort by adding a fake watch. Its ID is 0, which matches no watch in the log.
+            // Make the next `EXEC` abort by adding a watch that was never registered (ID 0). To `EXEC`, it looks like a
+            // watched key that has changed.
             let mut unknown = Vec::new();
             pack(&[b"watch", b"", &[0; 8]], &mut unknown);
             if !client.watches.ends_with(&unknown) {

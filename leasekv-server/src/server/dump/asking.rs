@@ -10,11 +10,11 @@ use crate::server::settings::Settings;
 
 /// The longest wait for a connection, and for each read or write.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The highest number of redirections to another leader.
+/// The maximum number of redirects to follow while looking for the leader.
 const MAX_LEADERS: usize = 8;
 
-/// Copies the keys to `to`, from the server that uses the directory in `settings`. If that server is a follower, the
-/// keys are copied from its leader.
+/// Downloads all keys from a running server, and writes them to `to`. It asks the server that uses the directory
+/// `settings.data`, or the leader if that server is a follower.
 ///
 /// # Errors
 ///
@@ -38,7 +38,7 @@ pub(super) fn copy(settings: &Settings, to: &mut impl Write) -> Result<(), Strin
             false => format!("a server uses {directory}, but not the one at --listen {listen}: {problem}"),
         })?;
     for _ in 0..MAX_LEADERS {
-        // Only the leader answers `DBSIZE`. When it does, it has applied all acknowledged writes.
+        // Use `DBSIZE` as a probe. It succeeds only on a leader that has applied all acknowledged writes.
         let Err(problem) = server.ask(&["DBSIZE"]) else {
             return copy_keys(&mut server, settings.max_request_bytes, to).map_err(|error| {
                 format!(

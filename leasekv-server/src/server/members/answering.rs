@@ -83,8 +83,8 @@ fn run(words: &[&str], shared: &mut Shared) -> Result<String, Unreached> {
     })
 }
 
-/// Finds the ID of the new member at `address`. The address may have belonged to a failed member before, so the search
-/// skips unreachable voters. It also skips `old`, the member being replaced.
+/// Finds the ID of the new member at `address`. A former member with the same address may still be in the
+/// configuration. So the search skips unreachable voters, and also `old`, the member being replaced.
 fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, Unreached> {
     let seats = node
         .member

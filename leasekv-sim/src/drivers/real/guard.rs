@@ -16,7 +16,7 @@ use rustix::process::{getpid, getppid};
 use super::watchdog::{Word, record};
 
 /// Sets up `command` so that the child process cannot outlive the simulator. The child gets its own session and process
-/// group, and registers with the watchdog.
+/// group. It registers that group with the watchdog, a process that kills the group if the simulator dies.
 ///
 /// On Linux, the child is also killed when the thread that spawned it exits. So spawn it from a thread that lives as
 /// long as the simulator.
@@ -31,8 +31,8 @@ pub fn guard(command: &mut Command, watchdog: Option<Arc<OwnedFd>>) {
                 rustix::io::Errno::SRCH.raw_os_error(),
             ));
         }
-        // Linux divides CPU time evenly among sessions. With one session each, all replicas start up about equally
-        // fast, even on a busy machine.
+        // Give each replica its own session. Linux shares CPU time evenly among sessions, so the replicas then start
+        // about equally fast, even on a busy machine.
         rustix::process::setsid()?;
         let group = getpid().as_raw_nonzero().get();
         if let Some(watchdog) = &watchdog {

@@ -17,13 +17,13 @@ const MAX_SHOWN: Printed = Printed {
     lines: 2_000,
     bytes: 500_000,
 };
-/// The largest amount of a replica's output that is kept for the trace.
+/// The limit on how much of each replica's output is saved in the trace.
 const MAX_KEPT: Printed = Printed {
     lines: 200_000,
     bytes: 16_000_000,
 };
 
-/// The destinations of all replicas' output.
+/// Collects what the replicas print, with one sink for each replica.
 #[derive(Debug)]
 pub(in crate::drivers) struct Outputs {
     replicas: Vec<OutputOf>,
@@ -44,7 +44,7 @@ pub struct OutputOf {
 struct SoFar {
     all: Printed,
     shown: Printed,
-    /// Whether the note that the output was truncated has been shown.
+    /// Whether the user has been told that the output is truncated.
     said: bool,
     kept_size: Printed,
     kept: Vec<Output>,
@@ -69,7 +69,7 @@ impl Outputs {
         }
     }
 
-    /// Returns the destination for the replica with this index.
+    /// Returns the sink for a replica's stdout and stderr.
     pub(in crate::drivers) fn of(&self, replica: usize) -> OutputOf {
         self.replicas[replica].clone()
     }
@@ -80,7 +80,7 @@ impl Outputs {
         all.map(|replica| replica.so_far().all).collect()
     }
 
-    /// Returns one line for each replica whose output was not shown completely.
+    /// Returns a notice for each replica whose output was truncated. It tells the user how much is missing.
     pub(in crate::drivers) fn not_shown(&self) -> Vec<String> {
         let all = self.replicas.iter().filter_map(|replica| {
             let so_far = replica.so_far();

@@ -16,7 +16,7 @@ const MAX_LINE_BYTES: u64 = 4096;
 /// The number of stderr lines kept to show why a replica died. It should be enough for a whole traceback.
 const TAIL_LINES: usize = 60;
 
-/// The output of a replica's process while it is being read.
+/// The state shared with the threads that read a replica's stdout and stderr.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Said {
     /// The last lines that the process has printed on stderr.
@@ -38,12 +38,12 @@ impl Said {
     }
 }
 
-/// The destinations of a replica's output. They stay the same when the replica is restarted.
+/// Reads a replica's stdout and stderr, and forwards the lines. The same reader is used after the replica restarts.
 #[derive(Clone, Debug)]
 pub struct Reader {
-    /// The replica.
+    /// The replica whose output is read.
     pub own: Id,
-    /// The start of the run.
+    /// The time at which the run began.
     pub began: Instant,
     /// The destination of ordinary output.
     pub output: OutputOf,

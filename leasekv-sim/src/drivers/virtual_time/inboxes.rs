@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The sockets, by replica.
+/// The messages on their way from the replicas to the simulator, in one queue per replica.
 #[derive(Debug)]
 pub(in crate::drivers) struct Inboxes<T> {
     sockets: Vec<VecDeque<(Duration, T)>>,
@@ -15,7 +15,6 @@ pub(in crate::drivers) struct Inboxes<T> {
 }
 
 impl<T> Inboxes<T> {
-    /// Creates empty sockets for this number of replicas.
     pub(in crate::drivers) fn new(replicas: usize) -> Inboxes<T> {
         Inboxes {
             sockets: (0..replicas).map(|_| VecDeque::new()).collect(),

@@ -1,5 +1,5 @@
-//! Stores which embedded replica (*core*) is running on a thread, and the present virtual time, so that log messages
-//! can contain both. A replica itself does not have this information.
+//! Tracks the virtual time and the running replica in a thread-local, so that log messages can show both. The replica's
+//! own logging code does not have this information.
 
 use std::cell::Cell;
 use std::time::Duration;

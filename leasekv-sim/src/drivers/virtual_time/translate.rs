@@ -1,5 +1,5 @@
-//! Replicas that run inside the simulator (*cores*) have their own message types. This module converts them to and from
-//! the simulation's types.
+//! Replicas that run inside the simulator have their own message types. This module converts between those types and
+//! the simulation's.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -52,8 +52,8 @@ pub(super) fn envelope(roster: &Roster, src: Id, output: Output) -> Envelope<'st
     }
 }
 
-/// Creates the journal record for a message that a replica produced but that was never routed. This happens when an
-/// invariant violation aborts the run.
+/// Creates the journal record for a message that a replica could not send any more, because an invariant violation
+/// aborted the run.
 pub(super) fn unheard(now: Duration, from: Id, output: &Output) -> Message<Data<Posted>> {
     let message = match output {
         Output::Send { to, letter } => {
@@ -79,7 +79,6 @@ pub(super) fn unheard(now: Duration, from: Id, output: &Output) -> Message<Data<
     }
 }
 
-/// Converts the outcome of a request to the kind and the value of an answer.
 fn outcome(outcome: Outcome) -> (AnswerKind, Option<String>) {
     match outcome {
         Outcome::Stored => (AnswerKind::Ok, None),

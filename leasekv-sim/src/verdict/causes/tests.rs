@@ -1,5 +1,5 @@
-//! Tests of the rules that explain failed runs: for each rule, runs in which it must find its cause, and runs in which
-//! it must not.
+//! Tests of the rules that diagnose why a run failed. Each rule is tested with runs that must trigger it, and with runs
+//! that must not.
 
 use std::time::Duration;
 
@@ -27,8 +27,8 @@ struct Scene {
     linearizability: Linearizability,
 }
 
-/// Changes the data of a flawless run, and returns the causes that the rules find. The run lasts 30 s, and all 5
-/// replicas send their hello after 3 ms.
+/// Applies `change` to a flawless run, and returns the failure causes that are then diagnosed. The run lasts 30 s, and
+/// all 5 replicas send their hello after 3 ms.
 fn after(change: impl Fn(&mut Scene)) -> Vec<Cause> {
     let mut scene = Scene {
         counters: Counters {
@@ -66,7 +66,7 @@ fn after(change: impl Fn(&mut Scene)) -> Vec<Cause> {
     })
 }
 
-/// The kinds of the causes, in their order. Hints are marked with a question mark.
+/// Returns the `kind` of each diagnosed cause, with `?` appended if the diagnosis is uncertain.
 fn kinds(causes: &[Cause]) -> Vec<String> {
     let name = |cause: &Cause| format!("{}{}", cause.kind, if cause.hint { "?" } else { "" });
     causes.iter().map(name).collect()

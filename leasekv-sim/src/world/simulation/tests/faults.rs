@@ -232,8 +232,8 @@ fn a_replica_that_is_stopped_starts_again_in_time_and_clients_know() {
             seen.push((time, word, who));
             assert!(!stage.simulation.standings.is_alive(who), "{word}");
             if matches!(word, "start" | "empty") {
-                // Until a restarted replica has sent a new `hello`, messages to it are just dropped. Only after its
-                // very first start would such an early message mark it as dead.
+                // A message that arrives before `hello` marks a replica as dead, but only on its first start. After a
+                // restart, as here, the message is just dropped.
                 assert_eq!(stage.send(0, Id(0), Body::Unicast(who, 7)), []);
                 stage.send(who, Id::UNKNOWN, Body::Hello);
                 assert!(stage.simulation.standings.is_alive(who));
@@ -281,7 +281,7 @@ fn only_of_who_comes_back_it_is_told_that_it_had_to_be_killed() {
         stage.until(time);
         stage.input(Input::HadToBeKilled(1));
         stage.input(Input::HadToBeKilled(2));
-        // A slow exit is reported only for a replica that will be restarted. Replica 3 will not be.
+        // Replica 3 is not being restarted, so the report must not mention that it had to be killed.
         stage.input(Input::HadToBeKilled(3));
     }
     let seen = stage.report().observed.replicas;
