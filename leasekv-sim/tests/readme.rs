@@ -17,9 +17,9 @@
 //! `"A"` selects the next line that begins with `A`. `"A" to "B"` selects the lines from there to the next line that
 //! begins with `B`. `"A" to blank` selects the lines before the next empty line, and `"A" to end` all lines to the end.
 //!
-//! In virtual time, a command always prints the same, except for the duration of many runs, which is shown as `…`. With
-//! real processes, numbers are not compared. These samples take half a minute, so their test is run only on request
-//! (`-- --include-ignored`).
+//! In virtual time, the output is deterministic except for the elapsed time, which samples show as `runs in … s`. In
+//! real time, all numbers are ignored. The real-time samples take half a minute, so they run only with
+//! `-- --include-ignored`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ use std::sync::Mutex;
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// The text with which each command of a sample begins.
 const PROMPT: &str = "$ ";
-/// The text that stands for lines that are not shown.
+/// The placeholder for omitted lines of output.
 const LEFT_OUT: &str = "...";
 /// The options that name a file to be written.
 const WRITING: [&str; 6] = [
@@ -41,7 +41,7 @@ const WRITING: [&str; 6] = [
     "--junit",
 ];
 
-/// The lock for updating documentation pages, because two tests may update the same page.
+/// A lock that keeps two tests from rewriting a documentation page at the same time.
 static PAGES: Mutex<()> = Mutex::new(());
 
 #[test]
@@ -214,8 +214,8 @@ fn the_autograder_grades_a_submission() {
     }
 }
 
-/// Runs the samples of all documentation pages whose command is `wanted`. Compares their output with the pages, or
-/// updates the pages.
+/// Runs the example commands in the documentation, filtered by `wanted`, and checks that they print the documented
+/// output. With `UPDATE_GOLDENFILES=1`, updates the documentation instead.
 fn hold_against_the_program(wanted: impl Fn(&str) -> bool) {
     let update = std::env::var_os("UPDATE_GOLDENFILES").is_some_and(|value| value == "1");
     let mut seen = 0;
@@ -257,7 +257,7 @@ fn hold_against_the_program(wanted: impl Fn(&str) -> bool) {
 
 /// A fenced block with a command and its output.
 struct Sample {
-    /// The selection of output lines, from a `<!-- shown: … -->` comment above the block.
+    /// Which lines of the output the page shows, as given in a `<!-- shown: … -->` comment. `None` means all lines.
     shown: Option<String>,
     /// The command, without the prompt. Several commands are separated by line breaks.
     command: String,
@@ -404,7 +404,7 @@ fn run_in(place: &Path, command: &str) -> String {
     without_clock(&String::from_utf8(output.stdout).expect("UTF-8"))
 }
 
-/// Replaces the duration of a series of runs in a text by `…`. In virtual time, this is the only output that depends on
+/// Masks the elapsed time: `100 runs in 2.5 s` becomes `100 runs in … s`. In virtual time, no other output depends on
 /// the machine's speed.
 fn without_clock(text: &str) -> String {
     let line = |line: &str| match line.split_once(" runs in ") {
@@ -417,10 +417,10 @@ fn without_clock(text: &str) -> String {
     text.lines().map(line).collect()
 }
 
-/// Replaces all numbers in a text by `#`, and removes the spaces that depend on their widths.
+/// Replaces each number with `#`. Also collapses spaces, because column padding depends on the numbers.
 fn without_figures(text: &str) -> String {
     let word = |word: &str| match word {
-        // In real time, each run can have another leader, so the samples are compared without the roles.
+        // Mask the roles too, because the leader varies from run to run in real time.
         "leader" | "follower" => "member".to_owned(),
         _ if word.starts_with(|first: char| first.is_ascii_digit()) => "#".to_owned(),
         _ => word.to_owned(),

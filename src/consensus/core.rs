@@ -1,7 +1,7 @@
 //! State that a replica has in every role: term, vote, log, clock, random number generator and outgoing messages.
 //!
-//! This module must not depend on the replica's role. Each role is passed the `Core`, and returns the role to change
-//! to, if any.
+//! This module must not depend on the roles (follower, candidate, leader). Their handlers borrow the `Core`, and return
+//! the next role if it changes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -39,15 +39,15 @@ pub struct Envelope<C> {
 struct Peer {
     /// The time of the last message from the peer.
     heard_at: Option<Time>,
-    /// The random ID of the peer's stored state, from its first message. If it changes, the peer has lost its state,
-    /// and its messages are ignored.
+    /// A random ID that the peer picks whenever it starts with empty storage. It is recorded from the peer's first
+    /// message. A different ID later means that the peer has lost its data, so such messages are ignored.
     incarnation: Option<Incarnation>,
 }
 
 /// State that a replica has in every role.
 #[derive(Clone, Debug)]
 pub(super) struct Core<C> {
-    /// The members according to the latest configuration in the log; `founders` if the log has none.
+    /// The current cluster members, from the latest configuration in the log. If there is none, the initial members.
     pub members: Members,
     /// The members with which this replica was started.
     founders: Members,
@@ -64,19 +64,20 @@ pub(super) struct Core<C> {
 
     /// The leader of this term, if it is known and not suspected to have failed.
     pub leader: Option<Id>,
-    /// The number of times that the leader of this term has been suspected to have failed.
+    /// How often this replica has suspected a leader failure in the current term.
     pub suspicions: u32,
-    /// The leader's latest known commit index, and the time on the leader's clock at which it sent that index.
+    /// The latest commit index received from a leader, as (send time on the leader's clock, index).
     leader_commit: (Time, Index),
     incarnation: Incarnation,
     /// What this replica knows about each peer. If membership changes are enabled, the map may also contain senders
     /// that are not in `members`.
     peers: BTreeMap<Id, Peer>,
-    /// The number of peers whose incarnation has been recorded. (An incarnation identifies a peer's stored state.)
-    /// Incarnations are part of the hard state, so each increase triggers a write.
+    /// The number of entries in `peers` whose `incarnation` is set. That field must be persisted, so an increase of
+    /// this count triggers a disk write.
     identified: usize,
-    /// Whether this replica started empty and has not caught up yet. It may have forgotten earlier votes and entries,
-    /// so it votes only for candidates with an empty log.
+    /// Whether this replica started with empty storage and has not caught up yet. It may have lost earlier votes and
+    /// entries, so voting is unsafe. It votes only in the election that founds a cluster, where the candidate's log is
+    /// empty.
     pub is_newcomer: bool,
     /// Whether this replica may vote and stand for election while its log is empty. Such an election founds a new
     /// cluster.
@@ -94,7 +95,7 @@ pub(super) struct Core<C> {
     pub port: Port,
     /// Messages that must not be sent before a write is durable, each with the number of that write.
     waiting: VecDeque<(u64, Envelope<C>)>,
-    /// The number of the write that contains this replica's vote in the current term, until that write is durable.
+    /// The sequence number of the pending disk write that stores this replica's vote. `None` once the vote is durable.
     vote_write: Option<u64>,
 }
 
@@ -107,8 +108,8 @@ impl<C: Command> Core<C> {
             .iter()
             .map(|id| (*id, Peer::default()))
             .collect();
-        // A voter that starts empty may have forgotten earlier votes, so it is marked as a newcomer. A non-voter needs
-        // no mark: it joins with a fresh ID, so it has never voted, and may vote as soon as it is promoted.
+        // A voter that starts with empty storage may have voted before and lost the record. So its voting is restricted
+        // until it catches up. A non-voter needs no such restriction: it joins with a fresh ID, which has never voted.
         let is_newcomer = members.is_voter(members.own());
         let log = match options.storage {
             Storage::Memory => Log::default(),
@@ -143,8 +144,7 @@ impl<C: Command> Core<C> {
         }
     }
 
-    /// The state of a replica that restarts from stable storage. Entries after the snapshot are not yet known to be
-    /// committed.
+    /// Rebuilds the state from stable storage after a restart. The commit index starts at the snapshot's last entry.
     pub(super) fn restored(
         members: Members,
         options: Options,
@@ -176,8 +176,8 @@ impl<C: Command> Core<C> {
         core.port = Port::restored(core.changeable());
         let last = core.log.last().term;
         if last > core.term {
-            // The replica crashed after it stored entries of a new term, but before it stored the term itself. Adopt
-            // that term. The replica cannot have sent a vote in that term, because votes are stored first.
+            // The replica crashed after storing entries of a new term, but before storing the term itself. Adopt that
+            // term. Clearing the vote is safe: a vote in that term would have been stored before it was sent.
             core.term = last;
             core.voted_for = None;
         }
@@ -209,8 +209,8 @@ impl<C: Command> Core<C> {
         self.members.is_peer(id) || self.options.members_change && may_be_member() && has_room()
     }
 
-    /// Whether this replica may become a candidate. It must be a voter. If its log is empty, the election would create
-    /// a new cluster, which requires `may_found`.
+    /// Whether this replica may become a candidate. Only voters may. A voter with an empty log also needs permission to
+    /// found a new cluster (`may_found`).
     pub(super) fn may_stand(&self) -> bool {
         self.members.is_voter(self.own()) && (self.may_found || self.log.last() != LogId::default())
     }
@@ -257,32 +257,33 @@ impl<C: Command> Core<C> {
         }
     }
 
-    /// Whether this replica's vote in the current term is still being written to disk. The vote is sent only
-    /// afterwards, and may decide the election. So meanwhile the replica starts no new election and grants no pre-vote.
+    /// Whether this replica's vote is still being written to disk. Meanwhile the replica starts no election and grants
+    /// no pre-vote, because the current election may still succeed once the vote is sent.
     pub(super) fn is_storing_vote(&self) -> bool {
         self.vote_write.is_some()
     }
 
-    /// How long to wait for another replica's election: `time` plus two disk syncs. First the candidate stores its
-    /// vote, then the voter does. Their disks are assumed to be as fast as the local one.
+    /// How long to wait for another replica's election: `time`, plus one disk sync for the candidate and one for its
+    /// voters. The sync time is estimated from the local disk.
     pub(super) fn election_patience(&self, time: Duration) -> Duration {
         time + 2 * self.port.sync_time()
     }
 
-    /// Records the leader's commit index as of `sent_at`, a time on the leader's clock. Messages older than the
-    /// latest one are ignored.
+    /// Records the commit index from a leader's message, unless a newer message has already arrived. `sent_at` is the
+    /// send time on the leader's clock.
     pub(super) fn note_leader_commit(&mut self, sent_at: Time, commit: Index) {
         if sent_at >= self.leader_commit.0 {
             self.leader_commit = (sent_at, commit);
         }
     }
 
-    /// Whether this replica knows the commit index of this term's leader.
+    /// Whether this replica is the leader, or has received the leader's commit index in the current term.
     pub(super) fn knows_leader_commit(&self) -> bool {
         self.leads() || self.leader_commit.0 > Time::ZERO
     }
 
-    /// Whether this replica's commit index has reached the last one that a leader reported. Always true on the leader.
+    /// Whether this replica has committed everything that a leader last reported as committed. Always true on the
+    /// leader.
     pub(super) fn is_current(&self) -> bool {
         self.leads() || self.log.commit() >= self.leader_commit.1
     }
@@ -313,8 +314,8 @@ impl<C: Command> Core<C> {
             body,
         };
         let envelope = Envelope { to, message };
-        // Vote requests and vote responses wait until the sender's vote is durable. Acknowledgements of entries also
-        // wait for the disk, but `receipts.rs` handles those. No other message depends on stored state.
+        // Hold back vote requests and vote responses until this replica's vote is durable. (The only other messages
+        // that depend on stored state are append responses, and `receipts.rs` delays them.)
         let is_promise = matches!(envelope.message.body, Body::Vote(_) | Body::VoteResponse(_))
             && !self.options.makes(Mistake::VoteBeforeSync);
         let awaited = match is_promise || !self.port.has_identity() {
@@ -324,8 +325,8 @@ impl<C: Command> Core<C> {
         match awaited {
             None => self.outbox.push(envelope),
             Some(number) if is_promise => self.waiting.push_back((number, envelope)),
-            // Drop the message: nothing may be sent before this replica's first write is durable, and by then the
-            // message would be stale. Consensus tolerates lost messages.
+            // A new replica must stay silent until its identity is on disk. Drop the message rather than queue it: it
+            // would be stale by then, and Raft tolerates message loss.
             Some(_) => {}
         }
     }
@@ -341,7 +342,7 @@ impl<C: Command> Core<C> {
         }
     }
 
-    /// Returns everything that has to be stored and is not part of an earlier write.
+    /// Returns the next disk write, with all changes to the persistent state since the previous one.
     pub(super) fn take_write(&mut self) -> Option<Write<C>> {
         let present = self.changeable();
         let is_news = self.port.is_news(present);
@@ -404,7 +405,8 @@ impl<C: Command> Core<C> {
         }
     }
 
-    /// Checks whether `incarnation` is the one recorded for the peer. If none is recorded yet, records it.
+    /// Whether the peer still has the `incarnation` from its first message. An incarnation is a random ID that changes
+    /// when the peer loses its data. The first call for a peer records the ID.
     pub(super) fn knows(&mut self, peer: Id, incarnation: Incarnation) -> bool {
         if !self.listens_to(peer) {
             return false;
@@ -472,7 +474,7 @@ impl<C: Command> Core<C> {
             waiting,
             vote_write,
         } = self;
-        // It matters only whether the leader has been suspected before in this term, not how often.
+        // `suspicions` is capped at 1, because behaviour depends only on whether it is zero.
         (term, voted_for, leader, suspicions.min(&1)).hash(hasher);
         (incarnation, identified, is_newcomer, may_found, outbox).hash(hasher);
         timers.fingerprint(measure, hasher);
@@ -502,7 +504,7 @@ impl<C: Command> Core<C> {
             let age = heard_at.map(|at| measure.age(at, lately));
             (id, age, incarnation).hash(hasher);
         }
-        // A new leader prefers the followers that it heard from most recently, so the order of these times is hashed.
+        // Also hash the order in which the peers were last heard from, because a new leader ranks its followers by it.
         hash_order(peers.values().map(|peer| peer.heard_at).zip(0..), hasher);
     }
 

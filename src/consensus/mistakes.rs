@@ -9,27 +9,28 @@ pub enum Mistake {
     CommitOlderTerms,
     /// Voting twice in a term.
     VoteTwice,
-    /// Voting for a candidate whose log lacks entries.
+    /// Voting for a candidate whose log is less up to date than the voter's.
     NoUpToDateCheck,
     /// Truncating the log after the last entry of an append, although there is no conflict.
     TruncateMatching,
     /// Committing immediately after an election, although the old leader may still have a lease.
     NoDeferral,
-    /// Committing after an election as soon as the duration of a lease has passed, without a margin for clock drift.
+    /// Waiting for the old leader's lease to expire without a margin for clock drift.
     NoDriftMargin,
-    /// Starting the lease when the quorum responds instead of when the entry was created.
+    /// Measuring the lease from when a quorum acknowledges an entry, instead of from when the leader created the entry.
     LeaseFromAnswer,
-    /// Committing a forwarded append on a follower without checking that a quorum has acknowledged it.
+    /// Committing on a follower without a quorum. When an append is relayed from follower to follower, a follower may
+    /// commit it only if the acknowledgements collected on the way prove a quorum.
     RouteIsNoQuorum,
     /// Granting every pre-vote.
     NoPreVoteRefusal,
-    /// Forgetting the arrival time of compacted entries, which a new leader needs to wait out the old lease.
+    /// Losing the arrival times of entries during log compaction. A new leader needs those times to tell when the old
+    /// leader's lease expires.
     HeldSinceLost,
     /// Installing a snapshot over a log that contains more than the snapshot.
     InstallOverNewer,
     /// Reading the clock before receiving messages instead of after. If the process pauses in between, an expired lease
-    /// still looks valid. This is a mistake of the driver, which is the code that passes messages and the time to
-    /// consensus.
+    /// still looks valid. This mistake is made in the event loop, outside the consensus module.
     ClockReadTooEarly,
     /// Sending votes and vote requests before the term and the vote are on stable storage.
     VoteBeforeSync,
@@ -39,18 +40,19 @@ pub enum Mistake {
     LeaderCountsUnsynced,
     /// Continuing as the leader after a restart, with a lease.
     LeaseSurvivesRestart,
-    /// Treating entries read from stable storage as arbitrarily old. A new leader then commits too early, while a
-    /// deposed leader may still have a lease.
+    /// Assuming after a restart that the entries on disk arrived long ago. A new leader infers from their age that the
+    /// old leader's lease has expired, and so commits too early.
     RestoredTooOld,
-    /// Counting the receipts of learners for a quorum.
+    /// Counting acknowledgements from learners towards a quorum.
     LearnersCount,
     /// Changing the configuration before an entry of the leader's own term is committed.
     ChangeBeforeOwnCommit,
     /// Changing the configuration before the previous change is committed.
     OverlappingChanges,
-    /// Using a longer lease before its configuration is committed.
+    /// Lengthening the lease too early. The lease duration is changed through a log entry, and an increase must wait
+    /// until that entry is committed.
     LongerLeaseTooEarly,
-    /// Keeping the old, longer lease until a change to a shorter one is committed. The change must apply as soon as it
-    /// is appended.
+    /// Shortening the lease too late. The lease duration is changed through a log entry, and a decrease must apply when
+    /// that entry is appended, not when it is committed.
     ShorterLeaseTooLate,
 }

@@ -37,7 +37,7 @@ pub trait Restorable {
     /// An empty store with the same settings.
     fn empty(&self) -> Self;
 
-    /// Adds the next items of a snapshot. The items are added to an empty store in order, from the first one on.
+    /// Loads the next chunk of a snapshot into the store. Start with an empty store, and pass the chunks in order.
     ///
     /// # Errors
     ///
@@ -50,9 +50,9 @@ pub trait Restorable {
 pub struct Snapshot {
     /// The last log entry that the snapshot covers.
     pub last: LogId,
-    /// The terms of the covered entries.
+    /// The terms of the log entries up to `last`.
     pub spans: Spans,
-    /// The latest configuration in the covered entries, if there is one.
+    /// The cluster configuration as of `last`. `None` if the log had no configuration entry up to there.
     pub configuration: Option<Configuration>,
     /// The state machine's state after applying all entries through `last`.
     pub state: Arc<dyn State>,
@@ -143,8 +143,8 @@ impl Incoming {
         self.whole.as_ref()
     }
 
-    /// Whether to abandon this transfer when the leader of `term` sends a snapshot that ends at `last`. A newer
-    /// snapshot always wins. If the sender is a later leader, any snapshot other than the current one wins.
+    /// Whether to abandon this partly received snapshot for another one, which ends at `last` and was sent in `term`.
+    /// The other snapshot must either reach further, or be a different snapshot from a newer leader.
     pub(super) fn gives_way_to(&self, term: Term, last: LogId) -> bool {
         last.index > self.last.index || term > self.term && last != self.last
     }

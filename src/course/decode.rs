@@ -36,8 +36,7 @@ pub enum Unreadable {
     },
     /// A number exceeds [`MAX_NUMBER`](super::MAX_NUMBER).
     Number,
-    /// The `MID`, the ID that the client gave to its request, is longer than [`MAX_MID_BYTES`](super::MAX_MID_BYTES).
-    /// The value is its length in bytes.
+    /// The client's request ID (`MID`) is longer than [`MAX_MID_BYTES`](super::MAX_MID_BYTES). Holds the actual length.
     Mid(usize),
     /// The message type is unknown.
     Type(String),
@@ -74,7 +73,8 @@ fn shortened(text: &str) -> String {
     text.chars().take(40).collect()
 }
 
-/// All keys that messages to a replica can have. Unknown keys are ignored, because other simulators may add some.
+/// The JSON fields of all message types that a replica receives. Unknown fields are ignored, because other simulators
+/// may add some.
 #[derive(Deserialize)]
 struct Datagram<'a> {
     src: Id,
@@ -117,7 +117,7 @@ struct Datagram<'a> {
 ///
 /// [`Unreadable`] with the reason, if the datagram is not a message to a replica.
 pub fn decode(bytes: &[u8]) -> Result<Incoming, Unreadable> {
-    // Check the whole datagram in one pass: `serde_json` would check each string in it separately, which takes three
+    // Validate UTF-8 once for the whole datagram. `serde_json` would validate each string separately, which takes three
     // times as long.
     let text = std::str::from_utf8(bytes).map_err(Unreadable::Text)?;
     if let Some(incoming) = quick::read(text) {
@@ -126,7 +126,7 @@ pub fn decode(bytes: &[u8]) -> Result<Incoming, Unreadable> {
     decode_any(text)
 }
 
-/// Decodes a datagram in any valid JSON formatting.
+/// Decodes a datagram with a general JSON parser. This is the slow path, which accepts any key order and whitespace.
 ///
 /// # Errors
 ///

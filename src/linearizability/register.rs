@@ -1,36 +1,35 @@
 //! Decides whether the operations on one key are linearizable.
 //!
-//! The search processes invocations and returns in the order of time. It keeps a set of *states*, one for each
-//! relevant way in which the operations so far can have been ordered. To *place* an operation means to choose its
-//! position in that order. A state consists of:
-//! - the current value,
-//! - the running gets that have already been placed,
-//! - the running puts that are still *open*: they can still be placed, so that a get can read their value.
+//! The search goes through invocations and returns in time order. An operation is *in flight* between the two. There
+//! may be several ways to linearize the operations so far, and the search keeps one *state* for each relevant way. A
+//! state consists of:
+//! - the register's current value,
+//! - the in-flight gets that are already linearized,
+//! - the in-flight puts that are *open*, which means that they can still be linearized.
 //!
-//! If there is a choice, a state is replaced by several states. A state that cannot be continued is dropped. If no
-//! state is left, the history is not linearizable.
+//! A state forks when there is a choice, and is dropped at a dead end. If no state is left, the history is not
+//! linearizable.
 //!
-//! This is the search of Wing & Gong with Lowe's just-in-time linearization: an operation is placed only when a
-//! returning operation requires it. The following rules keep the number of states small. They rely on the fact that a
-//! put which no get reads has no effect if it is placed immediately before another put.
+//! This is the search of Wing & Gong with Lowe's just-in-time linearization: an operation is linearized only when a
+//! return forces it. The rules below keep the number of states small. They rely on one fact: a put is invisible if
+//! another put overwrites it immediately.
 //!
-//! - When a put is placed, all running puts become *settled*: each of them may count as placed immediately before
-//!   that put. A settled put need not be placed when it returns; any other put must be. A put that never returns is
-//!   settled from the start, and is dropped when the last get of its value has returned.
-//! - A running get is placed as soon as its value is the current one, because that does not restrict other
-//!   operations.
-//! - If several open puts have the same value, the one that returns first is used. Placing any of them settles them
-//!   all, and this choice keeps those that stay available longest.
-//! - Before the current value is replaced, other values that running gets wait for may be written and read in
-//!   between. If no later get returns such a value, this is always done: any valid order that places that put and
-//!   those gets later stays valid if they are moved here. If a later get does return it, both choices are tried.
-//! - A settled put is not placed if no get needs its value. If no later get needs the current value, a returning put
-//!   that a get may still read is always placed, because no get can notice the difference.
-//! - A state is dropped if later gets need a value that is neither current nor can be written again.
+//! - Linearizing a put *settles* all in-flight puts: they may now count as overwritten by it. When a settled put
+//!   returns, the search may skip it. Any other put must be linearized by the time it returns.
+//! - A put that never returns is settled from the start. It is dropped once all gets of its value have returned.
+//! - An in-flight get is linearized as soon as the register holds its result. That restricts no other operation.
+//! - If several open puts write the same value, the search uses the one that returns first. Any of them would settle
+//!   the others, and this choice saves the ones that stay available longest.
+//! - Suppose that `put(x)` is about to be linearized while `put(y)` and a get of `y` are in flight. That pair can go
+//!   just before `put(x)`. If no later get reads `y`, it always does, because delaying it gains nothing. Otherwise the
+//!   search tries both choices.
+//! - A settled put is skipped if no get needs its value. If some get does, and no later get needs the current value,
+//!   the put is always linearized when it returns: overwriting the current value does no harm.
+//! - A state is dropped if a later get needs a value that is gone and cannot be written again.
 //!
-//! If all puts have different values, no state is ever replaced by several, so the search is fast. In general the
-//! problem is NP-complete (Gibbons & Korach). Therefore the number of states is limited, and a first pass follows
-//! only the most promising states; if one of them reaches the end, the history is linearizable.
+//! If all puts write different values, no state ever forks, so the search is fast. In general the problem is
+//! NP-complete (Gibbons & Korach). So the number of states is limited, and a first pass follows only the most promising
+//! ones. If one of them reaches the end, the history is linearizable.
 //!
 //! The search must never return a verdict that it has not proved.
 
@@ -40,10 +39,10 @@ pub(super) const INITIAL: u32 = 0;
 /// The search first makes a quick pass that keeps at most this many states at a time. That is enough for most
 /// linearizable histories. Tests use a tiny value, so that small histories also reach the exhaustive second pass.
 const NARROW: usize = if cfg!(test) { 2 } else { 256 };
-/// The maximum size of all states at one time, in words of 64 bits: 128 MiB. The search gives up beyond it.
+/// The memory limit for search states, in 64-bit words (128 MiB). The search gives up beyond it.
 const MAX_WORDS: usize = 1 << 24;
-/// To find out whether a search state is redundant, it is compared with at most this many better states. Missing a
-/// redundant state only costs time.
+/// The maximum number of comparisons per state when pruning redundant search states. The limit may let a redundant
+/// state survive, which only costs time.
 const MAX_COMPARED: usize = 256;
 
 /// An operation on one key that took effect or may have taken effect.
@@ -66,7 +65,7 @@ pub(super) enum Decision {
     Linearizable,
     /// No valid order exists.
     NotLinearizable,
-    /// Undecided: the search ended at its limit, after this number of states.
+    /// The search hit a resource limit. `states` is the number of states it explored.
     GaveUp { states: u64 },
 }
 
@@ -76,18 +75,18 @@ pub(super) enum Decision {
 enum EventKind {
     Invoke,
     Return,
-    /// The artificial end of a put that never returned. It comes when the last get of the put's value has returned,
-    /// because after that the put no longer matters.
+    /// A stand-in for the `Return` of a put that never returned. It occurs once all gets of the put's value have
+    /// returned, because the put no longer matters then.
     Forget,
 }
 
 /// Bookkeeping for one register value: the puts that write it and the gets that read it. All search states share it.
 #[derive(Default)]
 struct Value {
-    /// The running puts of this value, earliest end first. Each is
-    /// `(index of its end event, its bit position in a search state)`.
+    /// The in-flight puts that write this value, sorted by when they end. Each is (index of the end event, bit position
+    /// in a search state).
     puts: Vec<(usize, usize)>,
-    /// The running gets that read this value. Each element is a get's bit position in a search state.
+    /// The in-flight gets that read this value, identified by their bit positions in a search state.
     gets: Vec<usize>,
     puts_to_come: usize,
     gets_to_come: usize,
@@ -97,12 +96,13 @@ struct Value {
 
 /// The linearizability search for one key. Its buffers are reused for the next key.
 ///
-/// A search state is an array of `u64`: the register's value, then two bitsets. Each running operation owns one
-/// position in the bitsets, called its *slot*.
-/// - For a get, the first bit means that the get has been linearized.
-/// - For a put, the first bit means that it can still be linearized, and the second that it does not have to be.
+/// A search state is an array of `u64`: the register's value, then two bitsets. Each in-flight operation has one bit in
+/// each bitset, at a position called its *slot*.
+/// - A get's first bit is set once the get is linearized. Its second bit is unused.
+/// - A put's first bit is set while the put can still be linearized. Its second bit is set if the put may be skipped.
 ///
-/// So a set bit is always an advantage. A state is redundant if another has the same value and a superset of its bits.
+/// A set bit only gives the search more options. So state A makes state B redundant if both have the same value and A
+/// has all of B's bits.
 #[derive(Default)]
 pub(super) struct Search {
     events: Vec<(u64, EventKind, usize)>,
@@ -111,11 +111,11 @@ pub(super) struct Search {
     /// For each operation, the index in `events` at which the operation ends.
     ends: Vec<usize>,
     values: Vec<Value>,
-    /// The values that running gets return.
+    /// The values that the in-flight gets will return, according to the history.
     awaited: Vec<usize>,
-    /// A bitmask that selects the running puts in a search state.
+    /// A bitmask that selects the in-flight puts in a search state.
     puts_under_way: Vec<u64>,
-    /// The length of each bit set in a search state, in 64-bit words. A set has one bit for each running operation.
+    /// The length of each bitset in a search state, in 64-bit words. A bitset has one bit per in-flight operation.
     words: usize,
     states: Vec<u64>,
     next: Vec<u64>,
@@ -290,8 +290,7 @@ impl Search {
         }
     }
 
-    /// Updates all search states when an operation ends. It ends when it returns or, for a put that never returns, when
-    /// no get can read it any more.
+    /// Updates all search states for the end of an operation, which is a `Return` or `Forget` event.
     fn end(&mut self, value: usize, slot: usize, is_put: bool) -> Result<(), TooMany> {
         let states = std::mem::take(&mut self.states);
         self.next.clear();
@@ -328,8 +327,8 @@ impl Search {
         self.keep_the_best()
     }
 
-    /// Handles the end of a *settled* put, which the search is free to skip as if no get ever saw it. Decides whether
-    /// to skip the put, to linearize it now so that gets can read it, or to try both.
+    /// Handles the end of a put that is optional, because it may have been overwritten at once or never applied.
+    /// Depending on what the gets need, the search skips the put, linearizes it now, or tries both.
     fn end_settled_put(&mut self, state: &[u64], value: usize) -> Result<(), TooMany> {
         let current = state[0] as usize;
         if self.values[value].gets_to_come == 0 && !self.is_awaited(state, value) {
@@ -344,10 +343,10 @@ impl Search {
         Ok(())
     }
 
-    /// Linearizes a put of `value` now, and adds the resulting search states to `next`. If several running puts write
+    /// Linearizes a put of `value` now, and adds the resulting search states to `next`. If several in-flight puts write
     /// `value`, picks the one that ends first.
     ///
-    /// Running gets may be waiting for other values. Those gets and their puts may be linearized just before this put.
+    /// If a put and a get of some other value are also in flight, that pair may be linearized first.
     fn place(&mut self, state: &[u64], value: usize) -> Result<(), TooMany> {
         let words = self.words;
         let size = 1 + 2 * words;
@@ -408,26 +407,26 @@ impl Search {
         Ok(())
     }
 
-    /// Finds the running puts of `value` that can still be linearized in `state`. Yields their bit positions, starting
-    /// with the put that ends first.
+    /// Yields the bit position of each in-flight put of `value` that can still be linearized. The put that ends first
+    /// comes first.
     fn open_puts(&self, state: &[u64], value: usize) -> impl Iterator<Item = usize> {
         let slots = self.values[value].puts.iter().map(|&(_, slot)| slot);
         slots.filter(|&slot| has(&state[1..], slot))
     }
 
-    /// Whether a running get returns this value and has not been linearized yet.
+    /// Whether some in-flight get still needs to read `value` in this search state.
     fn is_awaited(&self, state: &[u64], value: usize) -> bool {
         let gets = &self.values[value].gets;
         gets.iter().any(|&slot| !has(&state[1..], slot))
     }
 
-    /// Whether a future or running put can still write `value`. The first `used` running puts do not count, because the
-    /// caller has already linearized them.
+    /// Whether a put of `value` is still available after the caller has consumed `used` of them. Both in-flight and
+    /// future puts count.
     fn can_be_written_again(&self, state: &[u64], value: usize, used: usize) -> bool {
         self.values[value].puts_to_come > 0 || self.open_puts(state, value).nth(used).is_some()
     }
 
-    /// Replaces the current states by the next ones, without redundant states.
+    /// Moves the search states from `self.next` to `self.states`, pruning the redundant ones.
     fn keep_the_best(&mut self) -> Result<(), TooMany> {
         let size = 1 + 2 * self.words;
         let count = self.next.len() / size;
@@ -440,8 +439,8 @@ impl Search {
             return Ok(());
         }
         let mut order: Vec<&[u64]> = self.next.chunks_exact(size).collect();
-        // A state is redundant if another has the same value and a superset of its bits. Sort by value, then by most
-        // bits set, so that supersets come first.
+        // Among states with the same register value, one whose bits are a subset of another's is redundant. To find
+        // those, group the states by value, and put the ones with the most bits first.
         let bits = |state: &[u64]| state[1..].iter().map(|word| word.count_ones()).sum::<u32>();
         order.sort_by_cached_key(|state| (state[0], std::cmp::Reverse(bits(state)), *state));
         order.dedup();
@@ -471,7 +470,7 @@ impl Search {
     }
 }
 
-/// Splits a search state into the register's value and the two bitsets that are described at `Search`.
+/// Splits a search state into (register value, first bitset, second bitset).
 fn parts(state: &mut [u64], words: usize) -> (&mut u64, &mut [u64], &mut [u64]) {
     let (current, bits) = state.split_at_mut(1);
     let (first, second) = bits.split_at_mut(words);

@@ -1,5 +1,5 @@
-//! Stable storage for a [`Replica`]. This module encodes the replica's commands and its *settled* index. All puts up to
-//! that index are known to have been answered.
+//! Stable storage for a [`Replica`]. This module encodes the commands in the log. It also encodes the *settled index*:
+//! the log index up to which all puts are known to have been answered.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -78,14 +78,14 @@ impl Recorded for Command {
 
 impl Rebuilt<Command> for Store {
     fn are_whole(_: &[u8]) -> bool {
-        // Old releases could cut a snapshot piece in the middle of a large item. Puts are under 64 KiB, so they were
-        // never cut.
+        // A snapshot chunk of this store never ends in the middle of an item. Old releases split only large items, and
+        // a put is under 64 KiB.
         true
     }
 
     fn committed(_: &[u8]) -> Result<Option<Index>, String> {
-        // Report no commit index, so that recovery leaves all entries in the log. The replica may still have to answer
-        // their clients.
+        // With a commit index, recovery could apply entries and drop them from the log. Report none, because the
+        // replica may still need those entries to answer clients.
         Ok(None)
     }
 
@@ -96,13 +96,13 @@ impl Rebuilt<Command> for Store {
     }
 }
 
-/// The jobs for the disk that a replica's write requires.
+/// Converts a replica's write into jobs for the disk writer.
 pub fn jobs_of(write: &Write) -> Vec<Job> {
     jobs(&write.consensus, &codec::write_index(write.settled))
 }
 
-/// Hands the replica's pending changes to the disk writer. Also hands over its new snapshot, unless another one is
-/// still being written. Returns whether a snapshot was handed over.
+/// Submits the replica's pending changes to the disk writer. Also submits a new snapshot, if there is one and the
+/// writer has finished the previous snapshot. Returns whether a snapshot was submitted.
 pub fn store(replica: &mut Replica, writer: &Writer) -> bool {
     if let Some(write) = replica.writes() {
         writer.submit(write.consensus.number, jobs_of(&write));

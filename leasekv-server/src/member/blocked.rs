@@ -1,11 +1,11 @@
 //! Blocking requests that wait for data, such as a `BLPOP` on an empty list.
 //!
-//! Waiting requests are not replicated. When an applied entry changes a key, the requests that wait for the key are
-//! *woken*, oldest first: they are served again like new requests, so their pops go through the log. If another client
-//! has taken the element in the meantime, the request keeps its place in the queue.
+//! Waiting requests are not replicated. When an applied entry changes a key, the requests blocked on that key are
+//! *woken*, oldest first. A woken request runs again like a new one, so its pop goes through the log. If another client
+//! gets the element first, the request goes back to its old place in the queue.
 //!
-//! A connection has at most one blocking request, because the driver holds back the connection's later requests until
-//! the blocking request is answered.
+//! A connection has at most one blocking request, because the server holds back later requests until that one is
+//! answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,8 +28,8 @@ struct Waiter {
 /// The blocking requests that wait for a change of their keys.
 #[derive(Debug, Default)]
 pub(super) struct Blocked {
-    /// For each connection, the queue position and arrival time of its latest blocking request. A retried request keeps
-    /// both. Cancelling the wait removes the entry.
+    /// The queue position and arrival time of each connection's latest blocking request. They stay unchanged when the
+    /// request is retried, and are removed when it is cancelled.
     turns: BTreeMap<Connection, (Turn, Time)>,
     last_turn: Turn,
     waiters: BTreeMap<Turn, Waiter>,
@@ -37,7 +37,8 @@ pub(super) struct Blocked {
     by_timeout: BTreeSet<(Time, Turn)>,
     /// The keys that may have changed. Requests that are blocked on them must be checked again.
     changed: BTreeSet<KeyMark>,
-    /// The keys that newly unblocked requests are about to pop from, each with the expected log index of the pop.
+    /// Maps each key with a pending pop to the log index that the pop is expected to get. When a push unblocks a
+    /// `BLPOP`, reads of the key wait for the pop, so that they do not see the pushed element.
     pub popping: BTreeMap<KeyMark, Index>,
 }
 
@@ -59,10 +60,10 @@ impl Blocked {
         Some(self.remove(turn)?.0)
     }
 
-    /// Handles the result of a blocking request. If the request found no data (`is_empty`), it joins the queue, unless
-    /// it was cancelled in the meantime. Returns whether it joined.
+    /// Called after a blocking request has run. If it found no data (`is_empty`) and has not been cancelled, it starts
+    /// to wait. Returns whether the request is now waiting.
     pub(super) fn note_run(&mut self, request: Request, wait: Wait, is_empty: bool) -> bool {
-        // The request may not have consumed the element that unblocked it, so check the other waiters again.
+        // This request may have left data in its keys. Other blocked requests could use that data, so recheck them.
         self.note_changes(wait.keys.iter().copied().map(Some));
         let Some(&(turn, since)) = self.turns.get(&request.connection).filter(|_| is_empty) else {
             return false;
@@ -111,8 +112,8 @@ impl Blocked {
         }
     }
 
-    /// Removes and returns the requests for which there is data now, oldest first. Requests that can no longer succeed
-    /// are answered with an error.
+    /// Removes and returns the blocked requests that can be served now, oldest first. Requests that can no longer
+    /// succeed get an error reply.
     pub(super) fn take_ready(&mut self, keyspace: &Keyspace, replies: &mut Replies) -> Vec<Packed> {
         let (mut ready, mut failed) = (BTreeSet::new(), BTreeMap::new());
         let mut examined = BTreeSet::new();
@@ -120,8 +121,8 @@ impl Blocked {
             let (mut woken_by_group, mut unserved) = (BTreeMap::new(), None);
             for (_, turn) in self.by_key.range((key, 0)..=(key, Turn::MAX)) {
                 let Waiter { request, wait, .. } = &self.waiters[turn];
-                // Avoid repeated checks in two cases:
-                // - The request waits on several keys, and was already checked under another one.
+                // Skip the check if its result is known:
+                // - This request waits on several keys, and the loop has already visited it for an earlier key.
                 // - An identical request has just found no data. This is common among idle workers of a job queue.
                 if wait.keys.len() > 1 && !examined.insert(*turn) || unserved == Some(&wait.request)
                 {

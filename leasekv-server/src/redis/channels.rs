@@ -11,10 +11,10 @@ use super::glob::matches;
 /// For each name or pattern, the numbers of the connections that have subscribed to it.
 pub type Subscribers = BTreeMap<Arc<[u8]>, BTreeSet<u64>>;
 
-/// The subscribers of channels, and the messages for them.
+/// A member's Pub/Sub state: its subscribers and their undelivered messages.
 #[derive(Debug, Default)]
 pub struct Channels {
-    /// The subscribers of single channels.
+    /// The `SUBSCRIBE` subscribers, by channel name.
     pub named: Subscribers,
     /// The `PSUBSCRIBE` subscribers, by pattern.
     pub patterns: Subscribers,
@@ -23,7 +23,8 @@ pub struct Channels {
 }
 
 impl Channels {
-    /// The connections that receive a channel's messages. Pattern subscribers come with the matching pattern.
+    /// Returns the subscribers of `channel`, as (connection number, pattern). The pattern is `Some` for a subscription
+    /// made with `PSUBSCRIBE`.
     pub fn receivers(&self, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
         let named = self
             .named

@@ -1,8 +1,6 @@
-//! The encoding of requests in the log and in snapshots: the number of arguments, and then each argument after its
-//! length.
+//! The encoding of requests in the log and in snapshots: the argument count, followed by length-prefixed arguments.
 //!
-//! The command's name is an argument as the client has sent it, not a number, so that members of different versions
-//! understand each other.
+//! Commands are stored by name rather than by number, so that members on different versions understand each other.
 
 /// The words of a request, beginning with the command's name.
 pub type Args<'a> = smallvec::SmallVec<[&'a [u8]; 8]>;
@@ -16,11 +14,12 @@ pub fn pack(args: &[&[u8]], to: &mut Vec<u8>) {
     }
 }
 
-/// Unpacks the first request, and returns it with the remaining bytes. A request has at least one word.
+/// Unpacks the first request in `bytes`, and returns it with the remaining bytes. The request is never empty. A corrupt
+/// argument count cannot cause a huge allocation.
 ///
 /// # Errors
-/// A description of the problem if the bytes do not begin with a complete request. Allocation is bounded by the input's
-/// length, even if the input claims a huge number of arguments.
+///
+/// If the bytes do not begin with a complete request.
 pub fn unpack(bytes: &[u8]) -> Result<(Args<'_>, &[u8]), String> {
     read(bytes).ok_or_else(|| {
         let start = &bytes[..bytes.len().min(16)];

@@ -44,13 +44,14 @@ const MAX_UNACCEPTED: i32 = 4_096;
 /// The number of extra connections allowed above the client limit, so that other members can still connect. A member
 /// cannot be told from a client until it has sent its first bytes.
 const SPARE_CONNECTIONS: usize = 32;
-/// The highest number of bytes that are read from a connection in one iteration of the event loop.
+/// The maximum number of bytes to read from one connection per iteration of the event loop.
 const READ_BYTES: usize = 256 << 10;
-/// The time after which a connection is closed if the other side accepts none of the bytes that are to be sent.
+/// The write timeout: a connection is closed if sending makes no progress for this long.
 const READER_PATIENCE: Duration = Duration::from_secs(60);
 /// When reply buffers exceed the memory limit, a client that has read nothing for this long may be disconnected.
 const CROWDED_PATIENCE: Duration = Duration::from_secs(5);
-/// A connection above the client limit must identify itself as a cluster member within this time, or it is closed.
+/// When the client limit is reached, a new connection has this long to identify itself as a cluster member. Otherwise
+/// it is closed.
 const SPARE_PATIENCE: Duration = Duration::from_secs(5);
 /// The time between two checks for connections that must be closed.
 const TICK: Duration = Duration::from_secs(1);
@@ -96,7 +97,7 @@ struct Server {
     /// The indices of connections from which reading is suspended.
     stopped: Vec<usize>,
     next_tick: Time,
-    /// The latest time at which the server stops. `None` until a stop is requested.
+    /// The shutdown deadline. `None` until a shutdown is requested.
     ends_at: Option<Time>,
 }
 
@@ -171,8 +172,8 @@ impl Server {
             waker,
         );
         links.follow(&node);
-        // Start listening last, because joining the cluster and reading the data directory can take seconds. Until now,
-        // clients were refused, so they could try another member instead of waiting here.
+        // Start listening last, because joining the cluster and reading the data directory can take seconds. During
+        // that time it is better to refuse connections, so that clients try another member.
         let listener = listen(listener, &poll, LISTENER).map_err(unusable)?;
         info!("listening on {}", settings.listen);
         Ok(Server {
@@ -211,12 +212,12 @@ impl Server {
             let before = self.shared.node.known_leader();
             self.shared.node.step()?;
             for removed in self.links.follow(&self.shared.node) {
-                // The removed member will reconnect, and is then told of its removal.
+                // Force the removed member to reconnect. It learns of its removal when it does.
                 self.disconnect(removed, "the member was removed");
             }
             self.shared.node.speak(&mut self.links);
-            // Start replication and the disk write before sending replies, because both determine the latency of
-            // pending writes.
+            // Replication and the disk write are on the critical path of pending writes. So start them first, and send
+            // the replies to clients afterwards.
             let now = self.shared.node.now();
             self.links.go_on(now, &mut self.shared.node.peers);
             self.shared.node.store();
@@ -342,7 +343,7 @@ impl Server {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    // The next call of `tend` tries again.
+                    // Give up for now. `tend` retries the accept on the next tick.
                     return warn!("no connection can be accepted: {error}");
                 }
             }
@@ -449,8 +450,8 @@ impl Server {
         self.feed(connection, count)
     }
 
-    /// Processes the remaining input of a connection, followed by the first `count` bytes of the read buffer. Bytes
-    /// that are not processed yet are kept.
+    /// Processes the `count` bytes that were just read into `self.buffer`. Leftover input from earlier reads goes
+    /// first. Whatever cannot be processed yet is saved in `connection.input`.
     fn feed(&mut self, connection: &mut Connection, count: usize) -> Result<(), String> {
         let buffer = std::mem::take(&mut self.buffer);
         let fresh = &buffer[..count];
@@ -482,7 +483,7 @@ impl Server {
         if let Remote::Unknown { .. } = connection.remote {
             at = greeting::greet(connection, bytes, &mut self.shared, now)?;
             if let Remote::Member(from) = connection.remote {
-                // This server may not have noticed yet that the old connection is broken.
+                // If the peer was connected before, close its old connection, which may have broken unnoticed.
                 self.disconnect(from, "the member has opened another one");
                 self.links.hurry(from, now);
             }
@@ -527,8 +528,8 @@ impl Server {
         }
     }
 
-    /// Copies the member's replies to the clients' output buffers. `is_replaced` means that this member has just lost
-    /// the leadership. A client is then disconnected rather than sent `MOVED`: see [`dismiss`](Self::dismiss).
+    /// Copies the member's replies to the clients' output buffers. If this member has just lost leadership
+    /// (`is_replaced`), it disconnects clients instead of replying `MOVED`. [`dismiss`](Self::dismiss) explains why.
     fn answer(&mut self, is_replaced: bool) {
         let Shared {
             node,
@@ -566,9 +567,10 @@ impl Server {
         });
     }
 
-    /// Closes client connections after this member has lost the leadership, so that clients without redirect support
-    /// look for the new leader. Pending replies are sent first. `READONLY` clients, and those that have never accessed
-    /// keys, stay connected.
+    /// Disconnects clients after this member has lost leadership. Some clients cannot follow redirects, and look for
+    /// the new leader only when their connection closes.
+    ///
+    /// Pending replies are sent first. A client stays connected if it is `READONLY` or has never accessed a key.
     fn dismiss(&mut self) {
         for connection in self.shared.connections.iter_mut() {
             let client = connection.client();
@@ -639,11 +641,11 @@ impl Server {
         connections.remove(connection);
     }
 
-    /// Resumes reading from clients that need not wait any longer, and disconnects clients if all buffers together
-    /// exceed the limit.
+    /// Resumes reading from suspended clients where possible. Also enforces the memory limit for client buffers, by
+    /// disconnecting the clients that use the most.
     fn resume(&mut self) {
         let now = self.shared.node.now();
-        // Start with a different client each time, because the first one to resume may leave no room for the others.
+        // Rotate the list for fairness: the first client to resume may use up all the free capacity.
         let mut stopped = std::mem::take(&mut self.stopped);
         let first = 1.min(stopped.len());
         stopped.rotate_left(first);
@@ -660,8 +662,8 @@ impl Server {
         while self.shared.connections.held.requests > limit
             && self.cut_off_largest(|connection| connection.counted.requests)
         {}
-        // A client that is slow to read its replies gets a grace period before it is disconnected. No more replies pile
-        // up meanwhile, because the server has stopped reading requests.
+        // If unsent replies exceed the memory limit, disconnect only a client that has not read for a while. Waiting is
+        // safe: the server has stopped reading requests, so no more replies pile up.
         if self.shared.connections.held.replies > limit && now >= self.next_tick {
             let is_stuck = |since: Time| now.since(since) >= CROWDED_PATIENCE;
             self.cut_off_largest(|connection| match connection.stuck_since {
@@ -671,8 +673,7 @@ impl Server {
         }
     }
 
-    /// Disconnects the client for which `bytes` returns the highest number. Returns `false` if the number is 0 for all
-    /// clients.
+    /// Disconnects the client that uses the most memory, as measured by `bytes`. Returns `false` if no client uses any.
     fn cut_off_largest(&mut self, bytes: impl Fn(&Connection) -> usize) -> bool {
         let connections = self.shared.connections.iter();
         let sizes = connections.map(|it| (bytes(it), it.number, it.from));

@@ -16,7 +16,7 @@ fn a_script_is_known_by_its_sha1_after_it_was_seen() {
     let (text, sha1) = ("return 1", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
     let unknown = Value::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned());
     assert_eq!(client.ask(&["EVALSHA", sha1, "0"]), unknown);
-    // In a pipeline, the server reads EVALSHA before it has run EVAL. It must know the script all the same.
+    // Pipeline EVAL and EVALSHA of one script. EVALSHA must find the script, although it arrives before EVAL has run.
     let both = [
         request(&["EVAL", text, "0"]),
         request(&["EVALSHA", sha1, "0"]),
@@ -107,7 +107,8 @@ fn a_script_that_takes_all_its_steps_does_not_change_the_leader() {
     assert_eq!(term(&cluster), before);
 }
 
-/// The previous release does not know scripts. So they must not enter its log.
+/// With `--hold-version`, the log must stay readable by the previous release, which has no scripting. So EVAL is
+/// refused.
 #[test]
 fn scripts_are_refused_while_the_log_must_stay_readable_for_the_previous_release() {
     let cluster = Cluster::start(1, &["--hold-version"]);
@@ -124,7 +125,8 @@ fn scripts_are_refused_while_the_log_must_stay_readable_for_the_previous_release
 fn locks_can_be_released_when_memory_is_full() {
     let cluster = Cluster::start(1, &["--max-memory", "1mb"]);
     let mut client = cluster.leaders_client();
-    // The lock's key is named "append" on purpose: the memory check must not mistake it for the command APPEND.
+    // When memory is full, commands such as APPEND are refused. Name the lock "append", to check that a key is not
+    // mistaken for such a command.
     assert_eq!(client.ask(&["SET", "append", "me"]), Value::ok());
     assert_eq!(
         client.ask(&["SET", "large", &"x".repeat(1 << 20)]),

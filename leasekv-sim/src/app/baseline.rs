@@ -1,5 +1,5 @@
-//! Compares results with those of an earlier `--json` file, for the option `--baseline`. Also reads `--json` files for
-//! the option `--merge`.
+//! Reads results that were saved with `--json`. `--baseline` compares new results against them, and `--merge` combines
+//! them.
 
 use std::path::{Path, PathBuf};
 

@@ -10,13 +10,13 @@ use crate::input;
 
 /// The directory that is searched for config files if the user names none.
 const USUAL: &str = "configs";
-/// The largest number of typing errors in a config's name for which a similar name is suggested.
+/// The maximum edit distance for a "did you mean" suggestion of a config name.
 const MAX_TYPOS: usize = 3;
 
 /// A config, and the place where it was found.
 #[derive(Debug)]
 pub struct Found {
-    /// The config.
+    /// The parsed and validated config.
     pub config: Config,
     /// The path of the config's file. For a built-in config, its name.
     pub shown: String,
@@ -138,7 +138,7 @@ fn names(directory: &Path, with_built_in: bool) -> Names {
 fn unknown(test: &Path, names: &Names) -> String {
     let name = test.file_stem().unwrap_or_default().to_string_lossy();
     let name = name.to_lowercase();
-    // The beginning of a config's name is always a good match, however many letters are missing.
+    // A prefix counts as a perfect match: `ch` suggests `chaos`.
     let near = |other: &&str| match !name.is_empty() && other.starts_with(&name) {
         true => 0,
         false => strsim::damerau_levenshtein(&name, other),

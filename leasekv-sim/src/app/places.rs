@@ -88,8 +88,8 @@ fn take_stdout() -> io::Result<File> {
     Ok(File::from(stdout))
 }
 
-/// A file to which the lines of each finished run are appended. It is created on the first write, and ends with a
-/// complete line unless a write has failed.
+/// An output file that grows as runs finish. It is created on the first write. Only whole lines are appended, unless a
+/// write fails midway.
 #[derive(Debug)]
 pub struct GrowingFile {
     target: Target,
@@ -100,7 +100,7 @@ pub struct GrowingFile {
 }
 
 impl GrowingFile {
-    /// Prepares a file without writing anything.
+    /// Wraps `target`. The file is not created until the first write.
     pub fn new(target: Target) -> GrowingFile {
         GrowingFile {
             is_file: target.opened.is_none(),
@@ -151,7 +151,7 @@ pub struct Written {
 }
 
 impl Written {
-    /// Adds the result of [`Target::write`]. `what` names the kind of the file.
+    /// Records the path or the error that [`Target::write`] returned. `what` labels the file, for example "trace".
     pub fn note(&mut self, what: &'static str, result: Result<Option<PathBuf>, String>) {
         match result {
             Ok(path) => self.files.extend(path.map(|path| (what, path))),

@@ -22,19 +22,19 @@ use crate::trace::compile::Circumstances;
 use leasekv::course::arguments::OPTIONS_VARIABLE;
 use leasekv::replica::Options;
 
-/// A planned run, and the files for its results. If the replicas run inside the simulator's process, one task covers
-/// all seeds of a config.
+/// A planned run, and its output files. With in-process replicas, one `Task` stands for all runs of a config, one per
+/// seed.
 #[derive(Debug)]
 pub struct Task {
-    /// The university course's test, if the config is run as a part of the course's suite.
+    /// The test in the university course's suite that this task runs. `None` outside the suite.
     pub test: Option<&'static Test>,
-    /// The config.
+    /// The scenario to simulate.
     pub config: Arc<Config>,
     /// The path of the config file, or the name of a built-in config.
     pub shown: String,
     /// The config's name or path as the user has written it.
     pub called: String,
-    /// The seed.
+    /// The seed for the run's random numbers.
     pub seed: u64,
     /// The file for the clients' history.
     pub history: Option<Target>,
@@ -43,7 +43,7 @@ pub struct Task {
 }
 
 impl Task {
-    /// Copies the task for a run with another seed. The copy has no files.
+    /// Copies the task for a run with another seed. The copy writes no output files.
     pub fn with_seed(&self, seed: u64) -> Task {
         Task {
             test: self.test,
@@ -56,7 +56,7 @@ impl Task {
         }
     }
 
-    /// Returns the conditions of the run besides its config and seed, such as the replica's program.
+    /// Describes how the run is executed: the replica program, real or virtual time, and the command to reproduce it.
     pub(super) fn circumstances(&self, replicas: &Replicas) -> Circumstances {
         let command = format!("{} --seed {}", self.command(replicas), self.seed);
         match replicas {
@@ -81,7 +81,8 @@ impl Task {
         }
     }
 
-    /// The error message for a program that cannot run in virtual time. It includes the command for a run in real time.
+    /// Builds the error message for a program that cannot run in virtual time. The message suggests a command that runs
+    /// the program in real time instead.
     pub(super) fn refused(&self, why: &str, program: &Path) -> String {
         let program = program::shown(program);
         let command = replay::command(&self.called, Some(&program), "", false);
@@ -90,8 +91,8 @@ impl Task {
 
     /// Returns the shell command that repeats the run. The caller must append `--seed`.
     pub fn command(&self, replicas: &Replicas) -> String {
-        // If the current directory has a student's program, the simulator runs that by default. To get the built-in
-        // replica, the command must then name it.
+        // A student's program in the current directory is the default replica. If there is one, the built-in replica
+        // has to be selected explicitly on the command line.
         let own = program::chosen(None).map(|_| OWN_REPLICA);
         match replicas {
             Replicas::Embedded(options) => {
@@ -122,16 +123,15 @@ impl Task {
 /// All runs to be made, and the settings that they share.
 #[derive(Debug)]
 pub struct Plan {
-    /// The planned runs, in order. With in-process replicas, one task covers all seeds of a config.
+    /// The planned runs, in order. With in-process replicas, there is one task per config rather than one per seed.
     pub tasks: Vec<Task>,
     /// Whether to show the runs as a suite, with one line for each test and a table at the end.
     pub is_suite: bool,
-    /// Whether every test is run several times. Then each run is shown in one line, with tables for all runs at the
-    /// end.
+    /// Whether every test is run several times. If so, the output has one line per run, followed by summary tables.
     pub is_repeated: bool,
     /// The replicas' program, and whether it runs in real or in virtual time.
     pub replicas: Replicas,
-    /// The number of runs at the same time.
+    /// The number of runs to execute in parallel.
     pub jobs: usize,
     /// Whether to show the replicas' output.
     pub show_output: bool,
@@ -144,7 +144,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The first line of output for many runs.
+    /// Returns the heading that is printed before a batch of runs.
     pub fn heading(&self, paint: Paint) -> String {
         let single = self.tasks.first().filter(|_| !self.is_suite);
         let config = single.map_or("all", |task| &task.shown);
@@ -152,7 +152,7 @@ impl Plan {
     }
 }
 
-/// The files for the results of many runs, and the baseline for a comparison.
+/// The output files that summarize all runs, and the baseline to compare the results with.
 #[derive(Debug, Default)]
 pub struct Ends {
     /// The file for the results as JSON lines.

@@ -15,8 +15,8 @@ use crate::drivers::virtual_time::run::{Run, run};
 use crate::verdict::samples::Sample;
 use leasekv::replica::Options;
 
-/// Runs a config once per seed, in parallel. `keep` reduces each finished run to the `Sample` that is returned. Once
-/// `is_over` returns `true`, the remaining seeds are skipped.
+/// Runs a config once per seed, in parallel, and returns a summary of each run. The callback `keep` makes the
+/// summaries. Once `is_over` returns `true`, the remaining seeds are skipped.
 pub fn sweep(
     config: &Arc<Config>,
     seeds: &Seeds,

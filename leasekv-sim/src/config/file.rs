@@ -58,8 +58,8 @@ pub struct Config {
     pub shared_keys: usize,
     /// The number of user requests.
     pub requests: u32,
-    /// Whether requests and events happen exactly at their times. Otherwise they can be late and come in bursts, as in
-    /// the simulator of the university course.
+    /// Whether requests and events happen exactly on schedule. If `false`, they can be late and come in bursts, as in
+    /// the university course's simulator.
     pub punctual: bool,
     /// The share of gets among the requests.
     pub mix: f64,
@@ -69,10 +69,10 @@ pub struct Config {
     pub end_wait: Duration,
     /// The share of messages between replicas that the network loses.
     pub drops: f64,
-    /// The other faults that last for the whole run, such as latency and clock drift.
+    /// Faults that last for the whole run, such as latency and clock drift. Message loss is set in `drops`.
     pub faults: Faults,
-    /// The faults of the simulated disks. In-process replicas normally get disks only if an event restarts a replica.
-    /// With this setting, they always do.
+    /// The faults of the simulated disks. If this is `None` and no event restarts a replica, in-process replicas run
+    /// without disks.
     pub disk: Option<DiskFaults>,
     /// The limit on messages between replicas. A run that reaches it ends early.
     pub max_packets: u64,
@@ -86,10 +86,11 @@ pub struct Config {
     pub maximum_get_fail_fraction: f64,
     /// The largest tolerated share of puts without an answer, from 0 to 1.
     pub maximum_put_fail_fraction: f64,
-    /// The largest tolerated share of gets that had to be replaced by puts, because the client had no key to read yet.
+    /// The largest tolerated share of gets that turn into puts. A client sends a put instead of a planned get when it
+    /// has no key to read yet.
     pub maximum_get_generation_fail_fraction: f64,
-    /// The largest share of appends that batching is assumed to save. A correct run must send a minimum number of
-    /// messages, and that minimum is reduced by this share.
+    /// An allowance for batching. To pass, replicas must exchange a minimum number of messages, and 0.5 here halves
+    /// that minimum.
     pub maximum_appends_batched_fraction: f64,
 }
 
@@ -158,8 +159,8 @@ impl Config {
             "max_packets",
             "seed",
             "events",
-            // Some of the university course's own files contain this key at the top level, where the course's simulator
-            // ignores it. Its right place is the object `tests`.
+            // The next key belongs under `tests`, but some of the university course's configs have it at the top level.
+            // Accept and ignore it there, as the course's simulator does.
             "maximum_get_generation_fail_fraction",
             "purpose",
             "clients",

@@ -1,4 +1,4 @@
-//! Converts the results of many runs to the JSON data of their page. `assets/sweep.js` reads it.
+//! Builds the JSON data for the HTML report on a batch of runs. `assets/sweep.js` reads the data.
 
 use serde_json::{Value, json};
 
@@ -71,7 +71,7 @@ fn sweep(sweep: &Sweep) -> Value {
         .collect();
     let violations = sweep.violations().count();
     let seeds = || sweep.samples.iter().map(|sample| sample.seed);
-    // Put the violations first, so that they are not cut off.
+    // The list of failures is truncated below. Violations matter most, so sort them to the front.
     let mut shown_failures = failures.clone();
     shown_failures.sort_by_key(|failure| failure["kind"] != "violation");
     shown_failures.truncate(MAX_FAILURES);

@@ -14,7 +14,7 @@ use super::python;
 use super::roster::{Party, Roster};
 use leasekv::id::Id;
 
-/// The longest quotation from an invalid message, in characters.
+/// An error message quotes at most this many characters of an invalid datagram.
 const QUOTED_CHARACTERS: usize = 120;
 
 /// The reason why a datagram is not a valid message, in one line.
@@ -26,11 +26,11 @@ pub enum Refused {
     Malformed(String),
 }
 
-/// Decodes and validates a datagram from a replica. If it is addressed to another replica, the returned payload is the
-/// whole datagram.
+/// Decodes and validates a datagram from a replica. A message to another replica keeps the raw datagram as its payload,
+/// for forwarding.
 ///
-/// If the header is valid, two problems yield `Ok` with [`Body::Wrong`] rather than an error: an unknown destination,
-/// and an invalid answer to a client.
+/// An unknown destination or an invalid answer to a client is not an `Err`, as long as the header is valid. The result
+/// is then `Ok` with [`Body::Wrong`].
 ///
 /// # Errors
 ///
@@ -87,7 +87,7 @@ fn read_text<'a>(text: &'a str, roster: &Roster) -> Result<Envelope<'a, &'a [u8]
     })
 }
 
-/// Recognizes the usual mistakes of Python programs that send something else than JSON.
+/// Returns advice if `text` shows a common Python mistake in encoding JSON.
 fn mistake(text: &str) -> Option<&'static str> {
     let inner = serde_json::from_str::<String>(text).unwrap_or_default();
     if inner.starts_with('{') {
@@ -223,7 +223,8 @@ fn is_proper(id: &str) -> bool {
 #[serde(transparent)]
 struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// A JSON value that must be a string in some messages, and can have any type in others.
+/// A JSON field that deserializes from any type. Only some kinds of message require a string there, so the type is
+/// checked later.
 #[derive(Default)]
 enum Loose<'a> {
     #[default]
@@ -254,8 +255,8 @@ impl<'a> Loose<'a> {
         let shown = quoted(&text);
         match is_proper(&text) {
             true => text.parse().map_err(|_| ()),
-            // The course's simulator accepts a spelling such as `000a`, but compares IDs as strings. So `000a` is not
-            // `000A`, and matches no participant.
+            // An ID such as `000a` (instead of `000A`) is valid but refers to nobody. This matches the university
+            // course's simulator, which compares IDs as strings.
             false if python::reads_as_id(&text) => Ok(Roster::STRANGER),
             false => Err(()),
         }

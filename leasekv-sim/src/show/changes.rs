@@ -1,4 +1,4 @@
-//! Formats the comparison of a series of runs with earlier runs as text.
+//! Formats the output of `--baseline`: how the new results differ from the earlier ones.
 
 use std::fmt::Write as _;
 
@@ -7,7 +7,7 @@ use comfy_table::{CellAlignment, ContentArrangement, Table};
 
 use crate::verdict::comparison::{CHANCE, Comparison};
 
-/// The largest number of configs that are named in a sentence.
+/// A list of config names is cut off after this many, and ends with "and N more".
 const MAX_NAMED: usize = 5;
 
 /// Returns a table with one row for each change, and a sentence about the whole comparison. `baseline` is the name of

@@ -11,8 +11,7 @@ use crate::verdict::causes::{Cause, Evidence};
 use crate::verdict::costs;
 use crate::verdict::report::Report;
 
-/// The largest number of pieces of evidence that are shown for a cause. The HTML page and the JSON output contain all
-/// of them.
+/// The terminal shows at most this many pieces of evidence per cause. The HTML and JSON reports show them all.
 const MAX_EVIDENCE: usize = 3;
 /// The largest number of causes that are shown.
 const MAX_CAUSES: usize = 4;
@@ -69,7 +68,7 @@ pub(super) fn write_hints(
     Ok(())
 }
 
-/// Whether the main cause given for the failure is a hint, which means likely but not certain.
+/// Whether the best explanation for the run's failure is only a guess.
 fn leads(report: &Report) -> bool {
     report.why().is_some_and(|cause| cause.hint)
 }
@@ -84,7 +83,7 @@ pub(super) fn sentence(cause: &Cause) -> String {
 }
 
 fn write_evidence(text: &mut String, cause: &Cause, indent: &str) -> std::fmt::Result {
-    // A single piece of evidence would only repeat the sentence above.
+    // A single piece of evidence would only repeat the cause's description, which is already printed.
     if cause.evidence.len() < 2 {
         return Ok(());
     }

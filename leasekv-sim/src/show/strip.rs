@@ -193,8 +193,8 @@ fn faults(timeline: &Timeline, slices: &Slices, look: Look) -> (String, Vec<Stri
     let mut split: Option<usize> = None;
     let mut paused: Vec<(Id, usize)> = Vec::new();
     let mut splits = Vec::new();
-    // Draw intervals (partitions, pauses) first, so that they do not hide point events such as kills. Pauses are
-    // tracked per replica: each ends only when its own replica resumes or dies.
+    // Draw partitions and pauses first. They span several columns, and would otherwise hide single events such as
+    // kills. A pause lasts until the paused replica resumes or dies.
     for fault in &timeline.faults {
         let at = slices.of(fault.time);
         match &fault.kind {
@@ -270,7 +270,7 @@ fn waiting(timeline: &Timeline, slices: &Slices, look: Look) -> String {
     row.collect()
 }
 
-/// Joins items in lines that do not exceed the width.
+/// Joins the items with "; ", wrapping lines at `width` characters.
 fn wrapped(items: &[String], width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for item in items {

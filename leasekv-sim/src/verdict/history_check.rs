@@ -56,16 +56,17 @@ pub enum Linearizability {
     Unchecked,
     /// The history is linearizable.
     Holds,
-    /// The search was given up for at least one key because it took too long, and no other key has a violation.
+    /// No violation was found, but the check gave up on at least one key because it took too long.
     Undecided,
     /// The history is not linearizable. Contains a diagram of the operations that prove it, and an explanation.
     Violated(String),
 }
 
 impl Linearizability {
-    /// Checks the history of a run. A put answered with `redirect` or `fail` is assumed to have had no effect. If it
-    /// did take effect, that causes no false alarm: the client retries at once with the same value, so the retry
-    /// explains it.
+    /// Checks the history of a run.
+    ///
+    /// Puts answered with `redirect` or `fail` are left out, although they may have taken effect. This causes no false
+    /// alarm: the client at once retries with the same value, so a get of that value still has a matching put.
     pub fn of(history: &[HistoryEvent]) -> Linearizability {
         match check(&operations(history)) {
             Outcome::Linearizable { .. } => Linearizability::Holds,
@@ -119,7 +120,7 @@ mod tests {
             event(9, Fail, Op::Get, b'e', ""),
             event(10, Invoke, Op::Put, b'f', "x"),
             event(11, Invoke, Op::Get, b'g', ""),
-            // The answer to a get contains no value.
+            // This get is answered with `ok`, but without a value.
             HistoryEvent {
                 value: Some(None),
                 ..event(12, Ok, Op::Get, b'g', "")

@@ -7,7 +7,7 @@ use crate::config::Config;
 use crate::record::ended::Evidence;
 use crate::record::stats::Counters;
 
-/// The grade of a metric's value.
+/// The grade that a run earns for one metric, such as latency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tier {
     /// Extra credit: the value is strictly below the lowest of the metric's three thresholds.
@@ -41,7 +41,7 @@ impl Tier {
         }
     }
 
-    /// The tier of credit that a value earns. Without a value it is [`Tier::None`].
+    /// Grades a metric's value against its thresholds. A missing value gets [`Tier::None`].
     pub fn of(value: Option<f64>, thresholds: [f64; 3]) -> Tier {
         let Some(value) = value else {
             return Tier::None;
@@ -64,8 +64,8 @@ impl Tier {
 pub struct Verdict {
     /// The errors of the run. A run without errors has passed.
     pub errors: Vec<String>,
-    /// The metrics' values, in the order of [`Metric::ALL`](crate::config::Metric::ALL). Without any answers there is
-    /// no latency.
+    /// The metrics' values, in the order of [`Metric::ALL`](crate::config::Metric::ALL). The latency is `None` if no
+    /// request was answered.
     pub values: [Option<f64>; 4],
     /// The tiers of credit that the metrics earn. All are [`Tier::None`] if the run has not passed.
     pub tiers: [Tier; 4],
@@ -73,7 +73,8 @@ pub struct Verdict {
     pub reachable: [Tier; 4],
 }
 
-/// Returns how many grades `tier` is below `reachable`, the best possible grade. From `Bonus` to `Partial` is 2.
+/// Returns the distance between the earned grade `tier` and the best possible grade `reachable`. For example, `Partial`
+/// is 2 grades below `Bonus`.
 ///
 /// # Panics
 ///
@@ -122,9 +123,8 @@ pub fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdi
     }
 }
 
-/// Returns the grades that an ideal implementation would earn in this run. It sends no duplicates and as few messages
-/// as allowed, and fails only where that is unavoidable. If even it could not pass with this random workload, no metric
-/// earns credit.
+/// Returns the best possible grades for this run. They assume ideal replicas: no duplicates, the fewest messages
+/// allowed, and no avoidable failures. If the random workload makes passing impossible, all grades are `Tier::None`.
 fn reachable(config: &Config, counters: &Counters, evidence: &Evidence) -> [Tier; 4] {
     let least = least_msgs(config).ceil();
     let best = Counters {
@@ -146,7 +146,7 @@ fn reachable(config: &Config, counters: &Counters, evidence: &Evidence) -> [Tier
     std::array::from_fn(|index| Tier::of(Some(values[index]), config.benchmarks[index]))
 }
 
-/// The smallest number of messages between replicas for which a run counts as correct.
+/// The minimum number of messages that the replicas must exchange for the run to pass.
 pub(super) fn least_msgs(config: &Config) -> f64 {
     f64::from(config.requests)
         * config.replicas as f64
@@ -202,9 +202,9 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         config.maximum_put_fail_fraction,
         "puts drawn",
     );
-    // A client with no key to read yet sends a put instead of a get. The course limits how often that may happen. But
-    // it can be mere bad luck in the random workload. So the limit applies only if the replicas missed a put that they
-    // could have answered.
+    // A client with no key to read yet sends a put instead of a get, and the course limits how often that may happen.
+    // But the replicas are to blame only if they failed to answer a put that they could have answered. Otherwise the
+    // cause is the random workload, so the limit is not applied.
     let unanswered = evidence.unanswered_get + evidence.unanswered_put;
     let all_answered = evidence.unanswered_put == 0 || unanswered <= evidence.doomed;
     let without_key = match evidence.stored && !all_answered {
@@ -242,7 +242,7 @@ mod tests {
     use serde_json::json;
     use std::time::Duration;
 
-    /// A run of 10 requests, half of them gets, that just satisfies every rule.
+    /// A run with 5 gets and 5 puts that barely passes.
     fn flawless() -> (Config, Counters, Evidence) {
         let config = config(json!({"mix": 0.5, "tests": {
             "maximum_get_fail_fraction": 0.2, "maximum_put_fail_fraction": 0.4,
@@ -335,8 +335,8 @@ mod tests {
         assert!(error_of(|_, evidence| evidence.unanswered_get = 2).contains("at most 20% of"));
         assert_eq!(error_of(|_, evidence| evidence.unanswered_put = 2), "");
         assert!(error_of(|_, evidence| evidence.unanswered_put = 3).contains("3 puts unanswered"));
-        // A client with no key to read yet sends a put instead of a get. If the replicas answered every put, that is
-        // bad luck in the random workload, and not an error.
+        // A client had no key to read, so it sent a put instead of a get. This is not an error here: the replicas
+        // answered every put, so they are not to blame.
         assert_eq!(
             error_of(|counters, _| counters.failed_to_generate_get = 1),
             ""
@@ -373,7 +373,7 @@ mod tests {
                 .reachable
                 .map(Tier::number)
         };
-        // The bonus is out of reach: it takes fewer than 13 messages, but a correct run needs at least 13.
+        // The bonus is out of reach: it requires fewer than 13 messages, but passing requires at least 13.
         assert_eq!(reachable(&counters, &evidence)[0], 1);
         for (doomed, best) in [(0, 0), (1, 1), (2, 2), (10, 3)] {
             evidence.doomed = doomed;

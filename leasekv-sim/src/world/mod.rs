@@ -1,4 +1,4 @@
-//! The simulation of clients, network and faults. It has no I/O: its input is what happened, its output are actions.
+//! The simulation of clients, network and faults. It is a state machine without I/O.
 //!
 //! A driver reports what happened and when, and carries out the resulting actions. There are drivers for processes in
 //! real time, and for Python and embedded replicas in virtual time.
@@ -14,7 +14,7 @@
 //! | [`network`] | which messages are lost or blocked | deliver anything |
 //! | [`transit`] | which messages are delayed or duplicated | deliver anything |
 //! | [`schedule`] | the times of requests and events | depend on what they do |
-//! | [`informed`] | which replicas can have each put | influence anything |
+//! | [`informed`] | detects puts acknowledged before a quorum could have confirmed them | influence anything |
 //! | [`observer`] | collects observations that help to explain the result | influence anything |
 //! | [`random`] | one stream of random numbers for each purpose, all from one seed | share a stream |
 //!

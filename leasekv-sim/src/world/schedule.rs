@@ -17,7 +17,7 @@ use crate::config::Config;
 /// `f64`. Any date from 2004 to 2038 would give the same rounding.
 const START: f64 = 1.8e9;
 
-/// A request, an event, or the end of the run, whose time has come.
+/// An item of the schedule: a request, an event, or the end of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
     /// The user request with this number, from 0.
@@ -91,8 +91,7 @@ impl Schedule {
         schedule
     }
 
-    /// Returns the next request, event or end of the run, and its time. If several have the same time, the end comes
-    /// last.
+    /// Returns the next scheduled item and its time. In a tie, requests and events come before the end of the run.
     pub fn next(&self) -> (Duration, Due) {
         self.next
     }
@@ -148,8 +147,8 @@ impl Schedule {
     }
 }
 
-/// Converts a Unix time to the time since the start of the run. Different times stay different: the subtraction is
-/// exact, and an `f64` of this size has steps of 238 ns, much coarser than a `Duration`.
+/// Converts a Unix time to the time since the start of the run. Distinct times never become equal: a Unix time in an
+/// `f64` has a resolution of 238 ns, and a `Duration` has 1 ns.
 fn since_start(time: f64) -> Duration {
     Duration::from_secs_f64((time - START).max(0.0))
 }
@@ -182,8 +181,8 @@ mod tests {
         }))
     }
 
-    /// In the example, `start_wait` is 1 s, and then one request follows per second. Event times also count from the
-    /// end of `start_wait`, so the event with `"time": 2` coincides with the request at 3 s.
+    /// The test's config schedules both request 2 and event 0 at 3 s. (The event has `"time": 2`, which is added to a
+    /// `start_wait` of 1 s.)
     #[test]
     fn of_what_coincides_the_request_comes_first_and_in_a_punctual_run_the_event() {
         let first = [(3, Due::Request(2)), (3, Due::Event(0))];
@@ -207,7 +206,7 @@ mod tests {
         }
     }
 
-    /// The expected values were calculated in Python: `base = 1.8e9 + 5`, then `base += 30 / n` i times.
+    /// The expected times come from Python: start at `1.8e9 + 5`, and add `30 / requests` once per request.
     #[test]
     fn times_are_added_up_and_rounded_as_the_program_does() {
         let of = |requests: u32, number: u32| {
@@ -224,8 +223,8 @@ mod tests {
         assert_eq!(of(500, 250), 19_999_985_695);
     }
 
-    /// A tie is an event that is planned for the same time as a request. Some of the university course's seventeen test
-    /// configs have ties. All other events are at least 19 ms away from any request.
+    /// Some of the university course's 17 configs schedule an event and a request for the same time. The request must
+    /// come first. All other events are at least 19 ms away from any request, so rounding cannot reorder them.
     #[test]
     fn at_every_tie_of_the_seventeen_the_request_comes_first() {
         let mut ties = Vec::new();

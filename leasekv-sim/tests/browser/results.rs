@@ -28,7 +28,7 @@ fn the_causes_of_a_failure_stand_in_whole() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// A run can pass although it ended early. Then nothing on the page looks like a failure.
+/// If a run ended early but passed, its HTML report must show no sign of failure.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn a_passed_run_has_no_cross() {
@@ -48,7 +48,7 @@ fn a_passed_run_has_no_cross() {
 fn the_silence_after_an_open_request_is_shown() {
     let browser = Browser::start();
     let played = Played::new("configs/simple-1.json", 1);
-    // Mark the last answer that completed a request as lost, so that this request counts as never completed.
+    // Create an unanswered request: edit the trace so that the last successful answer is lost.
     let is_answer = |line: &&Value| line["effect"] == "completed";
     let answer = played.of("message").filter(is_answer).last().unwrap();
     let mut lines = played.lines.clone();

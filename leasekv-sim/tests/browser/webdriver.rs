@@ -150,8 +150,8 @@ impl Browser {
         self.drawn();
     }
 
-    /// Opens a file and returns the time until it was drawn. If that takes longer than `expected`, the file is opened
-    /// twice more and the shortest time counts, because other programs may have slowed down the machine.
+    /// Measures how long the browser takes to open and draw a file. If the first try is slower than `expected`, returns
+    /// the best of three, because the machine may have been busy.
     pub(crate) fn time_to_open(&self, file: &Path, expected: Duration) -> Duration {
         let time = || {
             let begun = Instant::now();

@@ -23,7 +23,7 @@ const RUNS: [(&str, u64); 3] = [("advanced-4", 7), ("advanced-4", 8), ("extra/ch
 
 /// The prefix of the line on which the test's child process prints its MD5 sums.
 const SHOWN: &str = "sums of this process: ";
-/// The environment variable that tells the test that it is the child process, and should only print its MD5 sums.
+/// The test reruns itself in a child process with this environment variable set. The child only prints its MD5 sums.
 const SHOW_SUMS: &str = "LEASEKV_TEST_SHOW_SUMS";
 
 fn in_repository(path: &str) -> PathBuf {

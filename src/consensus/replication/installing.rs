@@ -2,8 +2,8 @@
 //!
 //! A snapshot must never replace a log that contains the snapshot's last entry or has committed that far.
 //!
-//! A new leader uses the age of its entries to tell when earlier leases have ended. The age of a snapshot's entries is
-//! unknown, so to be safe they count as received when the snapshot is installed.
+//! If this follower later becomes leader, it uses the arrival times of its entries to tell when the old leader's lease
+//! expires. A snapshot has no such times. To be safe, its entries count as having arrived when it was installed.
 
 use ::log::{error, info};
 
@@ -86,14 +86,14 @@ pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn State>) -> 
         }
         core.snapshot = Some(snapshot);
         core.follow_configuration();
-        // The driver need not store this snapshot separately, because the next log write includes it.
+        // The next log write includes this snapshot, so it need not be saved to disk separately.
         core.is_snapshot_new = false;
     }
     if let Some(leader) = core.leader
         && leader != core.own()
         && incoming.term() == core.term
     {
-        // The snapshot's entries are committed, so they match the leader's.
+        // Acknowledge all entries up to the end of the snapshot. They are committed, so they match the leader's log.
         let owed = OwedReceipt::new(core.term, leader, last.index, incoming.sent_at());
         receipts::acknowledge(core, owed);
     }

@@ -8,7 +8,8 @@ use crate::disk::item::HardState;
 use crate::disk::settings::Settings;
 use crate::disk::simulated::{Faults, SimulatedDisk};
 
-/// The number of random outcomes that are tried for each point at which the power is lost.
+/// The number of trials for each point at which the power is cut. Chance decides which unsynced data survives, so the
+/// outcomes differ.
 const WAYS: u64 = 40;
 
 fn settings() -> Settings {

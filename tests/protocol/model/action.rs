@@ -37,17 +37,18 @@ pub(crate) enum Action {
     Oversleep(Id),
     /// The common clock advances to the next deadline of any replica.
     Elapse,
-    /// A whole election, in which a candidate reaches exactly these voters and is elected by them.
+    /// `Elect(candidate, voters)`: the candidate wins an election with exactly these voters. The model checker treats
+    /// the whole exchange of messages as one step.
     Elect(Id, Vec<Id>),
     /// A replica is cut off or fails: messages from it and to it are lost.
     Leave(Id),
     /// A replica that was cut off can be reached again.
     Return(Id),
-    /// A replica restarts without its memory.
+    /// A replica loses all its state and restarts empty.
     Forget(Id),
-    /// All pending writes of a replica become durable, and the replica is informed.
+    /// A replica's disk sync completes: all its pending writes become durable.
     Sync(Id),
-    /// `Crash(id, n)`: a replica crashes and restarts. Only the first `n` parts of its unsynced writes survive.
+    /// `Crash(id, n)`: a replica crashes and restarts. Of its unsynced changes, only the first `n` survive.
     Crash(Id, usize),
 }
 

@@ -63,8 +63,8 @@ fn following() -> Bounded {
     }
 }
 
-/// A leader is deposed while it holds a lease. This covers two restarts: of the leader, and of the follower that
-/// granted the lease. All replicas share one clock.
+/// A leader is deposed while it holds a lease. The leader may restart, and so may the follower whose acknowledgement
+/// gave it the lease. All replicas share one clock.
 fn leasing() -> Bounded {
     let options = stable(leased());
     Bounded {

@@ -1,5 +1,5 @@
-//! Tests of expiry times on machines whose wall clocks are wrong or jump. Also tests the switch to version 2 of the log
-//! format, which makes expiry independent of wall clocks.
+//! Tests of key expiry when wall clocks are wrong or jump. From version 2 of the log format on, expiry does not depend
+//! on wall clocks, so the upgrade to that version is tested here too.
 
 mod machines;
 
@@ -45,7 +45,7 @@ fn the_switch_waits_for_permission_and_reaches_every_member() {
     assert_eq!(machines.versions(), [LATEST_VERSION; 3]);
     assert_eq!(machines.formats(), [4; 3]);
     assert_eq!(machines.ask("ttl a"), ":99");
-    // The upgrade of the log format is permanent: limiting the members to the first version afterwards has no effect.
+    // The log format is never downgraded, even if the members are now configured to allow only version 1.
     machines.allow_version(FIRST_VERSION);
     machines.restart_all(SECOND);
     assert_eq!(machines.formats(), [4; 3]);
@@ -54,8 +54,8 @@ fn the_switch_waits_for_permission_and_reaches_every_member() {
     assert_eq!(machines.versions(), [LATEST_VERSION; 3]);
 }
 
-/// The old release 3f83848 rejects log entries with commands that it does not know. So before the cluster switches to
-/// version 2 of the log format, the log must not have such commands.
+/// During a rolling upgrade, some members still run an old release (commit 3f83848), which rejects unknown commands in
+/// the log. So newer commands must be refused until the cluster has switched to log format 2.
 #[test]
 fn writes_that_the_last_release_does_not_know_wait_for_the_switch() {
     const LATER: [&str; 6] = [
@@ -195,8 +195,8 @@ fn a_new_leader_goes_on_with_the_time_whatever_its_wall_clock_shows() {
     }
 }
 
-/// Keys expire by a replicated clock. A restarted member has to estimate that clock from its own wall clock, which may
-/// be wrong. An entry from the leader corrects the estimate.
+/// Key expiry uses a cluster-wide clock. After a restart, a member estimates the cluster's time from its own wall
+/// clock. If that wall clock is wrong, a log entry from the leader must correct the estimate.
 #[test]
 fn a_restarted_member_with_a_wrong_clock_learns_the_time_from_the_leader() {
     let mut machines = switched(3);
@@ -236,7 +236,7 @@ fn no_read_sees_a_key_after_its_end_however_long_nothing_has_happened() {
         machines.allow_version(version);
         machines.run(SECOND);
         machines.ask("set x v px 100");
-        // The request arrives before the member has had a chance to log the expiry.
+        // Let the TTL pass without running the member, so that the log has no record of the key's expiry yet.
         machines.sleep(Duration::from_millis(150));
         assert_eq!(machines.ask("get x"), "$-1");
     }

@@ -64,9 +64,9 @@ pub(super) enum Act {
     Look(Look),
     /// Watches the list [`COUNTED`].
     Watch,
-    /// Reads the length of the list [`COUNTED`]. Carries the preceding `WATCH` request, which the later `EXEC` needs.
+    /// Sends `LLEN` for the list [`COUNTED`]. The field is the `WATCH` request sent just before, saved for the `EXEC`.
     Count(Request),
-    /// Appends the length of the list [`COUNTED`] to it, unless the list has changed.
+    /// Sends an `EXEC` that pushes the result of the last `LLEN` onto the watched list [`COUNTED`].
     PushCount,
     /// Takes a lock.
     Take,
@@ -102,8 +102,8 @@ pub(super) struct Client {
     /// Whether the client only reads, on `READONLY` connections that followers may answer.
     pub(super) is_readonly: bool,
     waiting: VecDeque<Act>,
-    /// What the client's next `EXEC` on the list [`COUNTED`] needs: the list's length as last read, and the `WATCH`
-    /// request sent before that read on this connection.
+    /// The transaction in progress on the list [`COUNTED`], as (`LLEN` result, `WATCH` request). The client builds its
+    /// `EXEC` from these.
     counted: Option<(String, Request)>,
     made: u32,
     /// The time of the last successful reply.
@@ -129,13 +129,13 @@ impl Client {
         }
     }
 
-    /// Returns a text that no client has used yet.
+    /// Returns a string that is unique across all clients.
     pub(super) fn unique(&mut self) -> String {
         self.made += 1;
         format!("{}:{}", self.id, self.made)
     }
 
-    /// Notes that a request is sent, so a reply will follow.
+    /// Records a sent request as waiting for its reply.
     pub(super) fn expect(&mut self, act: Act) {
         self.waiting.push_back(act);
     }
@@ -195,7 +195,7 @@ fn has_second_version(cluster: &Cluster, client: usize) -> bool {
 pub(super) struct Clients {
     pub(super) all: Vec<Client>,
     pub(super) things: Vec<Thing>,
-    /// Whether clients send no more requests.
+    /// Whether the clients have stopped sending requests.
     pub(super) is_idle: bool,
     /// Whether clients write values of several megabytes.
     has_large: bool,
@@ -234,7 +234,7 @@ impl Clients {
 
     /// Sends some requests together, unless earlier ones are still unanswered.
     pub(super) fn send_requests(&mut self, cluster: &mut Cluster, client: usize) {
-        // With locks, clients are slower, so that some locks expire before they are released.
+        // In runs that test locks, clients pause longer between requests, so that some locks expire while held.
         let longest = if self.has_locks { 200_000 } else { 40_000 };
         let next = Duration::from_micros(cluster.rng.random_range(1_000..longest));
         cluster.after(next, Event::Acts { client });
@@ -275,8 +275,8 @@ impl Clients {
         cluster.after(delay, asked);
     }
 
-    /// Returns the next requests of an optimistic transaction on the list [`COUNTED`]: first `WATCH` and `LLEN`, and on
-    /// the next call an `EXEC` that appends the length. Returns nothing in runs without faults.
+    /// Returns the next requests of a transaction that pushes a list's length onto that list. Calls alternate: one
+    /// returns `WATCH` and `LLEN`, the next returns the `EXEC`. Runs without faults skip this transaction.
     fn count(&mut self, cluster: &mut Cluster, client: usize) -> Vec<Request> {
         let is_readonly = self.all[client].is_readonly;
         if !cluster.has_faults || is_readonly || !has_second_version(cluster, client) {
@@ -303,7 +303,7 @@ impl Clients {
         {
             return request;
         }
-        // With locks, the other requests only read and set small values, so that a run takes little time.
+        // To keep lock tests fast, their ordinary requests are only gets and sets of small values.
         let kinds = if self.has_locks { 2 } else { 5 };
         let key = cluster.rng.random_range(0..KEYS);
         let kind = cluster.rng.random_range(0..kinds);

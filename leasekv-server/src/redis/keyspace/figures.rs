@@ -1,5 +1,4 @@
-//! Statistics of each database, such as the average time to live of its keys, and estimates of the length of values and
-//! replies.
+//! Per-database statistics, such as the average TTL. Also estimates the sizes of values and replies.
 
 use super::limits::MAX_REPLY_BYTES;
 use super::{Keyspace, MAX_VALUE_BYTES, strings};
@@ -22,8 +21,8 @@ pub struct Figures {
     pub ttl_ms: u64,
 }
 
-/// The memory in bytes that a write may need in addition to the length of its arguments: SETRANGE fills the gap before
-/// its offset with zeros.
+/// Returns an upper bound on the zero padding that a request adds, in bytes. A short request such as
+/// `SETRANGE key 1000000 x` can allocate a megabyte.
 pub fn gap_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
     match spec.inner(split(args).1) {
         (spec, [_, _, offset, _]) if spec.command == Command::Setrange => {
@@ -39,8 +38,8 @@ pub fn gap_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
 }
 
 impl Keyspace {
-    /// Estimates the length of the reply to a request that reads values. Returns 0 for other requests, whose replies
-    /// are short. Writes that are not applied yet may still change the length of the values.
+    /// Estimates the size of a request's reply. Returns 0 if the request reads no values, because its reply is then
+    /// short. The estimate uses the current values and ignores pending writes.
     pub fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
         let (database, args) = split(args);
         let items = self.databases.get(database);
@@ -61,12 +60,13 @@ impl Keyspace {
             Command::Getrange | Command::Substr => {
                 strings::range(items, args).map_or(0, <[u8]>::len)
             }
-            // Most scripts return no more than the values of their keys.
+            // For a script, assume that it returns the values of its keys. Few scripts return more.
             Command::Get | Command::Getex | Command::Mget | Command::Eval | Command::EvalRo => {
                 values(Some(args.len()))
             }
             Command::Lrange => values(None),
-            // A command in Redis's `@fast` category, such as HMGET, returns about one element per argument.
+            // Commands that read a collection. Fast ones (Redis's `@fast`, such as HMGET) and blocking ones return
+            // about one element per argument. The others may return the whole collection.
             _ if spec.is_typed() && spec.key_flags.contains("access") => {
                 values((spec.categories.contains("fast") || spec.may_block()).then_some(args.len()))
             }
@@ -75,8 +75,8 @@ impl Keyspace {
         }
     }
 
-    /// Estimates the length of the reply to EXEC. A read may return a value written earlier in the transaction, so each
-    /// read counts as at least as long as the longest write before it.
+    /// Estimates the size of the reply to EXEC. To be safe, it assumes that any read may return the largest value that
+    /// the transaction has written so far.
     fn transaction_reply_bytes(&self, args: &[&[u8]]) -> usize {
         let (mut sum, mut longest_write) = (0_usize, 0);
         for (spec, args) in commands(args) {
@@ -94,8 +94,8 @@ impl Keyspace {
         sum.min(MAX_REPLY_BYTES)
     }
 
-    /// Estimates the longest value that a write may store, in bytes. Only counts data that is not in the request, such
-    /// as the value that RENAME moves or the padding that SETRANGE adds.
+    /// A short request can store a large value: RENAME moves one, and SETRANGE pads one with zeros. Estimates the size
+    /// of the largest such value, in bytes. Data in the request itself is not counted.
     pub fn value_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
         let (database, args) = split(args);
         match spec.inner(args) {

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use crate::redis::types::Collection;
 use crate::trie;
 
-/// The maximum total length of a key and its string, in bytes, for which both are stored in one allocation.
+/// A key and its string value share one allocation if together they have at most this many bytes.
 const MAX_PACKED_BYTES: usize = 4096;
 /// The estimated memory overhead of each item, in bytes. It covers reference counts, lengths, the allocator's
 /// bookkeeping and the item's slot in the trie.
 const OVERHEAD_BYTES: usize = 60;
-/// The extra memory overhead of an `Item::Large`, in bytes. All builds must use the same number, because item sizes
-/// count towards a script's execution budget.
+/// The extra memory overhead of an `Item::Large`, in bytes. It must not vary between builds: scripts are charged for
+/// item sizes, and a script must run out of budget at the same point on every member.
 const LARGE_BYTES: usize = 80;
 
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ pub(super) enum Item {
 }
 
 impl Default for Item {
-    /// Returns a placeholder for an unused slot, which needs no allocation.
+    /// Returns an empty placeholder item, without allocating.
     fn default() -> Item {
         Item::Packed(Arc::default())
     }

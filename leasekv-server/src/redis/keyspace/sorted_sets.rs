@@ -38,7 +38,7 @@ impl Tabled for SortedSet {
     }
 }
 
-/// Writes a member's name and its score.
+/// Appends one element of a sorted set to the reply: its name, then its score.
 pub(super) fn write(member: &Scored, reply: &mut Reply) {
     reply.bulk(&member.name);
     SortedSet::write(&member.score, false, reply);

@@ -46,7 +46,7 @@ pub(crate) fn range<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a [u8], Er
         return Ok(b"");
     }
     let len = value.len() as i64;
-    // As in Redis, an end position before the first byte is treated as the position of the first byte.
+    // As in Redis, an index before the start of the string is clamped to 0. So the range `0 -100` of "abc" is "a".
     let from_start = |bound: i64| i64::max(if bound < 0 { bound + len } else { bound }, 0);
     let end = from_start(end).saturating_add(1).min(len);
     let start = from_start(start).min(end);

@@ -1,8 +1,7 @@
 //! The keys that clients watch with `WATCH`.
 //!
-//! A `WATCH` is a write in the log, so all members have the same set of watched keys. Each change of a key removes it
-//! from the set. So a [transaction](crate::redis::transaction) may run if all keys that its client watches are still in
-//! the set.
+//! `WATCH` goes through the log, so all members have the same set of watches. When a key changes, its watches are
+//! removed from the set. So a [transaction](crate::redis::transaction) may run only if all its watches are still there.
 
 use std::collections::BTreeSet;
 
@@ -14,11 +13,11 @@ use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::transaction::watches;
 
-/// The maximum number of watched keys in a database. Beyond it, all watches are dropped, and their transactions abort.
-/// This also cleans up after a failed leader, whose clients vanish without ending their watches.
+/// The maximum number of watches in a database. Beyond it, all watches are dropped, and their transactions abort.
+/// Watches leak when a leader fails and its clients vanish, so this limit also bounds that leak.
 const MAX_WATCHED: usize = 65_536;
 
-/// A database's watches on keys that are still unchanged, as pairs of key hash and `WATCH` request ID.
+/// A database's watches, as (key hash, ID of the `WATCH` request). A watch is removed when its key changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Watched(BTreeSet<(u64, u64)>);
 
@@ -34,7 +33,7 @@ impl Watched {
         self.0.insert((hash, number));
     }
 
-    /// Notes that a key with this hash has changed. This takes no time if no key is watched.
+    /// Invalidates the watches on a key that has changed. `hash` is the key's hash.
     #[inline]
     pub(super) fn note_change(&mut self, hash: u64) {
         if !self.0.is_empty() {
@@ -48,8 +47,8 @@ impl Watched {
         }
     }
 
-    /// Marks the watched keys as changed when the database is flushed. Keys that did not exist are unaffected; `exists`
-    /// tells whether there is a key with a given hash.
+    /// Handles a flush of the database: invalidates the watches on all existing keys. Watches on missing keys stay
+    /// valid, because the flush does not change those keys.
     pub(super) fn note_clear(&mut self, exists: impl Fn(u64) -> bool) {
         self.0.retain(|&(hash, _)| !exists(hash));
     }
@@ -59,7 +58,8 @@ impl Watched {
 pub(super) fn watch(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (keys, number) = keys(args).ok_or(Error::SYNTAX)?;
     for key in keys {
-        // If the key has already expired, `place` removes it now. Removing it later would abort the transaction.
+        // The lookup deletes the key if it has expired. That must happen before the watch starts, or the deletion would
+        // count as a change and abort the transaction.
         let hash = items.place(key).hash();
         items.watched.add(hash, number);
     }
@@ -67,8 +67,7 @@ pub(super) fn watch(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     Ok(())
 }
 
-/// Ends the watches of a transaction, and returns whether all watched keys are unchanged. `args` is the transaction's
-/// `exec` request.
+/// Removes the watches listed in the `exec` request `args`. Returns whether all watched keys are unchanged.
 pub(super) fn end(databases: &mut Databases, args: &[&[u8]]) -> bool {
     let mut all = Vec::new();
     for args in watches(args) {
@@ -76,7 +75,7 @@ pub(super) fn end(databases: &mut Databases, args: &[&[u8]]) -> bool {
         let Some((keys, number)) = keys(args) else {
             return false;
         };
-        // If a key has expired in the meantime, `place` removes it, which counts as a change.
+        // A key that has expired since `WATCH` must count as changed. The lookup below ensures that by deleting it.
         let items = databases.get_mut(database);
         let hashes = keys.iter().map(|key| items.place(key).hash());
         all.extend(hashes.map(|hash| (database, (hash, number))));
@@ -89,7 +88,7 @@ pub(super) fn end(databases: &mut Databases, args: &[&[u8]]) -> bool {
     are_unchanged
 }
 
-/// Splits a logged `watch` request into its keys and its trailing request ID.
+/// Parses `watch KEY … ID` into the keys and the ID. This is the form that `WATCH` has in the log.
 fn keys<'a, 'b>(args: &'a [&'b [u8]]) -> Option<(&'a [&'b [u8]], u64)> {
     let [_, keys @ .., number] = args else {
         return None;

@@ -9,7 +9,7 @@ use super::pattern::{self, Capture, Match};
 use super::replies::first_part;
 use super::thrown::Thrown;
 
-/// The maximum number of values that a function returns, as in Lua.
+/// The maximum number of return values of a library function such as `string.byte`. Lua has such a limit too.
 pub(super) const MAX_RESULTS: usize = 7_900;
 
 /// The functions that scripts call.
@@ -31,7 +31,7 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
         map(args, host, |text| text.to_ascii_uppercase())
     }),
 ];
-/// The Rust halves of `string.gsub` and `string.gmatch`. The rest is in `library.lua`.
+/// The Rust helpers with which `library.lua` implements `string.gsub` and `string.gmatch`.
 pub(super) const PARTS: &[(&str, Function)] = &[("gsub", gsub), ("gmatch", gmatch)];
 
 /// Returns `text` as a Lua string, and charges its length to the script's budget.
@@ -55,7 +55,7 @@ fn place(position: i64, len: usize) -> i64 {
     }
 }
 
-/// The range of bytes from the first to the last position, both inclusive.
+/// Converts Lua string indices (1-based, inclusive, possibly negative) to a Rust range.
 fn range(first: i64, last: i64, len: usize) -> std::ops::Range<usize> {
     let first = place(first, len).max(1) as usize - 1;
     let last = (place(last, len) as usize).min(len);
@@ -105,7 +105,7 @@ fn placed<T>(args: &Arguments, found: std::result::Result<T, Thrown>) -> Result<
     })
 }
 
-/// Creates the value of a capture.
+/// Converts a capture group of a Lua pattern to a Lua value: the matched substring, or a position for the group `()`.
 fn captured(args: &Arguments, host: &Host, text: &[u8], capture: Capture) -> Result<Value> {
     match capture {
         Capture::Part(start, end) => {
@@ -176,7 +176,7 @@ fn gmatch(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(results.into_iter().collect())
 }
 
-/// Finds up to `most` matches that `string.gsub` replaces.
+/// Finds the matches of `pattern` in `text`, for `string.gsub`. Stops after `most` matches.
 fn matches(
     args: &Arguments,
     host: &Host,
@@ -208,8 +208,8 @@ fn most(args: &Arguments) -> Result<usize> {
     Ok(usize::try_from(args.int_or(4, i64::MAX)?).unwrap_or(0))
 }
 
-/// Runs `string.gsub` if the replacement is a string. Other replacements are applied by Lua code, which gets the
-/// matches from [`split`].
+/// Implements `string.gsub`. If the replacement is a table or a function, this only finds the matches (see [`split`]),
+/// and `library.lua` replaces them.
 fn gsub(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let (text, pattern) = (args.text(1)?, args.text(2)?);
     if args.get(3).is_table() || args.get(3).is_function() {
@@ -392,7 +392,7 @@ fn two_digits(rest: &mut &[u8]) -> Option<usize> {
     number
 }
 
-/// Writes a text so that Lua can read it, as `%q` does.
+/// Quotes `text` as a Lua string literal, for the format `%q`.
 fn quoted(text: &[u8]) -> Vec<u8> {
     let mut result = vec![b'"'];
     for &byte in text {

@@ -121,7 +121,7 @@ fn fields(args: &Arguments, host: &Host) -> Result<Vec<Field>> {
     Ok(fields)
 }
 
-/// Takes the number at the start of `rest`, if there is one.
+/// Parses the decimal number at the start of `rest`, if there is one, and advances `rest` past it.
 fn digits(args: &Arguments, rest: &mut &[u8]) -> Result<Option<usize>> {
     let mut number = None;
     while let [digit @ b'0'..=b'9', after @ ..] = *rest {

@@ -26,7 +26,7 @@ fn eval(text: &str) -> String {
     String::from_utf8_lossy(&bytes).trim_end().to_owned()
 }
 
-/// Whether a script was stopped at the end of its budget.
+/// Runs a script, and returns whether it was aborted for exceeding its step budget.
 fn is_stopped(text: &str) -> bool {
     let reply = eval(text);
     reply.starts_with("-ERR the script was stopped: it may take up to 2000000 steps")
@@ -133,7 +133,8 @@ fn scripts_see_no_addresses() {
     }
 }
 
-/// Scripts share a state of Lua. If one could leave anything there, members would differ after a restart.
+/// Scripts share one Lua interpreter, and must not be able to leave data in it. A restarted member would lack that
+/// data, and so diverge from the others.
 #[test]
 fn a_script_leaves_nothing_for_the_next_one() {
     for text in [
@@ -161,7 +162,7 @@ fn a_script_leaves_nothing_for_the_next_one() {
         eval("return math.random(100)"),
         eval("return math.random(100)")
     );
-    // The maximum call depth must not depend on earlier scripts either.
+    // A script must hit the recursion limit at the same depth, whatever scripts ran before it.
     let deep =
         "local function f(n) local ok, d = pcall(f, n + 1) return ok and d or n end return f(1)";
     let recursion = "local d = 0 local function f() d = d + 1 return 1 + f() end pcall(f) return d";
@@ -196,13 +197,15 @@ fn errors_name_the_line_and_can_be_caught() {
     );
 }
 
-/// Rust can hold only a few thousand Lua values at a time. That limit must not affect scripts.
+/// The Lua binding lets Rust code reference only a few thousand Lua values at once. Scripts must still be able to
+/// receive and return more values than that.
 #[test]
 fn a_script_can_have_many_values() {
     let many = "local t, key = {}, KEYS[1] for i = 1, 10000 do t[i] = key end";
     assert!(eval(&format!("{many} return t")).starts_with("*10000\r\n$3\r\nkey"));
     let many = many.replace("10000", "7900");
-    // Cached scripts must not reduce the number of values that a script can use.
+    // Fill the script cache first. Cached scripts must not use up the Lua references needed for the 7,900 arguments
+    // below.
     for number in 0..200 {
         eval(&format!("return {number}"));
     }

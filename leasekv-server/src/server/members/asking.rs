@@ -16,15 +16,15 @@ use leasekv::disk::{self, Directory, DirectoryOwner};
 const PAUSE: Duration = Duration::from_millis(40);
 /// The longest wait for a connection or a reply, after which another member is tried.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// The time for which a new member tries to join.
+/// How long a new member keeps trying to join the cluster.
 const JOIN_PATIENCE: Duration = Duration::from_secs(60);
 /// The minimum interval between two progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of known addresses. Excess addresses are dropped from the end of the list.
 const MAX_ADDRESSES: usize = 64;
 
-/// Sends the operator's request to the cluster at the addresses `at`, and returns the text of the reply. While the
-/// request is pending, `report` is called with the reason.
+/// Sends an operator's membership request to the cluster, and returns the reply. `at` lists the addresses to try.
+/// During retries, `report` receives messages that explain the delay.
 ///
 /// # Errors
 ///
@@ -59,7 +59,8 @@ pub fn ask(
 ///
 /// An error message: the cluster cannot be reached or refuses, or the directory cannot be created.
 pub fn join(settings: &Settings) -> Result<(), String> {
-    // Lock the directory before joining, so that an unusable directory does not leave a dead learner in the cluster.
+    // Lock the data directory first, to check that it is usable. Failing after the join would leave the cluster with a
+    // learner that never starts.
     let files = RealFiles::lock(&settings.data).map_err(|error| error.to_string())?;
     let address = settings
         .advertise
@@ -119,8 +120,8 @@ struct Cluster<'s> {
     settings: &'s Settings,
     /// The time at which to give up.
     until: Instant,
-    /// Whether to keep retrying when no member is reachable. Operator commands start with `false`, so that a mistyped
-    /// address fails at once. The first reply sets it to `true`.
+    /// Whether to keep retrying when no member is reachable. For an operator's command this is `false` until some
+    /// member has replied, so that a mistyped address fails at once.
     is_patient: bool,
 }
 
@@ -171,7 +172,8 @@ impl Cluster<'_> {
         }
     }
 
-    /// Moves `address` to the front of the list, so that it is tried next. Also records that the cluster has replied.
+    /// Makes `address` the next one to try. Called after a reply: the cluster evidently exists, so connection failures
+    /// are retried from now on.
     fn prefer(&mut self, address: &str) {
         self.is_patient = true;
         self.addresses.retain(|other| other != address);

@@ -28,7 +28,8 @@ pub(super) struct Sockets {
 struct Line {
     /// The socket in use. `None` while the replica is down, whether temporarily or for good.
     socket: Option<UdpSocket>,
-    /// The socket of a replica that is down. It keeps the port until the replica is restarted.
+    /// The socket while the replica is down. It stays open so that its port is still reserved when the replica
+    /// restarts.
     kept: Option<UdpSocket>,
     port: u16,
     /// The address from which the replica sent its first message, `hello`. `None` before that.
@@ -148,7 +149,7 @@ impl Sockets {
         }
     }
 
-    /// Closes the socket for a replica, with all unread datagrams.
+    /// Closes the socket for a replica. Unread datagrams are discarded.
     pub(super) fn close(&mut self, replica: usize) {
         let line = &mut self.lines[replica];
         line.socket = None;
@@ -165,8 +166,8 @@ impl Sockets {
         line.readable = false;
     }
 
-    /// Prepares the socket for the restart of a replica whose earlier process is gone. Unread datagrams of that process
-    /// are discarded.
+    /// Reactivates the socket for a restarting replica, and discards unread datagrams. The replica's old process must
+    /// have exited.
     pub(super) fn open_again(&mut self, replica: usize) {
         let line = &mut self.lines[replica];
         let Some(socket) = line.kept.take() else {
@@ -184,11 +185,11 @@ impl Sockets {
     }
 }
 
-/// Enlarges a socket's receive buffer. A busy leader keeps sending while the driver's thread is descheduled. A full
-/// buffer would drop datagrams, and a lost answer is never sent again.
+/// Enlarges a socket's receive buffer, so that it does not overflow while the simulator's thread is descheduled. An
+/// overflow could drop an answer to a client, and replicas never resend those.
 fn enlarge_buffer(socket: &UdpSocket) {
-    // Only a privileged process may exceed the system's limit. Other processes get the largest size that is allowed.
-    // Even the default size is sufficient for some thousand datagrams per second.
+    // Try to exceed the system's limit on buffer sizes, which needs privileges. Failure is harmless: even the default
+    // size handles a few thousand datagrams per second.
     #[cfg(target_os = "linux")]
     if sockopt::set_socket_recv_buffer_size_force(socket, BUFFER_BYTES).is_ok() {
         return;
@@ -226,7 +227,7 @@ mod tests {
         replicas[1].send(b"").unwrap();
         assert!(!sockets.wait(other.as_fd(), LONG).unwrap());
         assert!(!sockets.is_readable(0) && sockets.is_readable(1));
-        // A datagram that arrives after a wait is read only after the next wait.
+        // This datagram arrives after `wait` has returned, so `take` does not see it until the next `wait`.
         replicas[0].send(b"late").unwrap();
         assert!(sockets.take(0).is_none());
         let (bytes, from) = sockets.take(1).unwrap();

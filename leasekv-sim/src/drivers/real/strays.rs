@@ -1,10 +1,11 @@
 //! Finds processes that a replica has started and that have left its process group.
 //!
-//! For example, a wrapper script that calls `timeout` or `setsid` puts the real replica into another group, where
-//! signals to the original group do not reach it. So every replica has a mark in its environment, which all its
-//! descendants inherit, and processes with the mark are found in `/proc`. No other process may ever get a signal. For
-//! this reason marks are unique, and a process is signalled through a descriptor that was opened before its mark was
-//! read.
+//! For example, a wrapper script that calls `timeout` or `setsid` moves the real replica to another process group.
+//! Signals to the original group then miss it. So each replica gets a *mark*: an environment variable with a unique
+//! value, which its descendants inherit. This module scans `/proc` for that mark.
+//!
+//! An unrelated process must never be signalled, even if it reuses a PID. So the scan first opens a pidfd, then checks
+//! the mark, and then signals through the pidfd.
 //!
 //! Limits: a process that leaves its group *and* clears its environment is not found. On systems without Linux's
 //! `/proc`, no process is found.
@@ -23,39 +24,40 @@ pub const VARIABLE: &str = "LEASEKV_REPLICA";
 /// The number of searches for processes to kill. More than one is needed, because a process may start another one
 /// during a search.
 const ROUNDS: usize = 20;
-/// The time between two searches for processes that were asked to exit.
+/// The polling interval while waiting for processes to exit.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// A unique tag in the environment of a replica's processes, by which they can be found and killed. Tags are
-/// hierarchical (simulator, run, replica), so a prefix finds all processes of a run or a simulator.
+/// A unique tag that identifies a replica's processes. It is passed in an environment variable, and has the form
+/// `SIMULATOR-RUN-REPLICA`. So a prefix matches all processes of one run or of one simulator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark(String);
 
 impl Mark {
-    /// Creates a unique mark for the environment of all processes that this simulator starts.
+    /// Creates a unique mark for this simulator process, from its PID and the time.
     pub fn new() -> Mark {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let nanoseconds = now.unwrap_or_default().as_nanos();
         Mark(format!("{}-{nanoseconds}", std::process::id()))
     }
 
-    /// Parses a simulator's mark, which the watchdog gets as an argument. Returns `None` if the text cannot be a mark.
+    /// Parses a `Mark` from the command line of the watchdog process. Returns `None` if the text is malformed.
     pub fn read(text: &str) -> Option<Mark> {
         let proper = |c: char| c.is_ascii_digit() || c == '-';
         (text.contains('-') && text.chars().all(proper)).then(|| Mark(text.to_owned()))
     }
 
-    /// Returns the mark for all processes of the simulator's run with this number.
+    /// Derives the mark for one run's processes, by appending the run's number to the simulator's mark.
     pub fn run(&self, number: u32) -> Mark {
         Mark(format!("{self}-{number}"))
     }
 
-    /// Returns the mark for a replica's processes in this run. `life` is the number of the replica's earlier starts.
+    /// Derives the mark for one replica's processes from the run's mark. `life` counts the replica's restarts.
     pub fn replica(&self, own: Id, life: u32) -> Mark {
         Mark(format!("{self}-{own}-{life}"))
     }
 
-    /// Whether an environment, in the format of `/proc`, contains this mark or one that begins with it.
+    /// Whether a process carries this mark, given the contents of its `/proc/PID/environ`. Prefixes match too: the mark
+    /// `1-2` matches a process marked `1-2-3`.
     #[cfg(any(test, target_os = "linux"))]
     fn is_in(&self, environment: &[u8]) -> bool {
         let wanted = format!("{VARIABLE}={self}");
@@ -88,12 +90,12 @@ pub fn kill(mark: &Mark) {
     }
 }
 
-/// Asks all processes with this mark in their environment to exit, except those in `group`, which have been asked
-/// already. Returns when all of them are gone. Processes that are still there after `grace` are killed.
+/// Sends SIGTERM to all processes tagged with `mark`, waits up to `grace` for them to exit, and kills the rest. The
+/// process group `group` gets no SIGTERM, because the caller has already sent one.
 pub fn end(mark: &Mark, group: Pid, grace: Duration) {
     let begin = Instant::now();
     signal(mark, Signal::TERM, Some(group));
-    // SIGCONT has no effect on a running process, so it can be used to count the remaining ones.
+    // `signal` returns how many processes it reached. SIGCONT is harmless, so use it to see whether any are left.
     while signal(mark, Signal::CONT, None) > 0 && begin.elapsed() < grace {
         thread::sleep(LOOK_EVERY);
     }

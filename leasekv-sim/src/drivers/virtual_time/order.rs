@@ -10,14 +10,14 @@ use leasekv::replica::Options;
 /// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Order {
-    /// The config.
+    /// The scenario to simulate.
     pub config: Arc<Config>,
     /// The seed of all random numbers.
     pub seed: u64,
-    /// The replicas' constants, such as timeouts.
+    /// The replicas' options, such as timeouts.
     pub options: Options,
-    /// The storage settings, if the run has disks. With `None`, each replica gets the defaults and a random log segment
-    /// size.
+    /// The replicas' storage settings, used only in runs with disks. `None` means the defaults, but with a random log
+    /// segment size for each replica.
     pub directories: Option<Settings>,
     /// Whether to keep a transcript of everything that happens.
     pub keep_trace: bool,
@@ -26,12 +26,12 @@ pub struct Order {
     /// Whether to check after each step that the replicas keep their invariants. Disable this
     /// only to measure the cost of the checks.
     pub check_steps: bool,
-    /// Whether to record all messages and changes of state.
+    /// Whether to record all messages and state changes, for the trace file and the HTML report.
     pub keep_recording: bool,
 }
 
 impl Order {
-    /// Creates the settings for a run. The replicas have their default constants, and the clients' history is kept.
+    /// Creates the default settings for a run: invariants are checked, and the clients' history is kept.
     pub fn new(config: Arc<Config>, seed: u64) -> Order {
         Order {
             config,

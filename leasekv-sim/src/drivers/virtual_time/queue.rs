@@ -7,11 +7,11 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
-/// Items on their way, each with its arrival time.
+/// A priority queue of in-flight items, such as messages, ordered by arrival time.
 #[derive(Debug)]
 pub(in crate::drivers) struct Queue<T> {
-    /// For each item: the arrival time in nanoseconds, a sequence number, and an index into `places`. The elements are
-    /// small because a heap moves them often.
+    /// A min-heap of (arrival time in nanoseconds, sequence number, index into `places`). The items themselves are
+    /// stored in `places`, so that the heap has less data to move.
     due: BinaryHeap<Reverse<(u64, u64, usize)>>,
     places: Vec<Option<T>>,
     free: Vec<usize>,
@@ -89,7 +89,7 @@ mod tests {
             queue.pop_if(|due, what| due == at(1) && *what == "b"),
         ];
         assert_eq!(both, [Some("a"), Some("b")]);
-        // The queue reuses the places of removed items, but this does not affect the order.
+        // These pushes reuse the storage of the popped items. That must not affect the order.
         queue.push(at(2), "after c");
         queue.push(at(3), "after d");
         let rest: Vec<_> = std::iter::from_fn(|| queue.pop()).collect();

@@ -1,5 +1,5 @@
-//! `Cause`, which explains a failed run and lists the evidence. This module also has what all diagnostic rules share:
-//! their input `Seen`, and helpers for formatting text.
+//! What all rules for diagnosing a failed run share: their input (`Seen`), their output (`Cause`), and helpers for
+//! formatting text.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub struct Cause {
     pub evidence: Vec<Evidence>,
     /// The number of pieces of evidence that were left out because there are too many.
     pub left_out: u64,
-    /// The lines of a replica's output that belong to the cause.
+    /// The relevant lines of a replica's output, such as its last lines before a crash.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub quote: Vec<String>,
 }
@@ -121,7 +121,7 @@ pub struct Seen<'a> {
     pub lasted: Duration,
     /// The run's statistics, such as message counts and latencies.
     pub counters: &'a Counters,
-    /// The facts that the verdict uses besides `counters`, such as the number of unanswered requests.
+    /// Facts collected at the end of the run, such as the number of unanswered requests.
     pub found: &'a Found,
     /// Details for diagnosing the run, such as which replica redirected clients where.
     pub observed: &'a Observed,

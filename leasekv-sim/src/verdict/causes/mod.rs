@@ -62,7 +62,7 @@ pub fn causes(seen: &Seen<'_>) -> Vec<Cause> {
     // Definite causes come before hints.
     found.sort_by_key(|cause| cause.hint);
     if !seen.verdict.passed() && found.iter().all(|cause| cause.hint) {
-        // No definite cause was found. Report the verdict's first error after the hints.
+        // The run failed, but no rule found a definite cause. Fall back to the first error message in the verdict.
         let errors = seen.verdict.errors.iter();
         let mut said = errors
             .filter(|text| !text.ends_with(':'))

@@ -38,7 +38,7 @@ fn stage_with_seed(changes: Value, seed: u64) -> Stage {
 }
 
 impl Stage {
-    /// Sends the hello of all replicas.
+    /// Sends the initial `hello` message from each replica.
     fn ready(mut self) -> Self {
         for replica in 0..self.simulation.config.replicas {
             assert_eq!(self.send(replica, Id::UNKNOWN, Body::Hello), []);
@@ -76,8 +76,8 @@ impl Stage {
         ))
     }
 
-    /// Tells the simulation who leads, by sending a message that names `leader`. This adds one to the count of messages
-    /// between replicas.
+    /// Tells the simulation who the leader is, through the `leader` field of a dummy message. That message counts in
+    /// the run's statistics.
     fn elect(&mut self, leader: Id) {
         let from = self.simulation.roster.replica_index(leader).unwrap_or(0);
         self.send(from, leader, Body::Unicast(0, 0));

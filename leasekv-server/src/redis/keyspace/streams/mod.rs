@@ -92,7 +92,7 @@ fn named_group<'a>(stream: &'a Stream, args: &[&[u8]]) -> Result<&'a Group, Erro
     })
 }
 
-/// Changes the groups of an existing stream. As in Redis, this does not trigger a `WATCH` of the key.
+/// Changes the consumer groups of an existing stream. As in Redis, this does not abort transactions that watch the key.
 fn edit_groups(
     items: &mut Items,
     key: &[u8],
@@ -114,7 +114,7 @@ fn write_entry(entry: &Entry, reply: &mut Reply) {
     words.iter().for_each(|word| reply.bulk(word));
 }
 
-/// Writes an array with one reply for each value.
+/// Writes `all` as a RESP array, calling `write` to encode each element.
 fn write_all<T>(
     all: impl ExactSizeIterator<Item = T>,
     reply: &mut Reply,
