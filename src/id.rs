@@ -1,6 +1,6 @@
 //! The ID of a replica or client: four hexadecimal digits.
 //!
-//! All parts of this crate use this type. It must stay a plain value that does not depend on what it identifies.
+//! The whole crate uses this type, so it must not depend on any code for replicas or clients.
 
 use std::fmt;
 use std::str::FromStr;

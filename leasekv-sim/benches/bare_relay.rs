@@ -5,8 +5,8 @@
 //! - With a replica's arguments, `<UDP port> <own ID> <peer ID> ...`, it is a *bare relay*. The replica with the lowest
 //!   ID leads, without an election. A put travels from the leader along a fixed route over the next two replicas and
 //!   back, and is then answered. A get is answered immediately. There are no terms, no log and no lease, so all data
-//!   would be lost with the leader. A put that has not returned after 2 ms is sent again. Otherwise puts that the
-//!   network loses would not count, and the comparison with a replica that answers all puts would be unfair.
+//!   would be lost with the leader. The relay does resend a put that has not returned after 2 ms. This keeps the
+//!   comparison fair, because leasekv's latencies include resent puts too.
 //! - `cargo bench --bench bare_relay [-- ROUNDS [SECONDS]]` runs simple-1, simple-2 and unreliable-1 alternately with
 //!   the bare relay and with leasekv, and prints the medians of both and their ratio. The configs last SECONDS (default
 //!   30, as in the university course; 5 to 86,400), at the same rate of requests.

@@ -12,8 +12,10 @@
 //!
 //! The clocks need not agree on the time, only on its rate.
 //!
-//! A configuration can change Δ. A leader uses a shorter Δ as soon as it has appended the change, and a longer one only
-//! once the change is committed. So a new leader can compute W from the latest configuration K in its log:
+//! Δ is part of the cluster configuration, so a configuration entry can change it. A shorter Δ applies as soon as the
+//! leader appends the entry. A longer Δ applies only once the entry is committed.
+//!
+//! A new leader computes W from K, the latest configuration entry in its log. That is safe in all three cases:
 //! - If K is at or before e, K was the deposed leader's committed configuration, so that leader used at most K's Δ.
 //! - If the deposed leader appended K after e, it has used at most K's Δ since then.
 //! - If a later leader appended K, that leader had already committed an entry, so the old lease had already ended.
@@ -33,8 +35,7 @@ use super::types::Index;
 pub(super) struct Lease {
     /// The creation time of the latest committed entry of the leader's term.
     from: Option<Time>,
-    /// Whether the leader has given up its lease to hand its leadership over. It then serves no more reads under a
-    /// lease, whatever is committed.
+    /// Whether the leader has given up its lease for a leadership transfer. Later commits do not bring the lease back.
     is_given_up: bool,
 }
 
@@ -92,13 +93,15 @@ fn duration_at<C: Command>(core: &Core<C>, index: Index) -> Duration {
         .map_or(core.options.timing.lease, |it| it.lease)
 }
 
-/// The earliest time at which a new leader may commit: the leases of all earlier leaders must have expired. The wait
-/// counts from when this replica received its last entry. That is safe because a lease starts earlier, when its entry
-/// is created.
+/// The earliest time at which a new leader may commit. It must first wait for all earlier leaders' leases to expire.
 ///
-/// There is no wait after a leadership transfer to this replica, because the previous leader has given up its lease.
-/// Older leases had expired before that leader's first commit. No other leader has committed since, or its entries
-/// would be in this log.
+/// The wait counts from when this replica received its last entry. No lease started later than that: a lease runs from
+/// the creation of a committed entry, and a new leader has all committed entries.
+///
+/// After a leadership transfer to this replica there is no wait, because no lease is left:
+/// - The previous leader has given up its own lease.
+/// - That leader had already waited for all older leases to expire.
+/// - No other leader has gained a lease since. It would have committed an entry, which would be in this log.
 ///
 /// # Panics
 ///

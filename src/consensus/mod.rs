@@ -16,13 +16,13 @@
 //! | [`durable`] | state that must be on stable storage, and messages that wait for it |
 //! | [`image`] | a model of the stored state, for simulations and checks |
 //! | `role` | follower, candidates and leader: the state and behaviour of each role (Raft §5.2 to §5.4) |
-//! | `replication` | sending entries to all followers, and their receipts (§5.3) |
-//! | [`log`], [`spans`], `queue` | entries, the times at which they were first held, and the commit index |
+//! | `replication` | sending entries to all followers, and handling their acknowledgements (§5.3) |
+//! | [`log`], [`spans`], `queue` | the entries, when each one was added to this log, and the commit index |
 //! | [`snapshot`], `compaction` | snapshots, and removing the entries that they cover |
 //! | `timers` | the times at which a replica acts without any input |
 //! | `lease` | the leader's lease, which committing an entry renews |
 //! | [`members`] | the members of the cluster, and the size of a quorum |
-//! | [`configuration`] | members and lease as entries of the log |
+//! | [`configuration`] | log entries that set the membership and the lease duration |
 //! | [`options`] | all constants, with their units, reasons and constraints |
 //! | `mistakes` | classic mistakes that tests can switch on, to test the checks |
 //! | [`fingerprint`] | hashes of the state for the model checker |

@@ -1,6 +1,6 @@
-//! A fast decoder for datagrams in the usual formatting: that of this program and of the course's clients. The keys
-//! must be in the expected order, with at most one space after a colon or comma and no escape sequences. Nearly all
-//! datagrams have this form, and this decoder is six times as fast as the general one.
+//! A fast path for decoding JSON datagrams, six times as fast as the general decoder. It requires keys in a fixed
+//! order, no escape sequences, and at most one space after a colon or comma. This program and the course's clients
+//! write nearly all datagrams that way.
 //!
 //! All other datagrams are left to `decode.rs`. This decoder must never accept a datagram that `decode.rs` refuses,
 //! or decode it differently; `tests/wire` compares the two.
@@ -45,7 +45,7 @@ fn plain_length(text: &[u8]) -> usize {
     length + rest.iter().position(is_special).unwrap_or(rest.len())
 }
 
-/// Decodes a datagram; `None` if it does not have the usual form.
+/// Decodes a datagram on the fast path. If this returns `None`, the caller must try the general decoder.
 pub(super) fn read(text: &str) -> Option<Incoming> {
     let mut reader = Reader { text, at: 0 };
     reader.skip("{\"src\":")?;
@@ -100,7 +100,7 @@ impl<'a> Reader<'a> {
         found
     }
 
-    /// Reads the first field of an object if it has this key.
+    /// Reads `"key": value` without a leading comma. Returns `None` if a different key comes next.
     fn first_field<T>(
         &mut self,
         key: &str,

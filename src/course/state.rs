@@ -1,7 +1,7 @@
-//! Changes of a replica's visible state, for traces and pictures of a run.
+//! Reports of a replica's state, which the simulator uses to trace and draw a run.
 //!
-//! A change contains only what is new. This module only reads the replica's state and must never influence it. The
-//! keys and values of puts are left out, because they are in the messages.
+//! Each report contains only what has changed since the previous report. The keys and values of puts are left out,
+//! because the traced messages already have them. This module must never influence the replica's state.
 
 use std::collections::VecDeque;
 
@@ -48,7 +48,7 @@ pub struct StateChange {
     /// clock. In a trace, it is the time since the beginning of the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_until_ns: Option<u64>,
-    /// The number of client requests that are not in the log, because they wait for a leader, a quorum or a lease.
+    /// The number of client requests that are queued outside the log, waiting for a leader, a quorum or a lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<usize>,
     /// The number of puts in the log whose clients this replica may still have to answer.
@@ -59,7 +59,7 @@ pub struct StateChange {
     pub log: Option<LogChange>,
 }
 
-/// A change of the log: from index `from` on, it consists of exactly these entries.
+/// A change to the log: `entries` replaces everything from index `from` on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogChange {
     /// The index of the first entry in `entries`.
@@ -73,7 +73,7 @@ pub struct LogChange {
 
 /// A summary of a log entry, in one of these forms:
 /// - `[term, "put", client, message ID]`
-/// - `[term, "take_over", replica, ""]`: this replica now answers clients in place of a failed one
+/// - `[term, "take_over", replica, ""]`, where `replica` takes over answering clients from a failed replica
 /// - `[term, "noop", ID, ""]`, where the ID is [`Id::UNKNOWN`]
 pub type EntryNote = (u64, String, Id, String);
 
@@ -118,7 +118,8 @@ impl Told {
 }
 
 impl StateWatch {
-    /// The changes since the last call. One call may not return all of them, so call it until it returns `None`.
+    /// Returns what has changed since the last call. A large change comes in pieces, so call this until it returns
+    /// `None`.
     pub fn change(&mut self, view: &View<'_>) -> Option<StateChange> {
         let now = Told::of(view);
         let log = self.log_change(view);
@@ -173,8 +174,8 @@ impl StateWatch {
         })
     }
 
-    /// Trims our copy of the log after the replica has compacted its log through `base`. If our copy did not contain
-    /// the entry `base`, returns that entry's term so that it can be reported.
+    /// Compacts our copy of the log through `base`, as the replica has done. If our copy lacks the entry `base`, it is
+    /// cleared, and the entry's term is returned for the next report.
     fn follow_base(&mut self, base: LogId) -> Option<u64> {
         let mut last = self.base;
         while last.index < base.index

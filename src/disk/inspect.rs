@@ -23,7 +23,7 @@ use crate::id::Id;
 pub struct Contents {
     /// The directory's path.
     pub place: String,
-    /// The directory's owner, if the header can be read.
+    /// The replica to which the directory belongs; `None` if the header cannot be read.
     pub whose: Option<DirectoryOwner>,
     /// The directory's format, if the header can be read.
     pub format: Option<u32>,
@@ -35,7 +35,7 @@ pub struct Contents {
     pub segments: Vec<SegmentFound>,
     /// The intact snapshots, in ascending order.
     pub snapshots: Vec<SnapshotFound>,
-    /// The unfinished end that a crash has left in the log, after the last intact frame. It does not count as damage.
+    /// A partial write at the end of the log, left by a crash. It does not count as damage.
     pub torn: Option<TornTail>,
     /// A description of each damaged place. A directory with any damage cannot be opened.
     pub damage: Vec<String>,
@@ -65,7 +65,7 @@ pub struct SegmentFound {
     pub bytes: u64,
     /// The number of the segment's first frame.
     pub first_frame: u64,
-    /// The number of the frame after the segment's last one.
+    /// The number of the segment's last frame, plus one.
     pub next_frame: u64,
 }
 

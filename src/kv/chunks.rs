@@ -12,8 +12,8 @@ use std::sync::Arc;
 use super::command::Put;
 use super::hash::hash;
 
-/// The maximum number of keys in a chunk, and of chunks in a group. It is small enough for a chunk to be copied in
-/// some microseconds, and large enough for a million keys to need only a few hundred groups.
+/// The maximum number of keys in a chunk, and of chunks in a group. At this size, copying a chunk takes a few
+/// microseconds, and a million keys need only a few hundred groups.
 const MOST: usize = 128;
 /// Splitting and bulk loading leave chunks and groups half full, so that they have room to grow.
 const HALF: usize = MOST / 2;
@@ -271,7 +271,7 @@ mod tests {
         hash_of(key) % 97
     }
 
-    /// Inserts keys in mixed, ascending and descending order, and checks that earlier copies do not change.
+    /// Inserts keys in mixed, ascending and descending order. Clones of the map must not see later inserts.
     #[test]
     fn it_holds_what_a_plain_map_holds_and_so_do_its_copies() {
         const KEYS: usize = 40_000;

@@ -1,8 +1,10 @@
-//! Gets at the leader: when they may be answered from the store.
+//! Decides when the leader may answer a get from its store.
 //!
-//! Under a lease, the leader may answer every get. Without a lease, it may answer a get once an entry created after the
-//! get's arrival is committed, which proves that it still led at that time. In both cases, a get also waits for puts to
-//! its key that another replica may have answered already.
+//! The leader must be sure that no newer leader has committed anything. A lease guarantees that. Without a lease, the
+//! leader must first commit an entry that was created after the get arrived.
+//!
+//! A get also waits for pending puts to its key. Followers can acknowledge puts to clients, so a put may be
+//! acknowledged before the leader has applied it.
 
 use super::client::{Operation, Request};
 use super::command::Command;
@@ -14,7 +16,7 @@ use crate::consensus::{Consensus, Index};
 /// The conditions under which a get can be answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct ReadPoint {
-    /// The index through which the log must be applied before the get is answered.
+    /// The index of the last pending put to the get's key, or zero. The get waits until this index is applied.
     through: Index,
     /// The next free log index when the get arrived. Without a lease, the get waits until this index is applied, which
     /// proves that this replica was still the leader.
@@ -35,8 +37,8 @@ impl ReadPoint {
         }
     }
 
-    /// Whether the get can be answered from a store that has the entries through `applied`. It cannot while its own
-    /// client has an unanswered put to the same key.
+    /// Whether the get can be answered now that the log is applied through `applied`. If the same client has a pending
+    /// put to the key, that put must be answered first.
     pub(super) fn is_reached(
         self,
         get: &Request,
@@ -51,8 +53,8 @@ impl ReadPoint {
     }
 }
 
-/// Returns a get's key, so that the get can wait for pending puts to it. Returns `None` if the request is not a get, or
-/// if a test injects the bug of not waiting.
+/// Returns the key that a get reads; `None` for other requests. The injected bug `GetOverlooksLimbo` also gives `None`,
+/// so that the get does not wait for pending puts.
 fn key<'r>(get: &'r Request, options: &Options) -> Option<&'r str> {
     match &get.operation {
         Operation::Get { key } if !options.makes(Mistake::GetOverlooksLimbo) => Some(key),

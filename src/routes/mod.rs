@@ -1,10 +1,13 @@
 //! Routes: how the leader sends entries with few messages. Only the replica for the university course uses them.
 //!
-//! By itself, the core of [`consensus`](crate::consensus) sends new entries to every follower. Here they go along a
-//! *route* instead: through just enough followers for a quorum, the last of which responds for all. Entries that are
-//! not acknowledged are sent again only when the time that this is expected to save is worth the messages.
+//! By default, [`consensus`](crate::consensus) sends new entries to every follower. This module sends them along a
+//! *route* instead: a chain of just enough followers for a quorum. Each follower forwards the entries to the next, and
+//! the last one responds for all.
 //!
-//! [`Routes`] belongs to one replica. Its driver calls [`flush`](Routes::flush) in place of [`Consensus::flush`]. It
+//! Resending unacknowledged entries saves time but costs messages. The leader resends only if the gain outweighs the
+//! cost.
+//!
+//! Each replica has one [`Routes`], and calls [`flush`](Routes::flush) in place of [`Consensus::flush`]. This module
 //! must not decide what is committed, and must not depend on what the commands do.
 //!
 //! | file | content |
@@ -37,8 +40,7 @@ use crate::consensus::fingerprint::{Measure, hash_order};
 use crate::consensus::{Body, Command, Consensus, Index, Message, Progress, State, Term, Time};
 use crate::id::Id;
 
-/// A leader's decisions about what to send. All fields except the options belong to one term, and are reset when the
-/// replica is elected again.
+/// Decides which followers the leader sends entries to, and when it resends them. The state is reset for each term.
 #[derive(Clone, Debug)]
 pub struct Routes {
     options: Options,
@@ -54,16 +56,16 @@ pub struct Routes {
     is_announced: bool,
     attempt: Option<Attempt>,
     delivery: Delivery,
-    /// Undo information in case an append that was counted as lost is only late: the send time of the last such append,
-    /// and the value of `delivery` to restore if its response arrives.
+    /// The send time of the last append that timed out, and the loss estimate from before that timeout. If the response
+    /// arrives after all, the estimate is restored.
     taken_for_lost: Option<(Time, Delivery)>,
     gaps: Gaps,
-    /// The follower that answers the pending puts in place of the leader, and a log index. The leader is waiting to
-    /// hear that the follower has applied this index.
+    /// The follower that must answer the clients of the pending puts, and the log index of the first such put. The
+    /// leader is waiting to hear that the follower has applied that put.
     awaited: Option<(Id, Index)>,
     /// The number of reads that wait for a lease or a commit.
     reads: usize,
-    /// The last follower that the next append will be forwarded to; `None` if it is not chosen yet.
+    /// The follower at the end of the next append's forwarding chain; `None` if it is not chosen yet.
     next_end: Option<Id>,
     /// The followers whose response is outstanding, as `(follower, since when, whether the network was lossy then)`.
     silent: Vec<(Id, Time, bool)>,
@@ -78,9 +80,8 @@ pub struct Silence {
     pub is_no_chance: bool,
     /// Whether the follower has not responded to the leader at all, not even during the leader's election.
     pub is_missing: bool,
-    /// Whether the network was already lossy when the follower stopped responding. If so, the follower may have
-    /// received everything, and only its responses were lost. The current loss rate would not do, because the
-    /// follower's own silence raises it.
+    /// Whether the network was already lossy before the follower went silent. If so, the follower may have received
+    /// everything, and only its responses were lost. (Later loss estimates are skewed by the silence itself.)
     pub may_have_heard: bool,
 }
 
@@ -91,13 +92,13 @@ enum Way {
     Route,
     /// Send the entries directly to every follower that lacks them.
     Everybody,
-    /// Only ask this follower how far it has applied the log. A quorum already holds all entries, but the leader does
-    /// not know yet whether this follower has answered the clients.
+    /// Ask this follower for its applied index, which shows whether it has answered the clients of the pending puts.
+    /// Used when a quorum already holds all entries.
     Ask(Id),
 }
 
 impl Routes {
-    /// The state of a replica that does not lead.
+    /// Creates the routing state. It stays idle until the replica becomes the leader.
     ///
     /// # Panics
     ///
@@ -129,7 +130,7 @@ impl Routes {
         }
     }
 
-    /// The constants for sending entries along routes.
+    /// The options that were passed to `new`.
     pub fn options(&self) -> &Options {
         &self.options
     }
@@ -146,8 +147,8 @@ impl Routes {
         }
     }
 
-    /// Updates the retry state after a follower's response to an append, which consensus has already accepted.
-    /// `sent_at` is the time at which that append was sent; see [`responds_to`].
+    /// Updates the retry state after an append response. Call it once `consensus` has accepted the response. `sent_at`
+    /// is the send time of the append; see [`responds_to`].
     pub fn on_response<C: Command>(&mut self, consensus: &Consensus<C>, sent_at: Time) {
         self.follow(consensus);
         if self.term.is_none() || self.options.plan == Plan::Star {
@@ -178,12 +179,12 @@ impl Routes {
         }
     }
 
-    /// Records what the leader's store is waiting for. `reads` is the number of reads that wait for a lease or a
-    /// commit.
+    /// Records which client requests are pending. This affects how the leader routes and resends appends.
     ///
-    /// A follower can answer puts in place of the leader, and then reports them as applied. `awaited` is the follower
-    /// that owes such a report, and the first index that it has not reported. Forwarded appends reach this follower
-    /// last. The leader keeps asking for the report, unless the follower seems to have failed.
+    /// - `awaited`: the follower that must answer the clients of the pending puts, and the index of the first such put.
+    ///   The leader places this follower at the end of the route. It polls the follower's applied index, unless the
+    ///   follower seems to have failed.
+    /// - `reads`: the number of reads that wait for a lease or a commit.
     pub fn set_awaited<C: Command>(
         &mut self,
         consensus: &Consensus<C>,
@@ -193,16 +194,17 @@ impl Routes {
         if reads > self.reads
             && let Some(attempt) = &mut self.attempt
         {
-            // More reads are waiting now, so a postponed retry may have become worth its messages. Reconsider it as
-            // soon as the response to the current attempt is late.
+            // More reads are waiting, so a retry is more urgent now. If it was postponed, reconsider it as soon as the
+            // last append times out.
             let late = attempt.sent_at + consensus.patience();
             attempt.retry_at = attempt.retry_at.min(late);
         }
         (self.awaited, self.reads) = (awaited, reads);
     }
 
-    /// The last replica in the chain that will forward the next entry. It is the first to know that a quorum holds the
-    /// entry, so it commits first. If entries go directly to every follower, this is the leader itself.
+    /// Returns the replica that will commit the next entry first. If a chain of followers forwards the entry, this is
+    /// the last follower, which is the first to see a quorum. If the entry goes directly to every follower, it is the
+    /// leader.
     pub fn end_of_next_route<C: Command>(&mut self, consensus: &Consensus<C>) -> Id {
         let own = consensus.members().own();
         if self.options.plan == Plan::Star {
@@ -235,9 +237,10 @@ impl Routes {
         self.attempt.map(|attempt| attempt.retry_at)
     }
 
-    /// When the leader starts to suspect that it has lost its quorum; `None` if there is no sign of that.
+    /// The time from which the leader suspects that it has lost its quorum; `None` if it has no reason to.
     ///
-    /// A false alarm may cause an election. So the suspicion starts only after a retry to all followers has failed too.
+    /// The leader then lets its followers start an election. To avoid false alarms, the suspicion starts only after a
+    /// retry to all followers has failed.
     pub fn doubts_from<C: Command>(&self, consensus: &Consensus<C>) -> Option<Time> {
         if self.options.plan == Plan::Star {
             return consensus.doubts_from();
@@ -257,8 +260,8 @@ impl Routes {
         from.is_some_and(|from| consensus.now() >= from)
     }
 
-    /// Tells since when `follower` has owed a response, and whether message loss can explain that. `None` if this
-    /// replica does not lead, or has no such follower.
+    /// Returns what the leader knows about a missing response from `follower`. `None` if this replica does not lead, or
+    /// has no such follower.
     pub fn silence<C: Command>(&self, consensus: &Consensus<C>, follower: Id) -> Option<Silence> {
         let progress = consensus.replicator()?.find(follower)?;
         Some(Silence {
@@ -275,7 +278,8 @@ impl Routes {
         self.silent.iter().find(is_it).is_some_and(|it| it.2)
     }
 
-    /// For each follower whose response the leader has just begun to await, records whether the network is lossy now.
+    /// Updates `silent`, the list of followers that owe a response. Each new item records whether the network is lossy
+    /// now.
     fn note_silence<C: Command>(&mut self, consensus: &Consensus<C>) {
         let Some(replicator) = consensus.replicator() else {
             return;
@@ -297,14 +301,14 @@ impl Routes {
         Some(created_at.max(self.progress_at))
     }
 
-    /// Whether so many attempts have failed that the leader is probably cut off from its followers.
+    /// Whether the leader is probably cut off from its followers, because too many of its appends got no response.
     fn seems_cut_off(&self) -> bool {
         let is_death = |attempt: &Attempt| self.delivery.is_death(attempt.failures);
         self.attempt.as_ref().is_some_and(is_death)
     }
 
-    /// The follower that a forwarded append should reach last, because it is to answer the pending puts. `None` if no
-    /// follower has that task, or if the follower is receiving a snapshot or seems to have failed.
+    /// The follower at which the forwarding chain should end: the one that must answer the clients of the pending puts.
+    /// `None` if there is no such follower, or if it is receiving a snapshot or seems to have failed.
     fn route_end<C: Command>(&self, consensus: &Consensus<C>) -> Option<Id> {
         let (awaited, _) = self.awaited?;
         let progress = consensus.replicator()?.find(awaited)?;
@@ -312,11 +316,11 @@ impl Routes {
         (can_hold && self.is_worth_asking(awaited, progress)).then_some(awaited)
     }
 
-    /// Whether the leader should keep asking a silent follower for its applied index. Once the leader gives up, another
-    /// replica may answer that follower's clients.
+    /// Whether the leader should keep asking a silent follower for its applied index.
     ///
-    /// If the network was lossy or the follower has never responded, the leader gives up when a failure is probable.
-    /// Otherwise it asks until message loss is ruled out, which typically takes just one more message.
+    /// Once the leader gives up, another replica may answer the follower's clients. So the leader normally asks until
+    /// message loss is ruled out, which typically takes one extra message. It gives up earlier, as soon as a crash is
+    /// likely, if the network was lossy or the follower has never responded.
     fn is_worth_asking(&self, id: Id, progress: &Progress) -> bool {
         match progress.contact.missing || self.was_lossy(id, progress) {
             true => !choice::seems_gone(progress, self.delivery),
@@ -366,7 +370,7 @@ impl Routes {
         };
         let lacks_quorum = consensus.held_by_quorum() < consensus.log().last_index();
         let is_due = |progress: &Progress| match progress.state {
-            // A follower that lacks only a few committed entries can wait for the next append.
+            // After a rejected append, resend at once only if the leader lacks a quorum or the follower is far behind.
             State::Probe { is_refused } => {
                 is_refused && (lacks_quorum || consensus.is_far_behind(progress))
             }
@@ -380,8 +384,8 @@ impl Routes {
         }
     }
 
-    /// The follower in `awaited` can answer the pending puts only once it knows that they are committed. If they are,
-    /// and the follower cannot know it yet, this sends it the commit index at once.
+    /// Sends the commit index to the follower in `awaited`, if that follower needs it. The follower cannot answer its
+    /// clients until it knows that their puts are committed.
     fn tell_awaited<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let commit = consensus.log().commit();
         let Some((awaited, _)) = self.awaited.filter(|(_, from)| *from <= commit) else {
@@ -416,8 +420,8 @@ impl Routes {
         let (now, patience) = (consensus.now(), consensus.patience());
         self.gaps.note(now);
         let began = self.stalled_since(consensus).unwrap_or(now);
-        // The new append repeats all entries that a quorum has not acknowledged, so their retry can be postponed. Once
-        // they are overdue, stop postponing: a steady stream of new entries would prevent the retry for ever.
+        // The new append also carries all earlier entries that lack a quorum, so restart the retry timer. But do not
+        // push the timer back if those entries are overdue. Otherwise, under steady load, it would never fire.
         let seems_cut_off = self.seems_cut_off();
         let is_overdue = now.since(began) >= consensus.options().timing.overdue();
         let attempt = self.attempt.get_or_insert(Attempt::new(now, patience));
@@ -466,16 +470,16 @@ impl Routes {
         replicator.is_some_and(|it| it.followers().any(|(_, progress)| is_unserved(progress)))
     }
 
-    /// Decides what to send when a response is late. The leader waits either for a quorum, or for one follower to
-    /// report that it has answered the clients.
+    /// Retries after a timeout. The leader may be waiting for a quorum's acknowledgements, or for one follower's
+    /// applied index.
     ///
-    /// A full retry saves time but costs messages, so the leader weighs the two. If the retry does not pay, the leader
-    /// decides again later. Meanwhile it sends backup copies of the entries to single followers, if those pay.
+    /// A retry saves time but costs messages, so the leader may postpone it. Meanwhile the leader may take a cheaper
+    /// step, and copy the entries to individual followers (`send_copy`).
     fn retry<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let lacks_quorum = consensus.held_by_quorum() < consensus.log().last_index();
-        // A follower may still have to report that it has applied some puts. Do not ask it here in two cases:
-        // - The leader may not commit yet, so there is nothing to report.
-        // - The follower seems to have failed (`route_end` is `None`). Heartbeats still ask it.
+        // The leader may be waiting to hear that a follower has applied the pending puts. That needs no retry if:
+        // - The leader may not commit yet, so the follower cannot have applied them.
+        // - The follower seems to have failed (`route_end` is `None`). Heartbeats still poll it.
         let awaited = self.route_end(consensus);
         let may_commit = |now| {
             let replicator = consensus.replicator();
@@ -521,8 +525,8 @@ impl Routes {
         self.attempt = Some(attempt);
     }
 
-    /// Whether the follower in `awaited` stopped responding before `time`, although the network was reliable. Such a
-    /// follower has probably failed, so its missing responses must not count as lost messages.
+    /// Whether the follower in `awaited` went silent before `time`, while the network was reliable. If so, it has
+    /// probably crashed, and further timeouts must not raise the estimate of message loss.
     fn is_old_silence<C: Command>(&self, consensus: &Consensus<C>, time: Time) -> bool {
         let silence = self.awaited.and_then(|(id, _)| self.silence(consensus, id));
         silence.is_some_and(|it| !it.may_have_heard && it.since.is_some_and(|since| since < time))
@@ -538,8 +542,8 @@ impl Routes {
             route,
             failures: attempt.failures,
             copies: attempt.copies,
-            // With no uncommitted entries, the leader is still waiting for a follower's applied index. Count that wait
-            // as one entry.
+            // Count at least one entry. If all are committed, the retry is for a follower's applied index, and that
+            // wait has a cost too.
             entries: u32::try_from(uncommitted).unwrap_or(u32::MAX).max(1),
             reads: u32::try_from(self.reads).unwrap_or(u32::MAX),
             gap: self.gaps.expected(),
@@ -563,8 +567,8 @@ impl Routes {
         }
     }
 
-    /// Sends one more follower a backup of the entries that a quorum has not acknowledged, so that they can survive if
-    /// this leader fails. The follower need not respond.
+    /// Copies the entries that lack a quorum to one more follower, so that they can survive if this leader fails. The
+    /// follower need not respond.
     fn send_copy<C: Command>(&self, consensus: &mut Consensus<C>) {
         let replicator = consensus.replicator();
         let next = replicator.and_then(|it| choice::next_in_turn(it.followers(), self.delivery));
@@ -590,8 +594,8 @@ impl Routes {
             is_announced,
             attempt,
             delivery,
-            // This only serves to undo a change of the loss estimate. In the model checker the estimate never changes,
-            // because `remembered_attempts` is 0.
+            // `taken_for_lost` is only used to roll back the loss estimate. In the model checker that estimate is
+            // constant, because `remembered_attempts` is 0.
             taken_for_lost: _,
             gaps,
             awaited,
@@ -618,8 +622,8 @@ impl Routes {
         if let Some(attempt) = attempt {
             attempt.fingerprint(measure, consensus.patience(), options, hasher);
         }
-        // To choose followers for an append, the leader ranks them by `sent_at` and by `heard_at`. So hash both
-        // rankings, even if the timestamps are very old.
+        // The leader chooses followers by comparing their `sent_at` and `heard_at` times. So the order of these times
+        // affects behaviour, and must be part of the hash.
         let followers = replicator.followers();
         hash_order(
             followers.clone().map(|(_, it)| it.contact.sent_at).zip(0..),

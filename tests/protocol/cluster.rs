@@ -49,11 +49,11 @@ impl Clock {
     }
 }
 
-/// A function that a test calls on a machine, with the time on the machine's clock.
+/// A test's callback. It receives a machine and that machine's local time.
 type Call<M> = Box<dyn FnOnce(&mut M, Time)>;
 
-/// Called for each message that reaches a machine, with the time, the sender and the receiver. The result tells whether
-/// the message is delivered.
+/// A filter for arriving messages, called with `(time, sender, receiver, message)`. Returning `false` drops the
+/// message.
 pub(crate) type Arriving<'a, M> = dyn FnMut(Duration, Id, Id, &<M as Machine>::Letter) -> bool + 'a;
 
 /// An event that is due at a machine.
@@ -64,7 +64,7 @@ pub(crate) enum Parcel<M: Machine> {
     },
     /// A function that a test calls on the machine.
     Call(Call<M>),
-    /// The oldest pending write is durable. Ignored if the machine was restarted after that write.
+    /// The disk has finished syncing its oldest pending write. Ignored if the machine has restarted since the write.
     Synced {
         life: u64,
     },
@@ -92,9 +92,9 @@ pub(crate) struct Cluster<M: Machine> {
     sent: u64,
     weather: Weather,
     pub(crate) cut: BTreeSet<(Id, Id)>,
-    /// The machine that has received input but not acted on it yet. It first receives all other input due at that time.
+    /// The machine that has just received input. It takes its next step once all simultaneous input is delivered.
     pending: Option<Id>,
-    /// The writes that have become durable since the test last emptied this list: time, machine and number of each.
+    /// The completed disk writes, as `(time, machine, write number)`. A test may clear this list.
     pub(crate) synced: Vec<(Duration, Id, u64)>,
 }
 
@@ -146,8 +146,8 @@ impl<M: Machine> Cluster<M> {
         node.lives = life;
     }
 
-    /// Kills a machine in the middle of its pending writes. `parts` says how many items still reach the disk. Each
-    /// snapshot, truncation, log entry and hard state counts as one item.
+    /// Kills a machine, so that its pending writes reach the disk only in part. `parts` is the number of parts that
+    /// survive. A part is a snapshot, a truncation, a log entry or a hard state.
     pub(crate) fn crash(&mut self, id: Id, parts: usize) {
         let node = self.node(id);
         node.alive = false;
@@ -301,7 +301,7 @@ impl<M: Machine> Cluster<M> {
             return;
         }
         if now < node.paused_until {
-            // The message waits in the buffer of the process's socket.
+            // The process is paused. Deliver the message when it resumes, as a socket buffer would.
             let after = node.paused_until - now;
             return self.post(after, to, parcel);
         }
@@ -325,7 +325,7 @@ impl<M: Machine> Cluster<M> {
         self.pending = Some(to);
     }
 
-    /// Lets a machine act now, and takes its outputs and writes.
+    /// Runs one step of a machine, passes its writes to its disk, and returns its outputs.
     pub(crate) fn advance(&mut self, id: Id) -> Step<M> {
         let now = self.now;
         let node = self.node(id);

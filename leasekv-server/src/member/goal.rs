@@ -11,7 +11,7 @@ use leasekv::id::Id;
 pub enum Goal {
     /// Add a new server as a learner.
     Join {
-        /// The ID that the server asks for; `None` for any unused one.
+        /// The member ID that the new server wants; `None` if any unused ID will do.
         id: Option<Id>,
         /// The server's address.
         address: String,
@@ -61,8 +61,9 @@ pub(super) enum Step {
 }
 
 impl Goal {
-    /// The next step from the committed configuration `present`. A change is only made if a quorum of the new
-    /// configuration is up to date, so that the change does not stall writes.
+    /// Returns the next step towards this goal. `present` is the committed configuration.
+    ///
+    /// A change must not stall writes. So it is made only if a quorum of the new configuration is up to date.
     pub(super) fn step(
         &self,
         present: &Configuration,

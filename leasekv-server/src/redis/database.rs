@@ -9,13 +9,13 @@ use super::packed::Args;
 /// The number of databases, which is also Redis' default.
 pub const DATABASES: usize = 16;
 
-/// The prefix of each database. Database 0 has none.
+/// The prefixes that tag a request with its database, as in `#1 GET key`. Database 0 has no prefix.
 const PREFIXES: [&str; DATABASES] = [
     "", "#1", "#2", "#3", "#4", "#5", "#6", "#7", "#8", "#9", "#10", "#11", "#12", "#13", "#14",
     "#15",
 ];
 
-/// Adds the prefix of `database` to a request.
+/// Tags a request with its database. For database 1, `GET key` becomes `#1 GET key`.
 ///
 /// # Panics
 ///
@@ -25,8 +25,9 @@ pub fn address<'a>(database: usize, args: &[&'a [u8]]) -> Args<'a> {
     prefix.into_iter().chain(args.iter().copied()).collect()
 }
 
-/// Splits a request into the number of its database and the words after the prefix. There is always at least one such
-/// word. An invalid prefix is not removed, so it is treated as the name of an unknown command.
+/// Splits the database prefix off a request: `#1 GET key` gives 1 and `GET key`. Without a prefix, the database is 0.
+///
+/// An invalid prefix, or a prefix with nothing after it, is left in place. It later fails as an unknown command.
 pub fn split<'a, 'b>(args: &'a [&'b [u8]]) -> (usize, &'a [&'b [u8]]) {
     match args {
         [prefix @ [b'#', ..], rest @ ..] if !rest.is_empty() => {

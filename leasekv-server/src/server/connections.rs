@@ -14,7 +14,7 @@ const INDEX_BITS: u32 = 20;
 /// be idle.
 const KEPT_BYTES: usize = 4 << 10;
 
-/// A connection that the other side has opened.
+/// An incoming connection, from a client or another member.
 #[derive(Debug)]
 pub struct Connection {
     /// The connection's ID, which this process never reuses. Its low bits are the slot index in [`Connections`].
@@ -31,7 +31,7 @@ pub struct Connection {
     pub output: Output,
     /// The program on the other side, such as a Redis client or another member.
     pub remote: Remote,
-    /// Whether the connection is closed as soon as all replies are sent. Nothing more is read from it.
+    /// Whether the server has finished reading from the connection, and will close it once all replies are sent.
     pub is_ending: bool,
     /// Whether the other side has closed its sending direction. Bytes that it sent before may still have to be read.
     pub is_half_closed: bool,
@@ -41,8 +41,7 @@ pub struct Connection {
     pub is_dirty: bool,
     /// Whether the server has paused reading from this connection, because too many requests or replies are pending.
     pub is_stopped: bool,
-    /// The start of the current stall: output is waiting, and no bytes have moved in either direction since this time.
-    /// `None` if no output is waiting.
+    /// The time since which output has been waiting, with no bytes sent or received. `None` if no output is waiting.
     pub stuck_since: Option<Time>,
     /// The memory that the connection used when it was last measured.
     pub counted: Held,
@@ -54,7 +53,7 @@ pub struct Held {
     /// The memory for unprocessed input, a transaction's queued commands, subscriptions and the like; see
     /// [`Client::queued_bytes`].
     pub requests: usize,
-    /// The memory for unsent replies and for tracking unanswered requests, plus an estimate for their future replies.
+    /// The memory for unsent replies. It includes each unanswered request's bookkeeping and estimated reply size.
     pub replies: usize,
 }
 
@@ -70,8 +69,8 @@ impl Held {
 pub enum Remote {
     /// Not known yet, because the first bytes have not arrived.
     Unknown {
-        /// Whether the limit of clients was already reached when the connection was accepted. Then only another member
-        /// may use the connection.
+        /// Whether the server was already at its client limit when it accepted the connection. If so, the connection is
+        /// kept only if it comes from another member.
         is_one_too_many: bool,
     },
     /// A Redis client.
@@ -106,15 +105,15 @@ impl Connection {
         match &self.remote {
             Remote::Client(client) => Held {
                 requests: self.input.len() + client.queued_bytes(),
-                // This includes replies that are sent, but still in the buffer.
+                // Count the whole output buffer, including the part that is already sent.
                 replies: self.output.end().len() + client.held_bytes(),
             },
             _ => Held::default(),
         }
     }
 
-    /// Writes an error reply for each refused request, but only after all other replies have been sent. Returns whether
-    /// there is output to send.
+    /// Writes error replies for requests that were refused for lack of memory. Does so only once all earlier replies
+    /// are sent. Returns whether there is output to send.
     pub fn write_refusals(&mut self) -> bool {
         if let Remote::Client(client) = &mut self.remote {
             client.write_refusals(&mut self.output);

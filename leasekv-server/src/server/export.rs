@@ -23,7 +23,7 @@ use super::machine;
 use super::stream::Stream;
 use crate::redis::Error;
 
-/// The name of the internal command.
+/// The internal Redis command with which `leasekv-server --dump` fetches a server's keys.
 pub const COMMAND: &str = "LEASEKV.DUMP";
 
 /// The send timeout: an export fails if the receiver reads nothing for this long.

@@ -63,7 +63,7 @@ pub struct Links {
     wake: Arc<Waker>,
 }
 
-/// The result of an address lookup, with the member and the address that was looked up.
+/// A finished address lookup, as `(member, host and port, result)`.
 type Found = (Id, String, io::Result<SocketAddr>);
 
 #[derive(Debug)]
@@ -92,7 +92,8 @@ enum State {
     /// The link is connecting, or waiting for the peer's handshake response. Holds the response bytes received so far,
     /// and the start time of the attempt.
     Opening(Stream, Vec<u8>, Time),
-    /// Messages can be sent. Holds the time at which sending stalled; `None` if everything is sent.
+    /// The link is ready for messages. If bytes are waiting to be sent, the `Time` says since when they have been
+    /// stuck.
     Open(Stream, Option<Time>),
 }
 
@@ -203,7 +204,7 @@ impl Links {
         }
     }
 
-    /// Sends a notice to all members that understand notices.
+    /// Sends a status update to the other members. Skips members whose release is too old to understand it.
     pub fn tell(&mut self, notice: &Notice) {
         let links = self.links.iter_mut();
         for link in links.filter(|link| link.takes_notices && link.has_room()) {
@@ -221,7 +222,8 @@ impl Links {
         }
     }
 
-    /// Ends the pause of the link to a member that has just connected to this one: the member is evidently reachable.
+    /// Resets the reconnect backoff for member `to`. Call this when `to` has connected to this member, which shows that
+    /// `to` is up.
     pub fn hurry(&mut self, to: Id, now: Time) {
         for link in self.links.iter_mut().filter(|link| link.to == to) {
             link.pause = FIRST_PAUSE;
@@ -261,7 +263,7 @@ impl Links {
         }
     }
 
-    /// The latest time for the next call of [`go_on`](Self::go_on).
+    /// The time by which [`go_on`](Self::go_on) must be called again, to reconnect a link or detect a timeout.
     pub fn deadline(&self) -> Option<Time> {
         let deadlines = self.links.iter().filter_map(|link| match link.state {
             State::Broken(until) => Some(until),
@@ -323,8 +325,8 @@ impl Links {
     ) -> Result<(), Problem> {
         let link = &mut self.links[index];
         let socket = TcpStream::connect(address)?;
-        // Disable Nagle's algorithm. The peer sends no data on a link, so its TCP ACKs are delayed. A message could
-        // wait 40 ms for the ACK of the previous one.
+        // Disable Nagle's algorithm, which holds a message back until the previous one is ACKed. That could take 40 ms:
+        // data flows only one way on a link, so the peer delays its ACKs.
         let at_once = socket.set_nodelay(true);
         at_once?;
         let mut stream = match &self.tls {

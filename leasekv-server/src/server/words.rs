@@ -54,12 +54,12 @@ pub const WORDS: &[Word] = &[
 pub struct Said(BTreeMap<&'static str, (String, String)>);
 
 impl Said {
-    /// Reads the arguments of a command line. Options in `others` are allowed, too; they are returned with their values
-    /// instead of being stored.
+    /// Parses a command line, and stores the server's options in `self`. `others` defines extra options that the caller
+    /// handles. Those are returned as a map from name to value.
     ///
     /// # Errors
     ///
-    /// An error message: an argument is no known option, an option is given twice, or its value is missing.
+    /// If an option is unknown, is given twice, or lacks its value.
     pub fn in_arguments(
         &mut self,
         arguments: impl Iterator<Item = String>,

@@ -10,7 +10,7 @@ use redis::{Commands, RedisResult};
 use crate::log::{Log, Request};
 use crate::{KEYS, WORKERS};
 
-/// The operations of a client that the test needs.
+/// A common interface to the Redis clients under test.
 pub(crate) trait Store {
     fn set(&mut self, key: &str, value: &str);
     fn get(&mut self, key: &str) -> Option<String>;
@@ -62,8 +62,8 @@ fn work_alone(worker: usize, log: &Log, mut store: impl Store) {
     }
 }
 
-/// A client that uses redis-rs. Its blocking cluster client keeps using a master that has failed, so a new connection
-/// is opened after an error, as connection pools do.
+/// A client that uses redis-rs. It reconnects after every error, as a connection pool would. Otherwise the library's
+/// blocking cluster client would keep using a failed master.
 pub(crate) struct RedisRs {
     client: ClusterClient,
     connection: ClusterConnection,
@@ -100,8 +100,8 @@ impl Store for RedisRs {
     }
 }
 
-/// A client that uses `redis-cli -c`. It follows redirects, but is started with the address of a single server. If
-/// this server has failed, the next one is used.
+/// A client that runs `redis-cli -c`. That program follows redirects, but takes only one server address. So if a server
+/// is down, this client tries the next address.
 pub(crate) struct RedisCli {
     servers: Vec<SocketAddr>,
 }

@@ -42,7 +42,7 @@ impl Log {
         }
     }
 
-    /// Whether workers should stop. Before that, they read all keys once more.
+    /// Whether the test is ending. The workers then read all keys one last time, and stop.
     pub(crate) fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Relaxed)
     }

@@ -199,8 +199,9 @@ fn assert_same(
 
 /// Runs random command sequences on a real Redis and on our keyspace, and compares the replies.
 ///
-/// This also tests snapshots: halfway through a sequence, a second keyspace is loaded from one and joins the
-/// comparison. And it tests backups: at the end, our backup is loaded into Redis, and the data is compared again.
+/// This also tests:
+/// - Snapshots: halfway through a sequence, a second keyspace is restored from a snapshot. It must reply identically.
+/// - Backups: at the end, our backup is loaded into Redis, and the data is compared again.
 pub(crate) fn compare(protocol: Protocol) {
     let redis = Redis::start();
     let mut both = Both::new(&redis, protocol);
@@ -245,7 +246,7 @@ pub(crate) fn compare(protocol: Protocol) {
     }
 }
 
-/// Compares the replies to `COMMAND INFO`. XADD is left out, because Redis adds a note to the description of its key.
+/// Compares our `COMMAND INFO` replies with those of Redis. Skips XADD, whose key spec has an extra note in Redis.
 pub(crate) fn compare_the_table() {
     let redis = Redis::start();
     let typed = table::all()

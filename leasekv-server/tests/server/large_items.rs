@@ -16,7 +16,7 @@ fn lengths() -> Vec<usize> {
     around_the_cut.chain(others).collect()
 }
 
-/// Writes a string with two requests, because a single request with the longest string would be too long.
+/// Writes a string of `length` bytes in two halves. A single `SET` could exceed the request size limit.
 fn write(cluster: &Cluster, length: usize) {
     let (key, half) = (format!("string {length}"), "x".repeat(length / 2));
     let rest = "y".repeat(length - length / 2);

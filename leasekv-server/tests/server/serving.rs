@@ -19,8 +19,7 @@ fn three_servers_are_one_store_and_followers_name_the_leader() {
     let moved = follower.ask(&["GET", "a"]);
     let expected = format!("MOVED 15495 {}", cluster.address(leader));
     assert_eq!(moved, Value::Error(expected));
-    // After `READONLY` the follower answers reads itself. Its keys may be slightly outdated, so the value may arrive
-    // later.
+    // After `READONLY` the follower answers reads itself. It may lag behind the leader, so poll for the value.
     assert_eq!(follower.ask(&["READONLY"]), Value::ok());
     wait_until("the follower knows it", || {
         (follower.ask(&["GET", "a"]) == Value::bulk("1")).then_some(())

@@ -1,6 +1,6 @@
-//! Keeps the trace of the worst failed run of each kind in a directory.
+//! Saves traces of failed runs. For each kind of failure, only the worst run's trace is kept.
 //!
-//! A trace file is always complete, or does not exist.
+//! Trace files are written atomically.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter};
@@ -21,12 +21,12 @@ const MAX_KINDS: usize = 100;
 #[derive(Debug)]
 pub struct Kept {
     directory: PathBuf,
-    /// One entry per kind of failure. The array is the score of the worst run: `[failures, total_msgs]`.
+    /// Each kind of failure, with the `[failures, total_msgs]` metrics of its worst run.
     kinds: Vec<(Kind, [f64; 2])>,
 }
 
 impl Kept {
-    /// Creates an empty collection. The directory is created with the first trace.
+    /// Starts with no failures recorded. `directory` is not created until the first trace is saved.
     pub fn new(directory: PathBuf) -> Kept {
         Kept {
             directory,
@@ -34,8 +34,8 @@ impl Kept {
         }
     }
 
-    /// Records a failed run; `said` is its error message. Saves the trace if this is the worst run so far with this
-    /// kind of failure. The worst run has the most failed requests or, in a tie, the most messages.
+    /// Records a failed run with the error message `said`. Saves its trace if no earlier run with this kind of failure
+    /// was as bad. Runs are ranked by their number of failed requests, then by their number of messages.
     pub fn take(&mut self, report: &Report, said: &str, trace: &Trace, written: &mut Written) {
         let mut what = kinds::without_particulars(said);
         let mut common = report.why().map_or_else(|| what.clone(), kinds::common);

@@ -5,13 +5,13 @@
 //! | [`cli`] | executes the command line and returns the exit status |
 //! | [`arguments`] | the options and `--help` |
 //! | [`prepare`] | checks the options, and makes a plan |
-//! | [`plan`] | the runs to be made, and the files for their results |
-//! | [`runner`] | makes runs in real or virtual time, and shows each when it ends |
-//! | [`jobs`] | makes the runs, several at the same time if requested |
+//! | [`plan`] | the list of runs, and the files for their results |
+//! | [`runner`] | executes a plan in real or virtual time, and shows each run when it ends |
+//! | [`jobs`] | distributes runs over threads |
 //! | [`again`] | plays failed runs of Python replicas again |
 //! | [`kept`] | keeps the worst failed run of each kind |
-//! | [`perform`] | makes many runs in virtual time, and shows a summary at the end |
-//! | [`seeds`] | the seeds of many runs |
+//! | [`perform`] | executes a batch of runs in virtual time, and shows a summary at the end |
+//! | [`seeds`] | the seeds that the user has selected |
 //! | [`sweep`] | runs a config with many seeds on all processors |
 //! | [`merge`] | `--merge`: combines several result files |
 //! | [`baseline`] | `--baseline`: compares results with earlier ones |

@@ -1,7 +1,7 @@
-//! Makes single runs, the whole suite, or repeated runs, and shows each run when it ends.
+//! Executes the planned runs, and shows each result as it arrives. The module `cli` chooses the tests and determines
+//! the exit status.
 //!
-//! Errors while writing files are collected until the end, because they must never affect the results of a run. The
-//! module `cli` chooses the tests and determines the exit status.
+//! A failure to write an output file must never affect a run's result. So such errors are only reported at the end.
 
 use std::time::Instant;
 
@@ -41,11 +41,11 @@ pub enum End {
     Failed,
     /// A signal with this number has ended the runs early.
     Interrupted(u8),
-    /// The runs ended early because their output is not read any more.
+    /// The runs ended early because the reader of the output has gone, as with `leasekv-sim | head`.
     Unread,
 }
 
-/// Makes all planned runs, and shows their results.
+/// Executes all planned runs, and shows their results.
 ///
 /// # Errors
 ///
@@ -170,8 +170,7 @@ fn perform(plan: Plan, stage: &mut Stage<'_>) -> Result<Outcome, String> {
         _ if complete == total && all_good => End::Passed,
         _ if complete == total => End::Failed,
         Some(signal) => End::Interrupted(signal),
-        // Runs were skipped although no signal arrived. In virtual time, that happens after a replica has violated a
-        // guarantee, such as one of Raft's invariants.
+        // In virtual time, a violated invariant cancels the remaining runs. Report that as a failure.
         None if !all_good => End::Failed,
         None => End::Unread,
     };
@@ -220,13 +219,13 @@ struct Gathering<'p> {
     is_repeated: bool,
     /// Whether the terminal shows the replicas' output.
     shows_output: bool,
-    /// The headings, by the number of the run. Each is removed when it is shown.
+    /// The heading to print above each run. `None` if the run has no heading, or if it is already printed.
     headings: Vec<Option<Heading>>,
     way: Way,
     replicas: &'p Replicas,
     json: Option<GrowingFile>,
     kept: Kept,
-    /// Failed runs of Python replicas.
+    /// Failed runs of Python replicas. They are rerun later, to check that the failures are reproducible.
     failed: Vec<again::Failed>,
     /// The number of complete runs.
     complete: usize,
@@ -239,7 +238,7 @@ struct Gathering<'p> {
 }
 
 impl Gathering<'_> {
-    /// Shows the heading above the next run, if there is one.
+    /// Prints the next run's heading, if that run has one.
     fn announce(&mut self, terminal: &mut Terminal) {
         let next = self.headings.get_mut(self.complete);
         match next.and_then(Option::take) {

@@ -10,7 +10,7 @@ use crate::protocol::roster::Roster;
 use leasekv::id::Id;
 
 const MAX_EVENTS: usize = 1_000;
-/// The latest time of an event, in seconds. Events after the end of the run are allowed, but never happen.
+/// The upper limit for an event's `time`, in seconds. Events after the end of the run are allowed, but never happen.
 const LATEST_EVENT: f64 = 1e9;
 
 /// The valid event types, as listed in error messages. The first five come from the CS 3700 course's simulator; the
@@ -80,7 +80,7 @@ pub(super) fn read(top: &Section<'_>, roster: Roster) -> Result<Vec<PlannedEvent
     Ok(events)
 }
 
-/// Reads the kind of an event. Only keys that belong to this kind are allowed.
+/// Parses the fault that an event describes. Rejects JSON fields that do not apply to the event's `type`.
 fn kind(event: &Section<'_>, named: &Value, roster: Roster) -> Result<Planned, ConfigError> {
     let kill = |replica, how| Planned::Kill { replica, how };
     let simple = |kind| event.only(&["type", "time"]).map(|()| kind);

@@ -1,17 +1,17 @@
-//! The points of each test: a JSON object with the tests' names and their points.
+//! The points file, which says how many points each test is worth:
 //!
 //! ```json
 //! {"simple-1": 5, "crash-3": 10, "default": 2}
 //! ```
 //!
-//! `default` is for all other tests. Without it, a test that is not named is an error, so that a misspelt name is
-//! noticed.
+//! `default` applies to all unlisted tests. If there is no `default`, every test must be listed. This catches misspelt
+//! names.
 
 use std::collections::BTreeMap;
 
 use leasekv::text;
 
-/// The key for all tests that are not named.
+/// The JSON key that gives the points for all unlisted tests.
 const DEFAULT: &str = "default";
 
 /// The points of each test.

@@ -27,7 +27,7 @@ const WINDOWS_NS: [u64; 6] = [
 /// Similar messages are merged into a band only if there are more than this many.
 const FEW: usize = 3;
 
-/// The selection of messages for a page.
+/// The messages that the HTML page shows, either separately or merged into bands.
 #[derive(Debug)]
 pub(super) struct Chosen {
     /// The messages that are shown separately, by their indices in the trace.
@@ -69,7 +69,7 @@ pub(super) fn choose(messages: &[Message], limit: usize) -> Chosen {
         }
     }
     let mut chosen = chosen.expect("there is a window");
-    // The limit can still be exceeded if there are very many kinds of messages.
+    // Only similar messages can be merged, so there may still be too many. Drop the excess.
     chosen.kept.truncate(2 * limit);
     let size = chosen.kept.len();
     chosen.bands.retain(|band| band.last < size);
@@ -102,7 +102,7 @@ fn telling(messages: &[Message], limit: usize) -> HashSet<usize> {
     let of_them = of_them.filter(|(_, it)| it.mid.as_deref().is_some_and(|it| mids.contains(it)));
     let all = of_them.map(|(place, _)| place).take(limit / 2);
     let mut telling: HashSet<usize> = all.collect();
-    // If there are too many failures, keep the first and the last ones.
+    // If too many messages have failed, drop those in the middle of the list.
     let half = limit / 4;
     if failed.len() > 2 * half {
         failed.drain(half..failed.len() - half);
@@ -124,7 +124,8 @@ fn within(messages: &[Message], telling: &HashSet<usize>, window: u64) -> Chosen
         );
         let (count, some) = alike.entry(key).or_default();
         *count += 1;
-        // Keep only the group's first `FEW` messages and its latest one.
+        // Store only the first `FEW` messages and the latest one. A larger group becomes a band, which needs only its
+        // first and last message.
         if some.len() > FEW {
             some.pop();
         }

@@ -14,7 +14,7 @@ pub(super) struct Output<'a> {
     replica: Vec<i32>,
     stderr: Vec<u8>,
     text: Vec<&'a str>,
-    /// For each replica, the number of lines that were left out between its first and its last ones.
+    /// The number of lines omitted from the middle of each replica's output.
     left_out: Vec<usize>,
 }
 

@@ -11,12 +11,12 @@ use serde::{Serialize, Serializer};
 
 use leasekv::id::Id;
 
-/// A replica's message whose header is valid.
+/// A message from a replica, with its header parsed and validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope<'a, P> {
-    /// The sender that the message names.
+    /// The claimed sender, from the message's `src` field. It may be forged.
     pub src: Id,
-    /// The leader that the sender names, or [`Id::UNKNOWN`].
+    /// The current leader according to the sender, or [`Id::UNKNOWN`].
     pub leader: Id,
     /// The message's `type`, as the sender wrote it.
     pub kind: Cow<'a, str>,
@@ -139,7 +139,7 @@ pub struct ClientRequest {
     pub client: Id,
     /// The leader that the client knows, or [`Id::UNKNOWN`].
     pub leader: Id,
-    /// The message ID of this request. If the client tries again, the new request has another one.
+    /// The message ID of this request. Each retry gets a new ID.
     pub mid: Mid,
     /// The requested operation.
     pub op: Op,

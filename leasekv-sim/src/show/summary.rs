@@ -1,5 +1,5 @@
-//! Formats the results of many runs as text: one table for each metric, and the command that repeats each run with a
-//! violation.
+//! Formats the results of a batch of runs as text, with one table per metric. If a run had a violation, the text
+//! includes a command to reproduce it.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -103,8 +103,8 @@ pub fn tables(sweeps: &[Sweep]) -> String {
     text
 }
 
-/// Writes a table of how far the runs fell short of the best possible grade, on average. The unit is one tier, such as
-/// from bonus to full credit. There is a row for each config, and one for the sum.
+/// Writes a table of the grade tiers that each config lost, averaged over its runs. For example, a run loses one tier
+/// if it earns full credit where a bonus was possible. The last row is the sum.
 ///
 /// Latency is left out, because in virtual time it depends only on the simulated network.
 fn lost_tiers(sweeps: &[Sweep], text: &mut String) {

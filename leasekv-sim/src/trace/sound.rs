@@ -11,7 +11,7 @@ use crate::record::timeline::Fault;
 use leasekv::course::state::LogChange;
 use leasekv::id::Id;
 
-/// The highest accepted index of a snapshot. The limit keeps indices exact in the report's JavaScript.
+/// The highest accepted snapshot index. The HTML report uses JavaScript, which would round very large integers.
 const MAX_INDEX: u64 = 1 << 32;
 
 /// The lengths of the replicas' logs, as far as the replicas have reported them.
@@ -24,11 +24,11 @@ impl Logs {
         Logs(replicas.into_iter().map(|id| (id, 0)).collect())
     }
 
-    /// Applies a change of state.
+    /// Validates a replica's state report, and updates the length of that replica's log.
     ///
     /// # Errors
     ///
-    /// A description of the problem and of what was expected. The change is then not applied.
+    /// A description of the problem and of what was expected. The length is then unchanged.
     pub fn follow(&mut self, state: &State) -> Result<(), String> {
         let Some(length) = self.0.get_mut(&state.replica) else {
             return Err(unknown("replica", state.replica));
@@ -39,8 +39,7 @@ impl Logs {
             covered,
         }) = &state.change.log
         {
-            // After a snapshot, the log can begin at any index, because the entries that the snapshot covers are not
-            // reported one by one.
+            // New entries must not leave a gap in the log, unless a snapshot covers the gap.
             let is_behind_snapshot = covered.is_some() && (1..=MAX_INDEX).contains(from);
             if !is_behind_snapshot && !(1..=*length + 1).contains(from) {
                 return Err(format!(

@@ -1,5 +1,5 @@
-//! Explains why a metric did not earn the best possible credit. The explanation lists the messages by type and phase,
-//! the duplicate answers, or the unanswered attempts.
+//! Explains why a run missed the best possible grade for a metric. Depending on the metric, the explanation lists
+//! message counts, duplicate answers or unanswered requests.
 
 use super::causes::{by_count, list, milliseconds, plural, seconds};
 use super::report::Report;
@@ -8,11 +8,11 @@ use crate::config::Metric;
 use crate::record::journal::Fate;
 use crate::record::observed::{Phase, SeenType, Unanswered};
 
-/// The maximum length of each list in an explanation: message types, duplicates or unanswered attempts.
+/// The maximum number of items, such as duplicate answers, that an explanation lists.
 const SHOWN: usize = 3;
 
-/// Explains a metric's value in a few lines. Returns no lines if the value earned the best possible credit, or if the
-/// metric is a latency.
+/// Explains in a few lines why the run missed the best possible grade for `metric`. Returns no lines if the run got
+/// that grade, or if the metric is the latency.
 pub fn lines(report: &Report, metric: Metric) -> Vec<String> {
     let index = Metric::ALL.iter().position(|it| *it == metric);
     let index = index.expect("it is one of all");
@@ -91,7 +91,7 @@ fn failures(report: &Report) -> Vec<String> {
     lines
 }
 
-/// Describes what happened to an unanswered attempt: the time, and which replica received it or why none did.
+/// Describes where an unanswered request ended up, such as "last seen at … when 0001 got it".
 pub fn last_seen(attempt: &Unanswered) -> String {
     let at = seconds(attempt.time);
     let why = match (attempt.fate, attempt.to) {

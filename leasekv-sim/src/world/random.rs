@@ -12,37 +12,36 @@ use rand::{RngExt, SeedableRng};
 /// The generator for all streams: small, fast, and with the same results on every machine.
 pub type StreamRng = Xoshiro256PlusPlus;
 
-/// The purpose of a stream of random numbers.
+/// An independent stream of random numbers. Each kind of random decision has its own stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stream {
-    /// For all random decisions about the user request with this number.
+    /// Generates one client request of the workload. Holds the request's number.
     Workload(u32),
-    /// For the message IDs (MIDs) of the clients' requests.
+    /// Generates the message IDs (MIDs) of the clients' requests.
     Mids,
-    /// For the choice of a replica when a client that knows no leader sends a request.
+    /// Picks the replica that a client contacts when it knows no leader.
     Targets,
-    /// For the choice of the messages that the network loses.
+    /// Decides which messages the network loses.
     Drops,
-    /// For choosing which replicas a fault hits. Each event in the config has its own stream, selected by its index.
+    /// Picks the replicas that a fault hits. Holds the index of the fault's event in the config.
     Fault(usize),
-    /// For the initial clocks and the seeds of embedded replicas, and for the execution times of Python replicas.
+    /// Picks each embedded replica's seed and initial clock value. Also picks the execution times of Python replicas.
     Clocks,
-    /// For the time that each datagram takes between a replica and the simulator in virtual time.
+    /// Picks each datagram's travel time between a replica and the simulator, in virtual time.
     Hops,
-    /// For the delay of each message, within the limits that the config sets.
+    /// Picks the delay of each message, within the limits that the config sets.
     Latency,
-    /// For the choice of the messages that are held back, and for how long.
+    /// Decides which messages are held back, and for how long.
     Reorder,
-    /// For the choice of the messages that are duplicated, and the delay of each copy.
+    /// Decides which messages are duplicated, and how long each copy is delayed.
     Duplicates,
-    /// For the choice of the clients' requests and answers that are lost.
+    /// Decides which messages to and from clients are lost.
     ClientDrops,
-    /// For the clock rates of embedded replicas.
+    /// Picks the clock rates of embedded replicas.
     ClockRates,
-    /// For the simulator's own wake-up latency, as modelled in virtual time.
+    /// Decides how late the simulator wakes up from a wait, in virtual time.
     Waits,
-    /// For the duration of each sync of an embedded replica's disk, and for the choice of the data that survives a
-    /// crash.
+    /// Decides how long each sync of a simulated disk takes, and which data survives a crash.
     Disks,
 }
 

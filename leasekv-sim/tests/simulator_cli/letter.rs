@@ -20,8 +20,8 @@ struct Puppets {
 impl Puppets {
     fn start(changes: Value) -> Puppets {
         let bench = Bench::new(changes);
-        // The script writes the port to another file and then renames the file, so that the test never reads an
-        // incomplete number.
+        // The script passes its port to the test in a file. It creates the file by an atomic rename, so that the test
+        // never reads half a number.
         let sleeper = r#"echo "$1" > "$0.$2.new"; mv "$0.$2.new" "$0.$2"; exec sleep 100"#;
         let sleeper = bench.script("sleeper", sleeper);
         let simulator = bench
@@ -108,8 +108,8 @@ fn requests_come_in_bursts_a_tenth_of_a_second_apart_and_the_turn_of_a_kill_doom
     let kill = json!([{"type": "kill_leader", "time": 2}]);
     let mut puppets = Puppets::start(json!({"requests": 250, "mix": 0, "events": kill}));
     (0..5).for_each(|replica| puppets.hello(replica));
-    // Tell the simulator who leads, so that it knows which replica to kill. After this message the replicas stay
-    // silent, so the simulator wakes only on its timeout.
+    // Tell the simulator who leads, so that it knows which replica to kill. Then send nothing more: the simulator
+    // should wake only on its 0.1 s timeout, and send the requests in bursts.
     puppets.sockets[1]
         .send(br#"{"src":"0001","dst":"0002","leader":"0000","type":"x"}"#)
         .unwrap();
@@ -123,8 +123,8 @@ fn requests_come_in_bursts_a_tenth_of_a_second_apart_and_the_turn_of_a_kill_doom
     let bursts = result["bursts"].as_object().unwrap();
     let turns: u64 = bursts.values().map(|turns| turns.as_u64().unwrap()).sum();
     assert!((31..=53).contains(&turns), "{result}");
-    // A request is doomed if it reaches the leader in the loop iteration that kills the leader. That iteration has
-    // about five requests, and they go to random replicas, so only some are doomed.
+    // The simulator kills the leader during one burst of about five requests. Only those that go to the leader count as
+    // doomed (lost to the kill).
     assert_eq!(result["unanswered"], 250);
     assert!(result["doomed"].as_u64().unwrap() <= 10, "{result}");
 }

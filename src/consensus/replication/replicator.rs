@@ -106,14 +106,14 @@ impl Replicator {
         self.commits_from
     }
 
-    /// The last index that a quorum has, used to decide what must still be sent. The leader's own copy counts even
-    /// before it is durable.
+    /// The index of the last entry that is replicated on a quorum. The leader's own copy counts even before it is
+    /// durable, so use this only to decide what to send.
     pub(in crate::consensus) fn held_by_quorum<C: Command>(&self, core: &Core<C>) -> Index {
         self.reached_with(core, core.log.last_index())
     }
 
-    /// The last index that is durable on a quorum, and can therefore be committed. The leader counts itself only for
-    /// its own durable entries.
+    /// The index of the last entry that is durable on a quorum. Even the leader's own copy counts only once it is
+    /// synced.
     pub(in crate::consensus) fn durable_on_quorum<C: Command>(&self, core: &Core<C>) -> Index {
         match core.options.makes(Mistake::LeaderCountsUnsynced) {
             true => self.held_by_quorum(core),
@@ -142,8 +142,8 @@ impl Replicator {
         late.min(timing.overdue()).max(timing.retry_min)
     }
 
-    /// When the leader will suspect that it has lost its quorum: once too many voters have owed a response for the
-    /// duration `quorum_doubt`. `None` if the voters that owe no response form a quorum with the leader.
+    /// The time at which the leader will suspect that it has lost its quorum. That happens once it has waited
+    /// `quorum_doubt` for a quorum to respond. `None` if a quorum has already responded.
     pub(in crate::consensus) fn doubts_from<C: Command>(&self, core: &Core<C>) -> Option<Time> {
         let due = self.voters(core);
         let due = due.map(|progress| progress.contact.awaiting.unwrap_or(Time::NEVER));
@@ -154,8 +154,8 @@ impl Replicator {
         Some(since + core.options.timing.quorum_doubt)
     }
 
-    /// Sends entries to the followers that lack them, and heartbeats. A follower whose log may differ from the
-    /// leader's is sent one append at a time.
+    /// Sends each follower the entries that it lacks, and then sends any heartbeats that are due. Appends to a follower
+    /// are not pipelined until its log is known to match the leader's.
     pub(in crate::consensus) fn send_to_all<C: Command>(&mut self, core: &mut Core<C>) {
         let (now, last) = (core.now, core.log.last_index());
         let patience = self.patience(&core.options.timing);
@@ -172,9 +172,10 @@ impl Replicator {
 
     /// Sends the heartbeats that are due. A follower that is receiving a snapshot gets the next part instead.
     ///
-    /// A heartbeat is due when a follower has been sent nothing for a heartbeat interval. If `resends` is set, entries
-    /// are also sent again as soon as their acknowledgement is late. `in_doubt` tells whether the leader doubts that it
-    /// can reach a quorum.
+    /// A heartbeat is due when a follower has been sent nothing for a heartbeat interval.
+    ///
+    /// - `resends`: whether to also resend entries as soon as their acknowledgement is late
+    /// - `in_doubt`: whether the leader suspects that it has lost its quorum
     pub(in crate::consensus) fn send_heartbeats<C: Command>(
         &mut self,
         core: &mut Core<C>,
@@ -186,8 +187,8 @@ impl Replicator {
             let due = self
                 .followers()
                 .filter(|(_, progress)| core.now >= self.heartbeat_at(core, progress, resends));
-            // A follower that is still syncing responds without acknowledging, and its later acknowledgement may be
-            // lost. So keep requesting responses until all sent entries are acknowledged.
+            // Keep requesting responses until all sent entries are acknowledged. One response is not enough: a follower
+            // may respond before it has synced the entries, and its later acknowledgement may be lost.
             let wanted = |progress: &Progress| {
                 let lacks_receipt = resends && progress.sent_through > progress.matched;
                 lacks_receipt || progress.owes_response() || is_far_behind(core, progress)
@@ -214,9 +215,10 @@ impl Replicator {
         heartbeats.min().unwrap_or(none)
     }
 
-    /// Sends one append, which the followers in `route` forward from one to the next. It starts at the first entry that
-    /// any of them is known to lack; if they lack none, it is a heartbeat. With more than one follower,
-    /// `response_wanted` must be `true`.
+    /// Sends one append along `route`, a chain of followers in which each forwards it to the next.
+    ///
+    /// The append starts at the first entry that any of these followers is known to lack. If they lack nothing, it is a
+    /// heartbeat. `response_wanted` must be `true` if the route has more than one follower.
     pub(in crate::consensus) fn send_along<C: Command>(
         &mut self,
         core: &mut Core<C>,
@@ -272,7 +274,7 @@ impl Replicator {
         follower.expect("routes lead over followers")
     }
 
-    /// Sends a follower the next part of its snapshot, if the part is due.
+    /// Continues the snapshot transfer to follower `id`: sends the next part if it is due.
     fn send_part<C: Command>(&mut self, core: &mut Core<C>, id: Id, in_doubt: bool) {
         let now = core.now;
         let patience = self.patience(&core.options.timing);
@@ -290,8 +292,11 @@ impl Replicator {
         core.send(id, Body::Snapshot(part));
     }
 
-    /// Handles an append response, which may contain the results of several followers. Returns the sender's commit
-    /// index if that index is ahead of the leader's and plausible; otherwise 0.
+    /// Handles an append response. If the append was forwarded along a chain of followers, the last one responds for
+    /// all of them.
+    ///
+    /// That follower may commit before the leader does. Returns its commit index if that is plausible and ahead of the
+    /// leader's; otherwise 0.
     pub(in crate::consensus) fn on_response<C: Command>(
         &mut self,
         core: &mut Core<C>,
@@ -369,19 +374,21 @@ impl Replicator {
         }
     }
 
-    /// Records that a follower has sent a request which shows that it does not know this leader. The leader does not
-    /// reject the request. Instead it will send an append, which announces the leader and carries the missing entries.
+    /// Records that a follower does not know this leader: it has sent a pre-vote request, or a request from an old
+    /// term. Instead of a rejection, the follower will get an append, which announces the leader and carries missing
+    /// entries.
     pub(crate) fn note_seeks_leader(&mut self, id: Id) {
         if let Some(progress) = self.find_mut(id) {
             progress.contact.seeks_leader = true;
         }
     }
 
-    /// Validates `told`, the commit index that a follower reports. Returns `told` if it is ahead of the leader's and
-    /// plausible; otherwise zero. For example, an index is implausible if the leader has not sent it to a quorum.
+    /// Returns a follower's commit index `told` if the leader should adopt it; otherwise zero.
     ///
-    /// A follower can be ahead because it commits by itself when a forwarded append has collected acknowledgements from
-    /// a quorum. Those acknowledgements may then be lost on their way to the leader.
+    /// Unlike in Raft, a follower can commit before the leader. An append collects acknowledgements as followers
+    /// forward it, so the last follower sees the quorum first. Those acknowledgements may never reach the leader.
+    ///
+    /// The leader ignores an impossible index, such as that of an entry which it has not sent to a quorum.
     fn committed_as_told<C: Command>(&self, core: &Core<C>, from: Id, told: Index) -> Index {
         if told <= core.log.commit() {
             return Index::ZERO;

@@ -1,11 +1,10 @@
 //! The leader role: committing entries (Raft §5.3, §5.4.2), the lease, changes of members, and handing over.
 //!
 //! There are two departures from Raft:
-//! - A new leader commits nothing until the leases of earlier leaders have ended. It tells that from the age of the
-//!   entries in its log. Each commit then renews the new leader's own lease (`lease.rs`).
-//! - A leader that cannot reach a quorum does not step down, because that would not help any replica. Instead it
-//!   marks its appends as `in_doubt`, and such appends do not keep followers from electing another leader (compare
-//!   check-quorum, thesis §6.2).
+//! - A new leader commits nothing until the leases of earlier leaders have expired. It computes their expiry from the
+//!   age of its last log entry. Each commit then renews its own lease (`lease.rs`).
+//! - A leader that cannot reach a quorum does not step down (unlike with check-quorum, thesis §6.2). It is enough that
+//!   the leader marks its appends as `in_doubt`: such appends do not keep followers from electing another leader.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -62,7 +61,7 @@ impl Leader {
         own
     }
 
-    /// Continues as the leader after a restart, with a lease. This is a deliberate mistake for tests.
+    /// A deliberate bug for tests: after a restart, the replica carries on as the leader and assumes it has a lease.
     pub(crate) fn resume<C: Command>(core: &mut Core<C>) -> Leader {
         core.log.commit_through(core.log.last_index());
         let mut own = Leader::begin(core, &BTreeMap::new());
@@ -76,7 +75,7 @@ impl Leader {
         self.commit(core, Index::ZERO);
     }
 
-    /// Handles a response from followers.
+    /// Handles an append response, and advances the commit index if possible.
     pub(crate) fn on_response<C: Command>(
         &mut self,
         core: &mut Core<C>,
@@ -87,9 +86,11 @@ impl Leader {
         self.commit(core, told);
     }
 
-    /// Advances the commit index to the last entry that is durable on a quorum, or to a follower's commit index `told`
-    /// if that is higher. Does nothing if that entry is from an earlier term (Raft §5.4.2), or while a previous
-    /// leader's lease might still be valid.
+    /// Commits the entries that are durable on a quorum, and those that a follower has already committed. `told` is
+    /// that follower's commit index, or zero.
+    ///
+    /// Does nothing if all these entries are from earlier terms (Raft §5.4.2), or while a previous leader's lease might
+    /// still be valid.
     fn commit<C: Command>(&mut self, core: &mut Core<C>, told: Index) {
         let held = self.replicator.durable_on_quorum(core).max(told);
         let may_count = core.is_of_this_term(held) || core.options.makes(Mistake::CommitOlderTerms);
@@ -121,8 +122,8 @@ impl Leader {
         options.members_change && has_committed && is_settled
     }
 
-    /// Appends a configuration that differs in at most one voter. A leader does not remove itself: it hands the
-    /// leadership over, and its successor removes it.
+    /// Appends the configuration `next`, which may add or remove at most one voter. It must not remove this leader:
+    /// transfer the leadership first.
     pub(crate) fn configure<C: Command>(
         &mut self,
         core: &mut Core<C>,

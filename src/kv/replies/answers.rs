@@ -52,7 +52,7 @@ use crate::kv::command::{Command, Put, TakeOver};
 use crate::kv::options::{Options, Timing};
 use crate::routes::{Routes, Silence};
 
-/// A replica's knowledge of which puts are answered, and by which replica.
+/// Tracks which puts still need a reply to their client, and which replica must send each reply.
 #[derive(Clone, Debug)]
 pub(in crate::kv) struct Replies {
     own: Id,
@@ -62,17 +62,16 @@ pub(in crate::kv) struct Replies {
     applied: BTreeMap<Id, Index>,
     /// The index up to which all puts have been answered. This knowledge may come from another replica.
     told_settled: Index,
-    /// The last log index that each restarted peer had at its restart. The peer has forgotten which of the puts up to
-    /// there it answered.
+    /// For each restarted peer, its last log index at the restart. The peer no longer knows whether it has answered the
+    /// puts up to that index.
     forgotten: BTreeMap<Id, Index>,
     /// The last index of this replica's log at its restart. The replica does not know which puts up to this index it
     /// answered before the restart.
     own_forgotten: Index,
-    /// Whether this replica leads.
     leads: bool,
     /// The index at which this replica's most recent term as leader began.
     opening: Index,
-    /// Whether new information has arrived since the last search for puts that have been answered.
+    /// Whether `settle` must look for answered puts again, for example because a replica's applied index has advanced.
     has_news: bool,
 }
 
@@ -103,9 +102,11 @@ impl Replies {
         first.map_or(applied, |index| index.previous().min(applied))
     }
 
-    /// Marks puts as answered. Each put is assigned to one replica, which answers the client when it applies the put.
-    /// So the leader can tell from that replica's applied index. A follower cannot, because it may have missed a
-    /// [`TakeOver`] entry that reassigned the put.
+    /// Finds the puts whose clients have been answered, and marks them as settled.
+    ///
+    /// Each put is assigned to one replica, which answers the client when it applies the put. So the leader checks
+    /// whether that replica has applied the put. A follower relies on `told_settled` instead, because it may have
+    /// missed a [`TakeOver`] entry that reassigned the put.
     fn settle(&mut self, leads: bool) {
         if !std::mem::take(&mut self.has_news) {
             return;
@@ -125,17 +126,17 @@ impl Replies {
         self.applied_by(duty.whose) >= duty.since
     }
 
-    /// Whether an uncommitted [`TakeOver`] entry would make another replica answer this put instead of this replica.
+    /// Whether this replica is due to answer the put `item`, but an uncommitted [`TakeOver`] entry would reassign it.
     /// `since` is the index of the committed entry that assigned the put to this replica.
     fn is_contested(&self, item: &Item, since: Index, commit: Index) -> bool {
         let decided = item.duty_as_of(commit);
         decided.whose == self.own && decided.since == since && item.duty() != decided
     }
 
-    /// The entry at index `since` tells this replica to answer a put. Returns `true` if the replica must wait before it
-    /// applies that entry, for one of these reasons:
+    /// Whether this replica must wait before it applies the entry at `since`, which tells it to answer the put `item`.
+    /// It waits in any of these cases:
     /// - An uncommitted entry may reassign the put to another replica.
-    /// - The entry is not yet durable on this replica.
+    /// - The entry at `since` is not yet durable on this replica.
     /// - This replica is not the leader and may have answered before a restart. The leader will answer instead.
     fn is_item_open(
         &self,
@@ -155,8 +156,9 @@ impl Replies {
 
     /// Whether it is too late to answer the put at `index`.
     ///
-    /// Say a client puts `x = 1`, then `x = 2`, and both are committed. If the `ok` for `x = 1` arrives last, the
-    /// client believes that `x` is 1. That can happen once `x = 2` has been answered or is assigned to another replica.
+    /// Say a client puts `x = 1`, then `x = 2`, and both are committed. If the `ok` for `x = 1` arrived last, the
+    /// client would believe that `x` is 1. So `x = 1` gets no answer if `x = 2` is already answered, or if another
+    /// replica could answer it first.
     fn is_superseded(&self, index: Index, put: &Put, commit: Index) -> bool {
         let later = self.ledger.of_key(&put.key).rev();
         later
@@ -168,8 +170,8 @@ impl Replies {
             })
     }
 
-    /// Whether replica `from` may still have a put to answer. Considers only the assignments made at log indices in
-    /// `(after, through]`.
+    /// Whether replica `from` may still owe a client the answer to a put. A put counts only if a log entry in the range
+    /// `(after, through]` assigned it to `from`.
     fn is_owed(
         &self,
         consensus: &Consensus<Command>,
@@ -213,7 +215,7 @@ impl Replies {
         (forgotten, own_forgotten).hash(hasher);
         taken.fingerprint(hasher);
         ledger.fingerprint(hasher);
-        // Hash only how far puts are known to be answered, not which replica found that out.
+        // Both indices mean "all puts up to here are answered", so only the higher one matters.
         let told_settled = self.settled_through().max(*told_settled);
         (applied, told_settled, has_news).hash(hasher);
         // Only a leader uses `opening`, which is set again whenever a replica starts to lead.
@@ -222,11 +224,10 @@ impl Replies {
 }
 
 impl Replies {
-    /// At the leader: the replica that should answer the next put. To keep answers in order, this is the replica
-    /// assigned to the latest unanswered put.
+    /// Tells the leader which replica should answer the next put's client. While puts are pending, the same replica
+    /// keeps answering, so that answers stay in order.
     ///
-    /// Returns `None` if all puts are answered, or if that replica has never responded to this leader. The caller is
-    /// then free to choose.
+    /// Returns `None` if the leader is free to choose: no put is pending, or that replica has never responded to it.
     pub(in crate::kv) fn answerer(
         &self,
         consensus: &Consensus<Command>,
@@ -258,16 +259,16 @@ impl Replies {
         truncated_after: Option<Index>,
     ) {
         self.leads = consensus.leads();
-        // `own_forgotten` marks the puts that this replica may have answered before its restart. Entries after a
-        // truncation point are new, so exclude them.
+        // Lower `own_forgotten` to the truncation point. Any puts after that point are new, so this replica cannot have
+        // answered them before its restart.
         self.own_forgotten =
             truncated_after.map_or(self.own_forgotten, |kept| self.own_forgotten.min(kept));
         self.ledger.follow(consensus.log(), truncated_after);
         self.settle(consensus.leads());
     }
 
-    /// Records a restart from disk. Puts up to index `settled` have been answered. Later puts, up to the log's end at
-    /// `last`, may or may not have been. This replica will not answer those, to avoid duplicates.
+    /// Records a restart from disk. `last` is the last log index, and all puts through `settled` are known to be
+    /// answered. This replica will not answer the puts in between, because it may have done so before the restart.
     pub(in crate::kv) fn start_again(&mut self, last: Index, settled: Index) {
         self.own_forgotten = last;
         self.told_settled = settled;
@@ -305,8 +306,8 @@ impl Replies {
         }
     }
 
-    /// Whether this replica must wait before it applies the committed entry at `index`. It waits as long as it is
-    /// unsure whether to answer a put that the entry assigns to it.
+    /// Whether this replica must wait before it applies the committed entry at `index`. Applying an entry can send
+    /// answers to clients, and that may not be safe yet: see `is_item_open`.
     pub(in crate::kv) fn is_open(&self, log: &Log<Command>, index: Index) -> bool {
         match log.entry(index).and_then(|entry| entry.command()) {
             None => false,
@@ -387,27 +388,27 @@ impl Replies {
         self.taken.take_overwritten(log)
     }
 
-    /// The index that this replica must apply before it answers a get of `key`. This is the index of the latest put to
-    /// the key, because another replica may already have acknowledged that put.
+    /// The index that this replica must apply before it answers a get of `key`: that of the latest put to the key.
+    /// Another replica may already have sent `ok` for that put, so the get must see it.
     pub(in crate::kv) fn needed_for_get(&self, key: &str) -> Index {
         let last = self.ledger.of_key(key).next_back();
         let last = last.map_or(Index::ZERO, |(index, _)| index);
-        // If the put is already applied, its index does not matter. Return zero, so that the model checker sees such
-        // states as equal.
+        // If the put is already applied, there is nothing to wait for. Always return zero then, so that the model
+        // checker has fewer distinct states.
         match last > self.applied_by(self.own) {
             true => last,
             false => Index::ZERO,
         }
     }
 
-    /// Whether `client` may still be waiting for the answer to a put to `key`. If so, its gets of that key are held
-    /// back, so that it sees the put acknowledged before it reads the result.
+    /// Whether `client` may still be waiting for the answer to a put to `key`. If so, the client's gets of that key
+    /// must wait, so that their answers do not overtake the put's `ok`.
     pub(in crate::kv) fn is_own_open(&self, client: Id, key: &str) -> bool {
         self.ledger.has_open(client, key)
     }
 
-    /// At the leader: returns `(follower, index)` if a follower still has puts to answer, starting at `index`. The
-    /// leader is waiting to hear that the follower has applied that index.
+    /// Tells the leader which follower still has to answer clients' puts, if any. Also returns the log index of the
+    /// first of those puts.
     pub(in crate::kv) fn awaited(
         &self,
         consensus: &Consensus<Command>,
@@ -420,8 +421,8 @@ impl Replies {
         Some((awaited, from))
     }
 
-    /// At the leader: returns a [`TakeOver`] entry to append if a replica still has puts to answer, but has restarted
-    /// or seems dead. The entry reassigns these puts to the leader.
+    /// Lets the leader step in for a replica that still owes clients answers, but has restarted or seems dead. Returns
+    /// the [`TakeOver`] entry that the leader must append, if any.
     pub(in crate::kv) fn take_over(
         &self,
         consensus: &Consensus<Command>,
@@ -454,8 +455,8 @@ impl Replies {
                 time >= timing.answerer_return || self.ledger.len() > options.limits.max_unsettled;
             let after = match (is_too_long, is_gone) {
                 (true, _) => answered,
-                // Only the shorter timeout has expired, so take over only this term's puts. Puts from earlier terms
-                // have a longer timeout.
+                // Take over only this term's puts for now. Puts from earlier terms wait for the longer timeout
+                // `answerer_return`.
                 (false, true) => answered.max(self.opening),
                 (false, false) => continue,
             };
@@ -467,8 +468,7 @@ impl Replies {
         None
     }
 
-    /// At the leader: the next deadline for an unresponsive replica, if any. At the deadline, the leader appends a
-    /// [`TakeOver`] entry and answers that replica's clients itself.
+    /// The next time at which the leader should call `take_over`, to answer the clients of a silent replica.
     pub(in crate::kv) fn take_over_at(
         &self,
         consensus: &Consensus<Command>,
@@ -499,8 +499,8 @@ impl Replies {
     }
 }
 
-/// How long a replica may be silent before the leader answers the current term's puts in its place. Returns `None` as
-/// long as the silence could just be message loss.
+/// How long the leader waits for a silent replica before it answers that replica's clients itself. This applies to puts
+/// of the current term. Returns `None` while message loss could still explain the silence.
 fn patience(silence: Silence, timing: &Timing) -> Option<Duration> {
     let patience = match silence.may_have_heard {
         true => timing.answerer_doubt,

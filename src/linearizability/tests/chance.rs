@@ -33,7 +33,7 @@ fn has_an_order<'a>(
     })
 }
 
-/// Whether a valid order exists, for at most 32 operations.
+/// Checks linearizability by trying all orders. Supports at most 32 operations.
 fn brute_force(operations: &[Operation]) -> bool {
     let said: Vec<&Operation> = operations
         .iter()
@@ -89,8 +89,8 @@ fn likely_history() -> impl Strategy<Value = Vec<Operation>> {
     })
 }
 
-/// Checks that `check` and brute force agree. If `check` reports a counterexample, brute force must reject that too,
-/// and must accept it once any one of its gets is removed.
+/// Checks that `check` and brute force agree. Also checks that any counterexample is real and minimal: it is not
+/// linearizable, but removing any one get makes it linearizable.
 fn agrees_with_brute_force(operations: &[Operation]) -> Result<(), TestCaseError> {
     match check(operations) {
         Outcome::Linearizable { .. } => prop_assert!(brute_force(operations)),

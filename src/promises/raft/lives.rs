@@ -8,7 +8,7 @@ use crate::consensus::{Command, Consensus, Restored, Write};
 use crate::id::Id;
 
 impl<C: Command> Raft<C> {
-    /// The checks for replicas with stable storage, which is empty at first.
+    /// Creates a checker for replicas that have disks. The disks start empty.
     ///
     /// # Panics
     ///
@@ -20,7 +20,7 @@ impl<C: Command> Raft<C> {
         }
     }
 
-    /// Records that a write is durable, even if this has not been reported to the replica yet.
+    /// Records that a replica's write is durable. The replica may not have been told yet.
     pub fn synced(&mut self, id: Id, write: &Write<C>) {
         self.disks.synced(id, write);
     }

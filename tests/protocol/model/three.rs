@@ -1,4 +1,4 @@
-//! Checks with three replicas, in which each message of an election is a step of its own.
+//! Model checks with three replicas. The checker explores elections message by message.
 
 use leasekv::id::Id;
 
@@ -8,7 +8,7 @@ use super::options::{TICK, coarse, leased};
 use super::scenes::three::{beginning, contested, just_leased, led};
 use super::{check, check_widely};
 
-/// Any replica may campaign at any time. There are no clients.
+/// Explores elections: any replica may campaign at any time. There are no clients.
 fn elections() -> Bounded {
     Bounded {
         must_happen: vec![Event::Elected, Event::CommittedOnRoute],
@@ -41,7 +41,7 @@ fn succession() -> Bounded {
     }
 }
 
-/// Two logs, each with an entry that the other one lacks (Raft's Figure 8).
+/// Explores Figure 8 of the Raft paper: two replicas with conflicting log entries compete for the leadership.
 fn contest() -> Bounded {
     Bounded {
         must_happen: vec![

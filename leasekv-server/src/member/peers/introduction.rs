@@ -12,8 +12,8 @@ use super::history::{History, Moment};
 pub struct Introduction {
     /// The latest version of the log format that the sender can read. It can also read all earlier versions.
     pub version: u32,
-    /// The history of the sender's data directory, from which the receiver can tell if the directory is an outdated
-    /// copy.
+    /// The sender's record of its own restarts and write counters. The receiver uses it to detect a data directory that
+    /// was restored from an old copy.
     pub history: History,
     /// The sender's present state.
     pub state: State,
@@ -46,7 +46,7 @@ pub struct State {
 /// The response to an `Introduction`, the handshake message on a connection between members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
-    /// The reason to refuse the introduced member; `None` if it is accepted.
+    /// The reason why the connecting member is refused; `None` if it is accepted.
     pub refusal: Option<Refusal>,
 }
 
@@ -64,8 +64,8 @@ pub enum Refusal {
 /// A status update that a member sends to its peers after the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// A marker of how far the sender's data directory has been written. Peers remember it, so that they notice if the
-    /// sender comes back with an older copy. `None` while the sender does not take part in consensus.
+    /// The sender's latest restart and write counter. Peers remember them, to notice if the sender comes back with an
+    /// old copy of its data directory. `None` while the sender does not take part in consensus.
     pub moment: Option<Moment>,
     /// The sender's present state.
     pub state: State,

@@ -1,29 +1,30 @@
-//! Decides when a member saves its own write progress and that of its peers.
+//! Decides when a member saves its write counter and the counters of its peers.
 //!
-//! Members use this progress to notice that a data directory was replaced by an old copy. Each member saves its own
-//! *history* (its starts, each with a write counter), and each peer's last reported *moment* (a position in that peer's
-//! history).
+//! A member's *write counter* grows as the member writes to its data directory. If the directory is replaced by an old
+//! copy, the counter goes back, and the peers notice. Each member saves:
+//! - its own *history*: a list of its process starts, each with a write counter
+//! - each peer's *moment*: the process start and the write counter that the peer last reported
 
 use std::time::Duration;
 
 use leasekv::consensus::Time;
 
-/// The minimum interval between increments of the write counter. An old copy of a data directory is recognised by its
-/// lower counter, so this check misses a copy made since the last increment.
+/// The minimum interval between increments of the write counter. Peers recognise an old copy of a data directory by its
+/// lower counter. So they cannot recognise a copy that was made after the last increment.
 const COUNTING_INTERVAL: Duration = Duration::from_millis(100);
-/// The factor that keeps the write counter from hogging a slow disk. For example, if saving the counter takes 50 ms,
-/// increments are at least 10 × 50 ms apart.
+/// Saving the write counter may use at most one tenth of the disk's time. For example, if a save takes 50 ms, saves are
+/// at least 500 ms apart.
 const COUNTING_SHARE: u32 = 10;
 
-/// The schedule for saving this member's history and write counter, and its peers' write progress.
+/// The schedule for saving this member's write counter and the counters of its peers.
 #[derive(Debug)]
 pub(super) struct Storing {
-    /// Whether the data directory's history has unsaved changes. Set at startup, and when the member first learns that
-    /// a peer has data.
+    /// Whether the member's `History` (its list of process starts) must be saved. Set at startup, and when the member
+    /// first learns that a peer has data.
     pub(super) has_new_history: bool,
     /// Whether the member has written to its directory since the last increment of `count`.
     pub(super) has_written: bool,
-    /// The deadline for storing the write progress that peers have reported; `None` if there is nothing new.
+    /// The deadline for saving the peers' write counters; `None` if there is nothing new to save.
     moments_at: Option<Time>,
     /// The data directory's write counter, including an increment that is not durable yet.
     count: u64,
@@ -33,7 +34,7 @@ pub(super) struct Storing {
     under_way_since: Option<Time>,
 }
 
-/// For each kind of value, whether it must be stored now.
+/// The values that must be written to disk now.
 #[derive(Debug)]
 pub(super) struct Due {
     pub(super) history: bool,
@@ -54,13 +55,12 @@ impl Storing {
         }
     }
 
-    /// Schedules the peers' reported write progress to be stored at `at`, unless it is already due earlier.
+    /// Schedules a save of the peers' write counters for time `at`, unless an earlier save is scheduled.
     pub(super) fn store_moments_at(&mut self, at: Time) {
         self.moments_at = Some(self.moments_at.map_or(at, |before| before.min(at)));
     }
 
-    /// Returns the values that must be stored now; `None` if there are none, or the previous ones are not durable
-    /// yet.
+    /// Returns the values to write to disk now. Returns `None` if nothing is due, or if a write is still in progress.
     pub(super) fn due(&mut self, now: Time) -> Option<Due> {
         if self.under_way_since.is_some() {
             return None;

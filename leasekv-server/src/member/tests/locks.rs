@@ -25,7 +25,7 @@ if redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then
   return redis.call('INCR', KEYS[2])
 end
 ";
-/// Releases the lock `KEYS[1]` if it still has the token `ARGV[1]`.
+/// Releases the lock `KEYS[1]` if the caller still holds it. `ARGV[1]` is the caller's token.
 const RELEASE: &str = "\
 if redis.call('GET', KEYS[1]) == ARGV[1] then
   return redis.call('DEL', KEYS[1])
@@ -51,12 +51,12 @@ pub(super) struct Lock {
     lives: Duration,
     /// The time of the first request for the lock.
     asked_at: Duration,
-    /// The fencing number, and the time at which it arrived; `None` until then.
+    /// The fencing number, and the time at which the client received it. `None` until the lock is granted.
     number: Option<(u64, Duration)>,
-    /// The value of `Cluster::trusted_since` when the lock was granted. Expiry can only be checked for locks
-    /// requested after `trusted_since`. `None` if expiry depended on wall clocks, which may be wrong.
+    /// The start of the period in which keys expire on time, as known when the lock was granted. `None` if expiry then
+    /// depended on wall clocks, which may be wrong.
     trusted_since: Option<Duration>,
-    /// The time of the first request that releases the lock.
+    /// The time at which the client first asked to release the lock.
     released_at: Option<Duration>,
 }
 
@@ -77,7 +77,7 @@ impl Locker {
     ///
     /// # Errors
     ///
-    /// If an earlier reply to the same request was different.
+    /// If the client has resent the request, and the two replies differ.
     pub(super) fn note_reply(
         &mut self,
         reply: &[u8],
@@ -159,14 +159,14 @@ pub(super) fn next_request(client: &mut Client, cluster: &mut Cluster) -> Option
     Some(request)
 }
 
-/// Whether a lock protects this list. An append to such a list is refused if another client has taken the lock since.
+/// Whether clients need a lock to append to this list.
 pub(super) fn is_guarded(list: &str) -> bool {
     list.starts_with(GUARDED)
 }
 
 impl Lock {
-    /// Whether two holders of a lock overlapped: `next` was granted before `self` had expired or been released. Returns
-    /// `false` if the expiry time is not reliable.
+    /// Whether `self` was still held when `next` was granted, so that two clients had the lock at once. Returns `false`
+    /// if the test cannot tell when `self` expired.
     fn lasts_until(&self, next: &Lock) -> bool {
         let Some((_, taken_at)) = next.number else {
             return false;
@@ -232,14 +232,14 @@ fn no_two_holders_of_a_lock_have_the_same_number() {
     assert_eq!(find(0..40, 3, &plan()), []);
 }
 
-/// The environment variable `SEEDS=A..B` selects other seeds.
+/// Runs 10,000 seeds, or the range given in the environment variable `SEEDS=A..B`.
 #[test]
 #[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
 fn thousands_of_seeds() {
     assert_eq!(find(seeds().unwrap_or(0..10_000), 3, &plan()), []);
 }
 
-/// Checks the simulation itself: clients must often try to write after others have taken their locks.
+/// Checks that the simulation exercises fencing: clients must often try to write after they have lost their lock.
 #[test]
 fn writes_of_earlier_holders_are_refused() {
     let refused = |seed| {

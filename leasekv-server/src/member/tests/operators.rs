@@ -15,7 +15,7 @@ use leasekv::id::Id;
 
 /// The number of operators who work at the same time.
 pub(super) const OPERATORS: usize = 2;
-/// The pause between two attempts.
+/// The pause between an operator's membership requests.
 pub(super) const PAUSE: Duration = Duration::from_millis(40);
 
 #[derive(Default)]
@@ -77,8 +77,8 @@ impl Operators {
         let (before, commit) = (log.configured_at(), log.commit());
         let has_committed = log.id_at(commit).is_some_and(|it| it.term == term);
         let outcome = member.pursue(goal, &node.peers);
-        // If the leader has changed the membership, check that Raft's rules allowed it. A premature change rarely loses
-        // data, so the checks of the data would usually miss it.
+        // If the leader has changed the membership, check that Raft allows a change at this point. Checking for lost
+        // data is not enough, because a premature change rarely loses any.
         if member.consensus().log().configured_at() != before {
             if !has_committed {
                 cluster.break_promise(format!(
@@ -116,8 +116,8 @@ impl Operators {
     /// - no completed change has been undone
     /// - removed members have exited
     ///
-    /// A removed member cannot learn of its removal if it knows no current member. That is no error, and this function
-    /// switches it off.
+    /// There is one exception: a removed member that knows no current member cannot learn of its removal. This function
+    /// shuts such a member down.
     pub(super) fn finish_changes(&mut self, cluster: &mut Cluster) {
         if let Some(Operator { goal, reason }) = self.all.iter().find(|it| it.goal.is_some()) {
             cluster.break_promise(format!("all is well, but {goal:?} waits: {reason}"));
@@ -170,7 +170,7 @@ fn choose_goal(cluster: &mut Cluster) -> Goal {
     }
 }
 
-/// Adds a machine, and returns its request to join the cluster. Its member starts once the request has succeeded.
+/// Adds a machine, and returns its request to join the cluster. The machine stays off until the request succeeds.
 pub(super) fn new_machine(cluster: &mut Cluster) -> Goal {
     let new = id(cluster.nodes.len());
     let mut node = Node::new(Members::unknown(new), &mut cluster.rng);

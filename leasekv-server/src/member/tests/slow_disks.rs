@@ -1,5 +1,5 @@
-//! Tests of elections on slow disks. Votes and entries must be stored, so an outage lasts for several disk syncs. The
-//! tests check that slower disks do not need many more syncs.
+//! Tests of elections on slow disks. Votes and entries must be synced, so a slower disk means a longer outage. The
+//! tests check that the outage grows only in proportion to the sync time.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ pub(super) fn await_write(world: &mut World) {
             .filter(|it| it.fate == Fate::Done);
         values.count() + elements.count() + things.count()
     };
-    // Replies that the previous leader had already sent arrive first, and do not count.
+    // Replies from the previous leader may still be in flight. Let them arrive before counting.
     world.run_until(world.cluster.now + Duration::from_millis(1));
     let before = acknowledged(world);
     while acknowledged(world) == before {
@@ -54,8 +54,9 @@ pub(super) fn await_write(world: &mut World) {
     }
 }
 
-/// Asserts that a write is acknowledged within a time limit. `present` lists each running member's sync time, in
-/// milliseconds. The limit depends on the slowest disk that a quorum needs: with five members, the third fastest.
+/// Asserts that the cluster soon acknowledges a write. `present` has each running member's sync time, in milliseconds.
+///
+/// The time limit depends on the fastest quorum. For example, with five members it depends on the third fastest disk.
 fn assert_short_outage(world: &mut World, present: &[u64], what: &str) {
     let mut syncs = present.to_vec();
     syncs.sort_unstable();
@@ -74,8 +75,8 @@ pub(super) fn term(world: &mut World) -> u64 {
     member.expect("it leads").consensus().term().0
 }
 
-/// Checks the outages at the cluster's start, after a crash of the leader, and after a power loss. Also checks that
-/// there is no election without a reason.
+/// Checks that the cluster soon accepts writes after startup, after a leader crash, and after a power loss. Also checks
+/// that slow disks alone cause no election.
 fn assert_serves(syncs: &[u64]) {
     for seed in 0..3 {
         let mut world = cluster(seed, syncs);

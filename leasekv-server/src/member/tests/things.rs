@@ -11,8 +11,8 @@ use super::event::Request;
 
 /// The maximum size of a value, in bytes.
 const MAX_BYTES: usize = 16 << 20;
-/// The tolerance when checking expiry times. The clock that expires keys loses a little time at each election: the new
-/// leader restarts it from an entry's timestamp, which was already old when the entry arrived.
+/// The tolerance when checking expiry times. After an election, the new leader resumes the expiry clock from a log
+/// entry's timestamp. That timestamp is slightly old, so the clock falls behind with each election.
 const TOLERANCE: Duration = Duration::from_millis(2_000);
 /// The maximum staleness of a read from a follower.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(5);
@@ -133,8 +133,8 @@ impl Thing {
         }
     }
 
-    /// Checks the reply to a read, which arrives at `now`. Expiry times are only checked for keys that were written
-    /// after `trusted_since`.
+    /// Checks the reply to a read of this key. `now` is the reply's arrival time. Expiry is checked only if the key was
+    /// written after `trusted_since`.
     pub(super) fn check(
         &mut self,
         look: Look,

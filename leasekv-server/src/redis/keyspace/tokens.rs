@@ -4,18 +4,17 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The maximum number of tokens that are stored. Beyond it, the oldest ones are removed.
+/// The maximum number of stored tokens. The oldest tokens are evicted first.
 const MAX_TOKENS: usize = 65_536;
-/// The maximum memory for tokens and replies, in bytes. Beyond it, the oldest ones are removed, but never the latest
-/// one.
+/// The memory limit for tokens and replies, in bytes. The newest token is kept even if it exceeds the limit.
 const MAX_BYTES: usize = 16 * 1024 * 1024;
-/// The longest reply that is stored, in bytes. A snapshot cannot split a reply, so it must fit into one message between
-/// members.
+/// The maximum size of a stored reply, in bytes. When a snapshot is sent to another member, each reply must fit into a
+/// single message.
 const MAX_REPLY_BYTES: usize = 32 << 20;
-/// The reply that is stored in place of a longer one.
+/// The error that is stored instead of a reply that exceeds `MAX_REPLY_BYTES`.
 const TOO_LONG: &[u8] =
     b"-ERR the command with this token was run, but its reply was too long to keep\r\n";
-/// The approximate memory for a token in addition to its bytes and those of the reply.
+/// The approximate bookkeeping overhead per stored token, in bytes.
 const OVERHEAD_BYTES: usize = 128;
 
 #[derive(Debug, Eq, PartialEq)]

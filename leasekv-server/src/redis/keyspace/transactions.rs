@@ -22,8 +22,8 @@ pub(super) fn run(
                 (Command::Ping, [_]) => reply.simple("PONG"),
                 (Command::Ping | Command::Echo, [_, text]) => reply.bulk(text),
                 (Command::Ping, _) => return Err(Error::wrong_arity(spec.name)),
-                // Both are no-ops here. Each queued command is already tagged with its database, and `EXEC` has already
-                // cleared all watches.
+                // `SELECT` has nothing to do, because each queued command is already tagged with its database. Nor has
+                // `UNWATCH`, because `EXEC` has already cleared all watches.
                 (Command::Select | Command::Unwatch, _) => reply.ok(),
                 _ => run(spec, &args, reply),
             }

@@ -18,8 +18,8 @@ const FLAGS: [&str; 5] = [
 pub(super) struct Flags {
     /// Whether the script is allowed to write. Only the flag `no-writes` forbids it.
     pub(super) writes: bool,
-    /// Whether the script declares that it may write: it has a `#!lua` line that lacks `no-writes`. `EVAL_RO` refuses
-    /// such a script.
+    /// Whether the script has a `#!lua` line without the flag `no-writes`. Such a line declares that the script may
+    /// write, so `EVAL_RO` refuses to run it.
     pub(super) may_write: bool,
 }
 

@@ -123,7 +123,7 @@ impl Writer<'_> {
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         let (mut count, mut highest) = (0, 0);
         let (mut has_only_indexes, mut has_order) = (true, true);
-        // Do not leave this loop early: the budget spent must not depend on the order of the keys.
+        // Visit every key. With an early exit, the cost charged to the script would depend on the iteration order.
         for pair in table.pairs::<Value, Value>() {
             self.budget.spend(VALUE_STEPS)?;
             count += 1;
@@ -158,8 +158,10 @@ impl Writer<'_> {
     }
 }
 
-/// Decodes up to `limit` values, starting at byte `offset`. The script first gets the offset of the remaining input (-1
-/// if none remains), then the values. If `limit` and `offset` are both 0, it gets all values and no offset.
+/// Decodes up to `limit` values, starting at byte `offset`. Returns the next offset (-1 at the end of the input),
+/// followed by the values.
+///
+/// If `limit` and `offset` are both 0, decodes the whole input and returns only the values.
 fn unpack(args: &Arguments, host: &Host, limit: i64, offset: i64) -> Result<MultiValue> {
     let text = args.text(1)?;
     let (len, shown) = (text.len(), offset as i32);
@@ -214,8 +216,8 @@ impl<'a> Reader<'a> {
         if depth == MAX_UNPACKED_DEPTH {
             return Err(self.args.fail("Too many nested tables in input."));
         }
-        // Grow the table as Redis does. Its internal capacity determines the order of iteration, and the result of `#`
-        // if there are holes.
+        // Do not preallocate the table, because Redis does not. A script could see the difference: a table's capacity
+        // affects the iteration order, and the result of `#` if the table has holes.
         let table = self.args.lua.create_table()?;
         for index in 1..=count {
             let key = match is_map {

@@ -33,7 +33,8 @@ impl<V: Element> Default for Table<V> {
     }
 }
 
-/// The hash of a name. It has 48 bits, because some clients read cursors as floating-point numbers.
+/// Returns a name's scan cursor, which is a 48-bit hash of the name. Some clients parse cursors as floats, and would
+/// round a 64-bit value.
 fn cursor(name: &[u8]) -> u64 {
     SipHasher13::new().hash(name) >> 16
 }
@@ -145,7 +146,7 @@ impl Hash {
     }
 }
 
-/// Members with scores, none of which is NaN.
+/// A Redis sorted set. A score is never NaN.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SortedSet {
     scores: Table<f64>,

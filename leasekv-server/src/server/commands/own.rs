@@ -147,7 +147,7 @@ pub(super) fn set_name(caller: &mut Caller<'_>, args: &[&[u8]]) -> Result<(), Er
     Ok(())
 }
 
-/// Returns the argument as a name. Names may have only characters that do not break the format of `CLIENT LIST`.
+/// Validates a client name. Spaces and special characters are refused, because they would garble `CLIENT LIST`.
 fn client_name(arg: &[u8]) -> Result<String, Error> {
     let is_plain = arg.len() <= 256 && arg.iter().all(u8::is_ascii_graphic);
     match is_plain {
@@ -197,8 +197,7 @@ pub(super) fn list(
     Ok(())
 }
 
-/// Returns a function that selects clients by the options of `CLIENT LIST`. Its first argument is the number of the
-/// client's connection.
+/// Parses the options of `CLIENT LIST` into a predicate. The predicate takes a connection ID and its client.
 fn filter(words: &[&[u8]]) -> Result<impl Fn(u64, &Client) -> bool, Error> {
     let first = words.first().map(|word| word.to_ascii_lowercase());
     let (is_of_type, numbers): (fn(&Client) -> bool, _) = match (first.as_deref(), words) {

@@ -12,18 +12,18 @@ const PART_BYTES: usize = 1 << 18;
 /// The size limit for one request in a dump. A larger value is split across requests, so that a restore does not stall
 /// the target server. Long keys get a higher limit: see [`MAX_BYTES_PER_KEY_BYTE`].
 const MAX_BYTES: usize = 1 << 20;
-/// For a very long key, the request size limit is the key's length times this factor. Every request repeats the key, so
-/// many small requests would bloat the dump.
+/// A request may exceed `MAX_BYTES`, up to this multiple of its key's length. Every request repeats the key, so a huge
+/// key would otherwise fill most of the dump.
 const MAX_BYTES_PER_KEY_BYTE: usize = 4;
-/// An upper bound for the bytes that the protocol adds to a request, and to each of its arguments.
+/// An upper bound on RESP's framing overhead, in bytes. It is counted once per request and once per argument.
 const OVERHEAD_BYTES: usize = 32;
 
-/// The highest number of simultaneous exports in a process. Each export keeps the old values of changed keys in memory.
+/// The maximum number of concurrent exports. Exports cost memory: each one keeps a frozen copy of the keyspace alive.
 const MAX_EXPORTS: usize = 4;
 
 static EXPORTS: AtomicUsize = AtomicUsize::new(0);
 
-/// A frozen keyspace that is to be written as requests.
+/// A point-in-time copy of the keyspace, to be dumped as Redis requests.
 #[derive(Debug)]
 pub struct Export {
     keys: Frozen,
@@ -34,7 +34,7 @@ impl Export {
     /// Freezes the keyspace. Returns `None` if there are already too many exports.
     pub fn begin(keyspace: &Keyspace, max_request_bytes: usize) -> Option<Export> {
         let is_allowed = EXPORTS.fetch_add(1, Ordering::Relaxed) < MAX_EXPORTS;
-        // Create the `Export` even if it is refused: its `Drop` undoes the increment above.
+        // Create the `Export` even if the limit is reached, because dropping it undoes the increment above.
         let export = Export {
             keys: keyspace.freeze(),
             max_request_bytes,
@@ -212,13 +212,13 @@ mod tests {
         assert_ne!(reply[0], b'-', "{}", String::from_utf8_lossy(&reply));
     }
 
-    /// Returns the encoded items of a keyspace, except the first one, which contains the clock.
+    /// Encodes a keyspace as snapshot items. Skips the first item, which holds the expiry clock.
     fn items(keyspace: &Keyspace) -> Vec<u8> {
         let frozen = keyspace.freeze();
         frozen.part(1, usize::MAX).0
     }
 
-    /// Uses strings and lists of many lengths, and requests of at most 2,000 bytes.
+    /// Dumps and restores strings and lists of many lengths. No request in the dump may exceed 2,000 bytes.
     #[test]
     fn what_is_written_makes_the_same_keys_with_short_requests() {
         const MAX: usize = 2_000;

@@ -17,10 +17,12 @@
 //! | `watching` | detects delays that the machine causes |
 //! | `state_lines` | the states that replicas report |
 //!
-//! This module can run any program that implements the university course's protocol, so it must not depend on this
-//! project's replica. The exceptions are the optional state reports of replicas
-//! ([`course::state`](leasekv::course::state)) and the variable that contains a replica's directory. This module must
-//! never leave a process behind.
+//! This module can run any program that implements the university course's protocol. So it must not depend on this
+//! project's replica, with two exceptions:
+//! - the format of the optional state reports ([`course::state`](leasekv::course::state))
+//! - the environment variable that tells a replica its data directory
+//!
+//! This module must never leave a process behind.
 
 pub mod children;
 pub mod delayed;

@@ -13,7 +13,7 @@ use crate::trace::State;
 use crate::trace::sound::Logs;
 use leasekv::course::state::{LINE_START, StateChange};
 
-/// The largest number of lines that are kept.
+/// The maximum number of state reports in a run's trace. Later reports are dropped.
 const MAX_LINES: usize = 2_000_000;
 
 /// A state report as `(process, arrival time, text)`. A text of `None` means that the process has just started.
@@ -26,7 +26,7 @@ struct Life {
     number: u32,
 }
 
-/// Collects the reports of all replicas.
+/// Collects the state reports that the replicas print on stderr.
 #[derive(Debug)]
 pub(in crate::drivers) struct StateLines {
     sender: Sender<Line>,
@@ -94,16 +94,15 @@ impl StateLines {
                     let read = serde_json::from_str(&text);
                     told.extend(read.ok().map(|read| (life, came, read)));
                 }
-                // A restart resets the replica's state. If the replica has reported nothing, there is no state to
-                // reset.
+                // The replica has restarted. If it reported a state before, reset that state in the trace.
                 None if told.iter().any(|(it, ..)| it.replica == life.replica) => {
                     states.push(State::of_new_life(roster.replica(life.replica), came));
                 }
                 None => {}
             }
         }
-        // Estimate each process's clock offset from the run's clock. For any line, `arrival time - timestamp` is the
-        // offset plus a delay. Take the minimum, where the delay is close to zero.
+        // Each process stamps its reports with its own clock, so estimate that clock's offset. For each report,
+        // `arrival time - timestamp` is the offset plus a delivery delay. The smallest value is the best estimate.
         let mut ahead: HashMap<Life, u64> = HashMap::new();
         for (life, came, told) in &told {
             let least = ahead.entry(*life).or_insert(u64::MAX);

@@ -1,9 +1,10 @@
 //! The watchdog: a second process that kills the replicas if the simulator was killed.
 //!
-//! It is the simulator's own program, started with [`ARGUMENT`]. Through a pipe it receives the process group of every
-//! replica. The pipe closes when the simulator ends, for whatever reason. Then the watchdog kills the groups that are
-//! still on its list and all processes with the simulator's mark ([`crate::drivers::real::strays`]), and removes the
-//! replicas' temporary directories.
+//! The watchdog is the simulator's own program, started with [`ARGUMENT`]. It receives each replica's process group
+//! through a pipe. The pipe closes when the simulator ends, for whatever reason. Then the watchdog:
+//! - kills the process groups that are still on its list
+//! - kills all processes with the simulator's *mark*, a tag in their environment ([`crate::drivers::real::strays`])
+//! - removes the replicas' temporary directories
 //!
 //! The process has a name of its own, so that a user who kills the simulator by name does not kill the watchdog as
 //! well.
@@ -100,12 +101,13 @@ impl Watchdog {
         self.pipe.clone()
     }
 
-    /// Returns the simulator's mark, a text in the environment of all of its replicas' processes.
+    /// Returns the mark that identifies this simulator's replica processes. It is a tag in their environment.
     pub fn mark(&self) -> &Mark {
         &self.mark
     }
 
-    /// Creates the mark of a new run. It begins with the simulator's mark, so the watchdog finds the run's processes.
+    /// Creates a mark (a tag in the environment) for a new run's processes. The marks of all runs share a prefix, which
+    /// the watchdog searches for.
     pub fn mark_of_next_run(&self) -> Mark {
         self.mark.run(self.runs.fetch_add(1, Ordering::Relaxed))
     }
@@ -127,7 +129,8 @@ impl Drop for Watchdog {
     }
 }
 
-/// Runs the watchdog in this process, until the pipe closes. `mark` is the simulator's mark, if one was given.
+/// Runs the watchdog: waits until the simulator closes the pipe, and then kills the remaining replicas. Also kills all
+/// processes that have `mark` in their environment.
 ///
 /// # Errors
 ///
@@ -179,7 +182,7 @@ fn listen(pipe: &mut impl Read) -> HashSet<Pid> {
     let mut bytes = [0; RECORD_BYTES];
     while pipe.read_exact(&mut bytes).is_ok() {
         let [word, a, b, c, d] = bytes;
-        // A group number of 1 or less would address all processes.
+        // Ignore group IDs below 2, which are special to `kill`. For example, group 1 would mean all processes.
         let group = Some(i32::from_le_bytes([a, b, c, d])).filter(|&group| group > 1);
         let group = group.and_then(Pid::from_raw);
         match (word, group) {

@@ -10,7 +10,7 @@ use crate::redis::reply::Reply;
 use crate::redis::types::stream::{Entry, EntryId};
 use crate::redis::types::{Stream, Text};
 
-/// Approximate trimming (`~`) removes only whole blocks of this many entries. A stream node in Redis holds as many.
+/// Approximate trimming (`~`) removes only whole blocks of this many entries, as Redis does.
 const BLOCK: usize = 100;
 
 /// The entries that trimming keeps.

@@ -14,8 +14,8 @@ use leasekv::replica::Options;
 
 /// The number of seeds for each config of `configs/extra`.
 const SEEDS: u64 = 20;
-/// All configs in `configs/extra` except `beyond-bound`, whose clock drift is too high by design. The replicas must
-/// keep all invariants in these.
+/// The configs in `configs/extra` in which all invariants must hold. Only `beyond-bound` is left out, because its clock
+/// drift is deliberately too high.
 const HONEST: [&str; 19] = [
     "latency",
     "reorder-duplicate",
@@ -45,7 +45,7 @@ fn extra(name: &str) -> Arc<Config> {
     Arc::new(Config::load(&file).expect("one of ours"))
 }
 
-/// Creates a config of 20 seconds with 5 replicas and a put every 0.1 s, with some keys changed.
+/// Creates a config for a 20-second run with 5 replicas and a put every 0.1 s. `changes` overrides settings.
 fn short(changes: Value) -> Arc<Config> {
     Arc::new(crate::config::tests::config(
         json!({
@@ -74,7 +74,7 @@ fn trace(config: &Arc<Config>, seed: u64) -> String {
     run(&order).trace.expect("it was asked for")
 }
 
-/// Returns the lines of a transcript between two times in seconds, without their times.
+/// Returns the lines of `trace` from second `from` to second `to`, with the timestamps stripped.
 fn between(trace: &str, from: f64, to: f64) -> Vec<&str> {
     let lines = trace.lines().filter_map(|line| line.split_once(' '));
     lines
@@ -90,8 +90,8 @@ fn noted<'t>(trace: &'t str, beginning: &str) -> &'t str {
         .unwrap_or_else(|| panic!("no note {beginning:?}"))
 }
 
-/// Finds gets that returned a stale value: one that a later, acknowledged put had overwritten before the get began. All
-/// puts of a key must have different values.
+/// Finds stale reads: gets whose value had already been overwritten by an acknowledged put when the get began. Assumes
+/// that no value is written to the same key twice.
 fn stale_gets(history: &[HistoryEvent]) -> Vec<String> {
     #[derive(Clone, Copy)]
     struct Write {
