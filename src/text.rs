@@ -1,12 +1,11 @@
-//! Reads text files, tolerating a byte order mark, Unix and Windows line endings, and blank lines. Also makes text from
-//! outside safe to print.
+//! Reads text files, tolerating a byte order mark, Unix and Windows line endings, and blank lines. Also makes untrusted
+//! text safe to print.
 //!
-//! UTF-16 is refused with a message that names it, because a message about an invalid first character would be
-//! misleading.
+//! UTF-16 files get their own error message, because a generic "invalid character" error would mislead the user.
 
 use std::io::{self, BufRead, ErrorKind, Read};
 
-/// The longest line that [`Lines`] reads, in bytes, including its end.
+/// The maximum line length for [`Lines`], in bytes, including the line break.
 pub const MAX_LINE_BYTES: usize = 1 << 20;
 
 /// Replaces control characters, which could disturb a terminal.

@@ -133,7 +133,8 @@ fn read(arguments: Vec<String>) -> Result<(Settings, bool), String> {
     Ok((settings, is_dump))
 }
 
-/// Reads the options on the command line and in the config file. The options listed in `own` are returned separately.
+/// Parses the command line and the config file. Returns the server's options, and a map of extra options such as
+/// `--config`. `own` lists the extra options to accept.
 fn read_options(
     arguments: Vec<String>,
     own: &'static [Word],

@@ -12,7 +12,7 @@ use leasekv::linearizability::{Kind, Operation, Outcome, check};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-/// The number of checks of each history. The shortest time counts.
+/// How often each history is checked. The fastest time is reported.
 const REPETITIONS: usize = 5;
 
 /// The properties of a history.

@@ -27,10 +27,10 @@ const FOR_FOLLOWERS: usize = 3;
 /// Takes, installs and frees the snapshots of a store of type `S`.
 #[derive(Clone, Debug)]
 pub struct Compactor<S> {
-    /// Copies of the store. Those that are used nowhere else are freed in parts, because freeing a million keys at once
-    /// takes long.
+    /// The copies of the store that have not been freed yet. Once a copy is unused, it is freed a little at a time,
+    /// because dropping a million keys at once would stall the replica.
     copies: Vec<Arc<dyn State>>,
-    /// The store decoded from the parts of a snapshot that have arrived so far.
+    /// The partly built store, while a snapshot is arriving from the leader.
     received: Option<S>,
 }
 
@@ -90,8 +90,8 @@ impl<S: Restorable> Compactor<S> {
 
     /// Does a bounded amount of cleanup:
     /// - Frees part of each unused copy of the store.
-    /// - Trims the log towards `limit` bytes, removing only entries that the snapshot covers. If a live follower still
-    ///   needs an entry, the entry stays until the log exceeds three times the limit.
+    /// - Removes old entries if the log exceeds `limit` bytes, but only entries that the snapshot covers. An entry that
+    ///   a live follower still needs is kept until the log exceeds three times the limit.
     pub fn compact<C: Command>(&mut self, consensus: &mut Consensus<C>, limit: usize) {
         self.copies
             .retain_mut(|copy| Arc::get_mut(copy).is_none_or(State::dismantle));
@@ -121,16 +121,17 @@ impl<S: Restorable> Compactor<S> {
         }
     }
 
-    /// Decodes newly received parts of the leader's snapshot. Once the snapshot is complete, replaces the log and
-    /// `store` with it, and returns the old store. Replaces nothing if the log has caught up in the meantime.
+    /// Decodes newly received parts of the leader's snapshot. When the snapshot is complete, installs it in place of
+    /// the log and `store`, and returns the old store. The snapshot is discarded if this replica has meanwhile caught
+    /// up without it.
     pub fn install<C: Command>(
         &mut self,
         consensus: &mut Consensus<C>,
         store: &mut S,
     ) -> Option<S> {
         let core = &mut consensus.core;
-        // Drop a partly received snapshot if the log has caught up. This can happen after an election, because the new
-        // leader may send entries instead.
+        // Abandon a partly received snapshot if this replica has already committed everything in it. A new leader may
+        // have sent the missing entries as ordinary appends.
         let commit = core.log.commit();
         core.incoming
             .take_if(|it| it.last().index <= commit && it.whole().is_none());
@@ -158,13 +159,13 @@ impl<S: Restorable> Compactor<S> {
         Some(std::mem::replace(store, new))
     }
 
-    /// Prevents a long pause when `store` is dropped: a shared reference keeps its keys alive, and `compact` later
-    /// frees them a few at a time.
+    /// Call this before dropping `store`, to avoid a long pause. It keeps a second reference to the keys, so that the
+    /// drop is cheap. `compact` later frees the keys a few at a time.
     fn free_gradually(&mut self, store: &S) {
         self.copy(store);
     }
 
-    /// The store decoded from the parts of an incomplete snapshot, if one is being received.
+    /// The partly built store, if a snapshot is arriving from the leader.
     pub fn received(&self) -> Option<&S> {
         self.received.as_ref()
     }

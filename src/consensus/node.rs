@@ -1,4 +1,4 @@
-//! The state machine's interface: inputs, outputs, and changes of term and role.
+//! The public interface of a Raft replica: its inputs and outputs. Also handles changes of term and role.
 
 use std::hash::{Hash, Hasher};
 
@@ -33,8 +33,8 @@ use crate::id::Id;
 /// 2. Call [`advance`](Self::advance) once, and apply the committed entries of the [`log`](Self::log).
 /// 3. If the replica leads, [`propose`](Self::propose) commands, [`configure`](Self::configure) the members or
 ///    [`hand_over`](Self::hand_over) the leadership.
-/// 4. Call [`flush`](Self::flush), which sends new entries to every follower. [`routes`](crate::routes) calls
-///    `send_along` and `send_heartbeats` instead.
+/// 4. Call [`flush`](Self::flush), which sends new entries to every follower. (A driver that uses
+///    [`routes`](crate::routes) to save messages calls `Routes::flush` instead.)
 /// 5. Send the messages in the [`outbox`](Self::outbox), and store the [`writes`](Self::writes).
 #[derive(Clone, Debug)]
 pub struct Consensus<C> {
@@ -49,8 +49,8 @@ pub struct NotLeading;
 impl<C: Command> Consensus<C> {
     /// A new replica: a follower in term 0 with an empty log.
     ///
-    /// `peers` are the other members of the cluster. `seed` is the only source of randomness; it determines election
-    /// timeouts and the replica's incarnation.
+    /// `peers` are the other members of the cluster. `seed` is the only source of randomness. It determines the
+    /// election timeouts and the incarnation (a random ID by which peers notice that a replica has lost its state).
     ///
     /// # Panics
     ///
@@ -60,8 +60,8 @@ impl<C: Command> Consensus<C> {
         Consensus::among(Members::new(id, peers), options, seed, now)
     }
 
-    /// Like [`new`](Self::new), with `founders` as the members until the log has a configuration. A replica that joins
-    /// an existing cluster passes [`Members::unknown`].
+    /// Like [`new`](Self::new), but takes the initial membership as `founders`. A configuration entry in the log
+    /// overrides it. To join an existing cluster, pass [`Members::unknown`].
     ///
     /// # Panics
     ///
@@ -80,8 +80,8 @@ impl<C: Command> Consensus<C> {
     ///
     /// Times are not stored, so everything that depends on them starts again at `now`:
     /// - The replica has no lease.
-    /// - It treats all entries as received at `now`. A new leader uses the age of its entries to tell when earlier
-    ///   leases have ended, so this errs on the safe side.
+    /// - It treats all entries as received at `now`. This is safe: if it becomes the leader, it only waits longer for
+    ///   the previous leader's lease to expire.
     /// - It refuses pre-votes as if the leader's last message had arrived at `now`.
     ///
     /// The commit index is not stored either. The replica receives it from the leader, or determines it when it leads
@@ -122,9 +122,11 @@ impl<C: Command> Consensus<C> {
         Ok(Consensus { core, role })
     }
 
-    /// Handles a message that arrived at `now`. The driver must read the clock after the message has arrived, because
-    /// the lease is checked against this time. Returns `false` if the message was ignored because its sender, the
-    /// sender's incarnation or its term is not acceptable.
+    /// Handles a message. `now` must be read from the clock after the message has arrived, because the lease is checked
+    /// against it.
+    ///
+    /// Returns `false` if the message was ignored: the sender is not a member or has lost its state, or the term is
+    /// implausibly high.
     pub fn receive(&mut self, now: Time, from: Id, message: Message<C>) -> bool {
         self.core.set_clock(now);
         let is_welcome = self.welcomes(from, &message);
@@ -135,8 +137,8 @@ impl<C: Command> Consensus<C> {
         is_welcome
     }
 
-    /// Reports at `now` that all writes through `number` are durable. As after a message, call
-    /// [`advance`](Self::advance) and [`flush`](Self::flush) next.
+    /// Tells the replica that write `number` and all earlier writes are durable. Call [`advance`](Self::advance) and
+    /// [`flush`](Self::flush) afterwards.
     ///
     /// # Panics
     ///
@@ -151,8 +153,7 @@ impl<C: Command> Consensus<C> {
         self.assert_invariants();
     }
 
-    /// Reports that the leader seems to have failed. The replica then regards it as failed until the leader's next
-    /// message.
+    /// Tells a follower that its leader seems to have failed. The suspicion lasts until the leader is heard from again.
     pub fn suspect_leader(&mut self) {
         if let Role::Follower(follower) = &mut self.role {
             follower.suspect_leader(&mut self.core);
@@ -244,9 +245,10 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Hands the leadership over to a voter that holds the whole log, if this replica leads and all its entries are
-    /// committed. From then on this replica has no lease. Returns whether a follower was asked to take over; that
-    /// follower may still fail to be elected.
+    /// Starts a leadership transfer: asks a fully caught-up voter to take over, and gives up the lease. Does nothing
+    /// unless this replica leads, has held a lease in this term, and has committed all its entries.
+    ///
+    /// Returns whether a voter was asked. That voter may still lose the election.
     pub fn hand_over(&mut self) -> bool {
         match &mut self.role {
             Role::Leader(leader) => leader.hand_over(&mut self.core),
@@ -295,15 +297,15 @@ impl<C: Command> Consensus<C> {
         self.core.outbox.drain(..)
     }
 
-    /// Returns the changes to store since the last call, if there are any. Call it after each [`flush`](Self::flush).
-    /// Writes must be stored in order; several may be made durable together.
+    /// Takes the state changes that must be written to disk, if there are any. Call it after each
+    /// [`flush`](Self::flush). Writes must be stored in order; several may be made durable together.
     pub fn writes(&mut self) -> Option<Write<C>> {
         self.core.take_write()
     }
 
-    /// Returns the newest snapshot, which the driver stores in addition to the log; `None` if there is no new one. The
-    /// driver calls this when it has time to store a snapshot. Nothing waits for the snapshot to become durable: until
-    /// then, the stored log still has the entries that the snapshot covers.
+    /// Returns the latest snapshot for writing to disk, or `None` if there is no new one.
+    ///
+    /// Storing it is not urgent, because the log on disk keeps the covered entries until the snapshot is durable.
     pub fn snapshot_to_store(&mut self) -> Option<Snapshot> {
         let is_new = std::mem::take(&mut self.core.is_snapshot_new);
         self.core.snapshot.clone().filter(|_| is_new)
@@ -325,8 +327,8 @@ impl<C: Command> Consensus<C> {
         self.core.log.take_truncation()
     }
 
-    /// Whether to accept a message. It is ignored if the sender cannot be a member, if the sender has lost its state,
-    /// or if the term is implausibly high.
+    /// Whether to accept a message. It is ignored if the sender is outside the cluster or has lost its state, or if the
+    /// term is implausibly high.
     fn welcomes(&mut self, from: Id, message: &Message<C>) -> bool {
         let core = &mut self.core;
         if !core.listens_to(from) {
@@ -408,7 +410,7 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Responds to a message from an old term, which has no other effect (Raft §5.1).
+    /// Rejects a message from an old term (Raft §5.1).
     fn answer_outdated(&mut self, from: Id, body: &Body<C>) {
         let core = &mut self.core;
         let is_question = matches!(
@@ -419,8 +421,8 @@ impl<C: Command> Consensus<C> {
             return leader.replicator.note_seeks_leader(from);
         }
         if core.is_storing_vote() {
-            // The election cannot proceed until this replica's vote is durable, so stay silent until then. A response
-            // would spread the new term, and could trigger further elections.
+            // This replica's vote is still being written to disk, and the election is waiting for it. Do not respond
+            // yet: the sender would learn of the new term, and might start a competing election.
             return;
         }
         let refusal = core.vote_response(false);
@@ -443,10 +445,10 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Handles an append of this term's leader, which may have been forwarded by other followers on its route.
+    /// Handles an append from the current term's leader. It may have come directly or through other followers.
     fn on_append(&mut self, leader: Id, append: Append<C>) {
-        // If the leader doubts that it can reach a quorum, its append must not stop a campaign that is running or about
-        // to start. This replica then stores the entries without following the leader.
+        // The leader says that it may have lost its quorum, and this replica already wants to replace it. Store the
+        // entries, but do not treat the append as a heartbeat: that would cancel the campaign.
         if self.core.leader.is_none() && append.in_doubt && self.seeks_leader() {
             self.core.leader = Some(leader);
             storing::take_append(&mut self.core, leader, append);
@@ -482,7 +484,7 @@ impl<C: Command> Consensus<C> {
         true
     }
 
-    /// Whether this replica is looking for a leader in a later term.
+    /// Whether this replica wants a new election: it suspects that the leader has failed, or is asking for pre-votes.
     fn seeks_leader(&self) -> bool {
         match &self.role {
             Role::Follower(follower) => follower.suspects_leader(),
@@ -567,7 +569,7 @@ impl<C: Command> Consensus<C> {
         self.change(Some(Transition::StepBack));
     }
 
-    /// Changes the role as `transition` says, and makes any further changes that follow from that.
+    /// Changes the role. One change can trigger the next: a sole voter, for example, wins its election at once.
     fn change(&mut self, transition: Option<Transition>) {
         let mut next = transition;
         while let Some(transition) = next {
@@ -648,8 +650,8 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Reseeds the random number generator. With it, a model checker gets the same result for the same input in the
-    /// same state, whatever random numbers were drawn before.
+    /// Reseeds the random number generator. The model checker calls this so that a step's outcome does not depend on
+    /// how many random numbers were drawn before.
     pub fn reseed(&mut self, seed: u64) {
         self.core.reseed(seed);
     }

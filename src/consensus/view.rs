@@ -17,7 +17,7 @@ use crate::id::Id;
 
 /// Read-only access to a replica's state.
 impl<C: Command> Consensus<C> {
-    /// The current time, which is the latest one that was passed to this replica.
+    /// The latest time that the caller has passed in. The replica never reads a clock itself.
     pub fn now(&self) -> Time {
         self.core.now
     }
@@ -27,7 +27,7 @@ impl<C: Command> Consensus<C> {
         &self.core.members
     }
 
-    /// This replica's incarnation, which changes if it loses its state.
+    /// This replica's incarnation: a random ID that changes whenever the replica restarts without its stored state.
     pub fn incarnation(&self) -> Incarnation {
         self.core.incarnation()
     }
@@ -74,26 +74,26 @@ impl<C: Command> Consensus<C> {
         self.core.log.last_index() > Index::ZERO
     }
 
-    /// Whether this replica's commit index has reached the last one that a leader reported. Always true on the leader.
+    /// Whether this replica has caught up with the commit index that a leader last sent. Always `true` on the leader.
     pub fn is_current(&self) -> bool {
         self.core.is_current()
     }
 
-    /// Whether this replica has caught up with the leader's latest known commit index. A new leader's commit index may
-    /// be too low, so the result is `false` until an entry of the current term is committed.
+    /// Whether this replica has caught up with the leader's commit index, as far as it knows. Returns `false` until an
+    /// entry of the current term is committed, because before that even the leader's commit index may be stale.
     pub fn is_up_to_date(&self) -> bool {
         self.core.knows_leader_commit()
             && self.core.is_current()
             && self.core.is_of_this_term(self.core.log.commit())
     }
 
-    /// The constants of consensus, such as timeouts and size limits.
+    /// The replica's Raft settings, such as timeouts and size limits.
     pub fn options(&self) -> &Options {
         &self.core.options
     }
 
-    /// The remaining duration of the lease under which this replica may serve reads without asking others; `None` if
-    /// it has no lease.
+    /// The time until this replica's lease expires; `None` if it has no lease. With a lease, it may serve reads
+    /// locally.
     pub fn lease_left(&self) -> Option<Duration> {
         match &self.role {
             Role::Leader(leader) => leader.lease_left(&self.core),
@@ -101,19 +101,19 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// The lease duration that currently applies if this replica leads.
+    /// The full duration of a leader's lease. While the duration is being changed, the shorter value applies.
     pub fn lease(&self) -> Duration {
         super::lease::duration(&self.core)
     }
 
-    /// Whether this replica leads, and a follower's response has been due for at least `patience`.
+    /// Whether this leader has been waiting at least `patience` for `follower` to respond. `false` on other replicas.
     pub fn is_silent(&self, follower: Id, patience: Duration) -> bool {
         let progress = self.replicator().and_then(|it| it.find(follower));
         progress.is_some_and(|it| it.contact.is_silent(self.core.now, patience))
     }
 
-    /// The deadline for a quorum to respond. After it, this leader suspects that it has lost its quorum. `None` if the
-    /// leader is not waiting for a quorum, or this replica does not lead.
+    /// The time at which this leader will suspect that it has lost its quorum, unless enough followers respond first.
+    /// `None` if it is not waiting for a quorum, or is not the leader.
     pub fn doubts_from(&self) -> Option<Time> {
         self.replicator()?.doubts_from(&self.core)
     }
@@ -128,8 +128,7 @@ impl<C: Command> Consensus<C> {
         self.core.heard_at(peer)
     }
 
-    /// The index through which each follower's log is known to equal the leader's. Empty if this replica does not
-    /// lead.
+    /// Raft's `matchIndex` for each follower. Empty if this replica is not the leader.
     pub fn matched(&self) -> impl Iterator<Item = (Id, Index)> {
         let followers = self
             .replicator()
@@ -163,8 +162,8 @@ impl<C: Command> Consensus<C> {
         is_far_behind(&self.core, progress)
     }
 
-    /// The time since the last message from the leader of the current term; `None` if there was none, or the leader
-    /// is suspected.
+    /// The time since this follower last heard from its leader; `None` if the leader is unknown or seems to have
+    /// failed.
     pub fn leader_heard_ago(&self) -> Option<Duration> {
         match &self.role {
             Role::Follower(follower) => follower.leader_heard_ago(self.core.now),

@@ -11,17 +11,16 @@ use mio::{Events, Interest, Registry, Token};
 
 use super::MAX_DATAGRAM_BYTES;
 
-/// The maximum size of the answers that are kept while the socket's buffer is full, in bytes. Further answers are
-/// dropped.
+/// How many bytes of answers may be queued while the socket's buffer is full. Further answers are dropped.
 const MAX_UNSENT_BYTES: usize = 16 << 20;
 
 /// The replica exits once the simulator's port has been closed for this long.
 const GONE_AFTER: Duration = Duration::from_secs(1);
 
-/// The longest gap between two "connection refused" errors that still counts as one outage. After a longer gap, the
-/// [`GONE_AFTER`] timer restarts.
+/// If two "connection refused" errors are further apart than this, they count as unrelated, and the [`GONE_AFTER`]
+/// timer restarts.
 ///
-/// Only sending causes these errors, and a replica can be silent for about six seconds. This must be well above that.
+/// Keep the value well above six seconds: a replica can go that long without sending, and only a send causes the error.
 const GONE_WITHIN: Duration = Duration::from_secs(60);
 
 /// A socket connected to the simulator's port. It exchanges datagrams only with the simulator.
@@ -119,7 +118,7 @@ impl Mailbox {
         }
     }
 
-    /// Sends the answers that were kept while the socket's buffer was full, as far as it has room now.
+    /// Sends queued answers until none is left or the socket's buffer is full again.
     pub(super) fn send_kept(&mut self, registry: &Registry) {
         if self.unsent.is_empty() {
             return;

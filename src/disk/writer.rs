@@ -19,8 +19,8 @@ use super::errors::Failure;
 use super::files::Files;
 use super::found::About;
 
-/// The total length of waiting batches at which [`Writer::submit`] blocks, in bytes. A replica whose disk is that far
-/// behind pauses instead of filling the memory. If the pause is long, the other replicas regard it as failed.
+/// [`Writer::submit`] blocks once this many bytes are queued. So a replica with a slow disk pauses instead of running
+/// out of memory. If the pause is long, the other replicas regard it as failed.
 pub const MAX_WAITING_BYTES: usize = 256 << 20;
 /// The size limit for one group commit, in bytes. A batch that exceeds the limit is written on its own.
 const MAX_TOGETHER_BYTES: usize = 16 << 20;
@@ -48,11 +48,11 @@ pub struct Writer {
 /// A writer's progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The sequence number of the latest `submit` call whose jobs are durable. All earlier jobs are durable too.
+    /// The sequence number up to which all submitted jobs are durable.
     pub durable: u64,
     /// The log index of the last snapshot that this writer has made durable, or `None` if there is none.
     pub snapshot: Option<u64>,
-    /// Whether a snapshot that compacts the log is being written, or is waiting to be written.
+    /// Whether a snapshot passed to `Writer::copy` is still queued or being written.
     pub is_copying: bool,
     /// The failure that has ended the writer.
     pub failure: Option<Failure>,
@@ -102,7 +102,7 @@ impl Job {
     }
 }
 
-/// A snapshot that compacts the log. It is written in pieces, between the batches.
+/// A snapshot for log compaction. The thread writes it a few pieces at a time, between writes to the log.
 #[derive(Debug)]
 struct Copy {
     about: About,
@@ -151,8 +151,8 @@ impl Writer {
         }
     }
 
-    /// Passes jobs to the writing thread, which reports `number` as durable once all of them are done. Blocks while
-    /// [`MAX_WAITING_BYTES`] are waiting. After a failure, the jobs are dropped.
+    /// Queues jobs under the sequence number `number`. When all of them are done, `Progress::durable` reaches that
+    /// number. Blocks while the queue holds [`MAX_WAITING_BYTES`]. If the writer has failed, the jobs are dropped.
     ///
     /// # Panics
     ///
@@ -187,8 +187,8 @@ impl Writer {
         self.shared.tell_news(state);
     }
 
-    /// Hands over a snapshot that compacts the log. It is written between the batches, and replaces an earlier snapshot
-    /// that is not finished.
+    /// Queues a snapshot for log compaction. The thread writes it a few pieces at a time, between writes to the log. If
+    /// the previous snapshot is still unfinished, it is abandoned.
     pub fn copy(&self, about: About, pieces: Box<dyn Pieces>) {
         let mut state = self.shared.state();
         state.progress.is_copying = true;
@@ -200,7 +200,7 @@ impl Writer {
         self.shared.tell_news(state);
     }
 
-    /// The highest durable submission number, if it has risen since the last call.
+    /// Returns the sequence number up to which all jobs are durable, or `None` if it is unchanged since the last call.
     ///
     /// # Errors
     ///
@@ -218,8 +218,8 @@ impl Writer {
         self.shared.state().progress.clone()
     }
 
-    /// Waits until all batches are durable or the writer has failed, and ends the writer. An unfinished snapshot that
-    /// compacts the log is discarded.
+    /// Stops the writer, after waiting until all batches are durable or a write has failed. A snapshot passed to `copy`
+    /// is discarded if it is unfinished.
     pub fn close(mut self) -> Progress {
         self.end();
         self.progress()
@@ -241,8 +241,8 @@ impl Drop for Writer {
     }
 }
 
-/// The state of the writing thread. If the thread panics, dropping this value reports the panic, so that no other
-/// thread waits forever.
+/// The writing thread's end of a `Writer`. It is also a drop guard: if the thread panics, it reports a failure, so that
+/// no other thread waits forever.
 struct End<W: Fn()> {
     shared: Arc<Shared>,
     wake: W,
@@ -264,7 +264,7 @@ impl<W: Fn()> Drop for End<W> {
 /// The jobs for one iteration of the writer's loop.
 #[derive(Debug, Default)]
 struct Turn {
-    /// The format version to which the directory is raised before anything else is written, if any.
+    /// The directory's new format version, if it is being upgraded. The version is written first.
     format: Option<u32>,
     /// A snapshot that replaces the log, if any. It is written before the batches.
     snapshot: Option<(About, Box<dyn Pieces>)>,
@@ -298,8 +298,8 @@ impl State {
             }
         }
         self.bytes -= turn.bytes;
-        // Do not start a compaction snapshot while a `Replace` job is still queued: the job would cancel the snapshot,
-        // although the snapshot is newer.
+        // Start the snapshot in `self.copy` only when no `Replace` job is queued. Such a job cancels any snapshot in
+        // progress, even a newer one.
         let is_replace = |(_, job): &(u64, Job)| matches!(job, Job::Replace(..));
         turn.copy = self.copy.take_if(|_| !self.jobs.iter().any(is_replace));
         turn
@@ -378,8 +378,8 @@ impl<W: Fn()> End<W> {
         Ok(())
     }
 
-    /// Writes the next few pieces of the compaction snapshot. The amount grows with `log_bytes`, the number of bytes
-    /// just written to the log.
+    /// Writes the next few pieces of the snapshot in `copy`. `log_bytes` is the size of the latest write to the log.
+    /// After a large write, more pieces are written, so that compaction keeps up.
     fn copy_on<F: Files>(
         &self,
         log_bytes: usize,

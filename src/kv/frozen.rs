@@ -79,7 +79,7 @@ impl State for Frozen {
     }
 }
 
-/// A part of a snapshot's text, to which items are being added.
+/// A size-limited buffer for building one chunk of a snapshot.
 struct Part {
     text: String,
     bytes: usize,

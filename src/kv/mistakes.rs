@@ -1,7 +1,7 @@
 //! Classic mistakes in replicated stores that tests can switch on, to prove that the checks detect them. Simulated runs
 //! with many seeds must find each mistake. The mistakes can be switched on only in builds with the `mistakes` feature.
 
-/// A mistake in serving clients.
+/// A deliberate bug in the key-value service that tests can switch on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
     /// Answering a put before a quorum holds it.

@@ -56,11 +56,11 @@ impl Store {
         true
     }
 
-    /// Builds a store from the state of a snapshot.
+    /// Restores a store from a snapshot.
     ///
     /// # Errors
     ///
-    /// A description of the problem if the state is not that of a store.
+    /// If the snapshot cannot be parsed.
     pub fn of(state: &dyn State, max_remembered_puts: usize) -> Result<Store, String> {
         /// The snapshot is read in chunks of this many bytes. Any size works.
         const PART_BYTES: usize = 1 << 16;

@@ -1,6 +1,6 @@
-//! Requests that wait outside of the log, how long they wait, and where their clients are sent afterwards.
+//! Queues for client requests that cannot be served yet. A request that waits too long is redirected.
 //!
-//! These requests have had no effect, so they can always be redirected safely.
+//! Redirecting is always safe, because these requests are not in the log and have had no effect.
 
 use std::hash::{Hash, Hasher};
 
@@ -41,10 +41,11 @@ impl Waiting {
         self.held.len() + self.reads.len()
     }
 
-    /// Queues a request, or hands it back if the queue is full. `point` is only given for a get at the leader, and says
-    /// how far the log must be applied before the get is answered.
+    /// Queues a request, or returns it if the queue is full. For a get at the leader, `point` says how far the log must
+    /// be applied before answering. Otherwise it is `None`.
     ///
-    /// The longer there has been no leader, the longer the request is held. This avoids a storm of redirects.
+    /// A request that times out is redirected. The timeout grows while there is no leader, so that a long outage does
+    /// not cause a storm of redirects.
     pub(super) fn add(
         &mut self,
         now: Time,
@@ -117,12 +118,12 @@ impl Waiting {
             held,
             reads,
             led_at,
-            // Not hashed: this counter only selects the target of redirects while there is no leader.
+            // Not hashed: it does not matter for safety which peer a client is redirected to.
             passed_on: _,
         } = self;
         held.fingerprint(measure, timing, hasher);
         reads.fingerprint(measure, timing, hasher);
-        // `led_at` only affects how long requests are held. If the options fix that duration, leave it out of the hash.
+        // `led_at` is only used to compute the requests' timeout. Hash it only if that timeout can vary.
         if timing.client_hold < timing.client_hold_max {
             measure
                 .age(*led_at, 8 * timing.client_hold_max)

@@ -1,4 +1,4 @@
-//! The choice of followers for an append.
+//! Chooses which followers get an append. To save messages, the leader does not send every append to all of them.
 
 use std::cmp::Reverse;
 
@@ -17,8 +17,8 @@ pub(super) fn seems_gone(progress: &Progress, delivery: Delivery) -> bool {
 /// Chooses a route: a chain of `count` followers, each of which forwards the append to the next. If `end` is given,
 /// that follower comes last.
 ///
-/// Followers that seem to be alive take turns, so that each is contacted every few entries. If there are too few, the
-/// route is filled up with the others, starting with the one heard from most recently.
+/// Live followers take turns, so that each is contacted every few entries. If too few seem to be alive, silent
+/// followers fill the route, starting with the one heard from most recently.
 pub(super) fn route<'a>(
     followers: impl Iterator<Item = (Id, &'a Progress)>,
     count: usize,
@@ -40,13 +40,13 @@ fn rank(progress: &Progress, now: Time, delivery: Delivery) -> Rank {
     // A follower that is receiving a snapshot cannot store new entries yet, so it ranks like a failed follower.
     let gone = seems_gone(progress, delivery) || progress.transfer().is_some();
     let trusted = has_acknowledged(progress) && !gone;
-    // Prefer followers that were heard from recently. All that seem to be alive get `now`, so they tie on this key.
+    // Rank doubtful followers by how recently they were heard from. Healthy ones all rank as if heard just now.
     let heard_at = if trusted {
         now
     } else {
         progress.contact.heard_at
     };
-    // Prefer followers that were not yet contacted in this step, so that simultaneous appends reach different ones.
+    // If several appends are sent at the same instant, spread them over different followers.
     let is_served = progress.contact.sent_at == now;
     (gone, is_served, Reverse(heard_at), progress.contact.sent_at)
 }
@@ -68,8 +68,8 @@ pub(super) fn next_in_turn<'a>(
     order.min().map(|(.., id)| id)
 }
 
-/// The followers that have not acknowledged the entries through `last`. The goal is that `count` followers hold these
-/// entries. Followers that seem to have failed are included only if the goal cannot be reached without them.
+/// Returns the followers that have not yet acknowledged index `last`. Leaves out those that seem to have failed, unless
+/// they are needed to get `count` acknowledgements in total.
 pub(super) fn lacking<'a>(
     followers: impl Iterator<Item = (Id, &'a Progress)> + Clone,
     last: Index,

@@ -28,7 +28,7 @@ pub trait Recorded: Command {
     fn read(bytes: &[u8]) -> Result<Self, String>;
 }
 
-/// The fields of a replica's hard state that `disk::HardState` does not have.
+/// Extra persistent state for coping with replicas that have lost their data. It is stored beside `disk::HardState`.
 #[derive(Debug, Serialize, Deserialize)]
 struct Others {
     is_newcomer: bool,
@@ -82,7 +82,7 @@ fn read_configuration(bytes: &[u8]) -> Result<Configuration, String> {
     Ok(configuration)
 }
 
-/// Encodes an entry's payload into `to`, and replaces what was there. A no-op is encoded as no bytes at all.
+/// Clears `to`, and encodes an entry's payload into it. For a no-op, `to` stays empty.
 pub fn write_payload<C: Recorded>(payload: &Payload<C>, to: &mut Vec<u8>) {
     to.clear();
     match payload {
@@ -114,8 +114,7 @@ pub fn read_payload<C: Recorded>(bytes: &[u8]) -> Result<Payload<C>, String> {
     }
 }
 
-/// Encodes the hard state's fields that `disk::HardState` lacks: the peers' incarnations and `is_newcomer`. A newcomer
-/// is a replica that may have lost its stored state.
+/// Encodes two fields of the hard state, `is_newcomer` and `known`. `disk::HardState` has its own fields for the rest.
 pub fn write_others(state: &HardState) -> Vec<u8> {
     let known = state.known.iter();
     let mut bytes = Vec::new();
@@ -129,8 +128,7 @@ pub fn write_others(state: &HardState) -> Vec<u8> {
     bytes
 }
 
-/// Decodes the output of [`write_others`]. Returns `is_newcomer` and each peer's last known incarnation. A newcomer is
-/// a replica that may have lost its stored state.
+/// Decodes the output of [`write_others`] into the `HardState` fields `(is_newcomer, known)`.
 ///
 /// # Errors
 ///
@@ -158,7 +156,7 @@ pub fn read_index(bytes: &[u8]) -> Result<Index, String> {
     read(bytes).map(Index)
 }
 
-/// Encodes the terms of the entries that a snapshot covers, followed by its configuration if it has one.
+/// Encodes a snapshot's metadata: the index at which each term begins, then the cluster configuration, if any.
 pub fn write_extra(snapshot: &Snapshot) -> Vec<u8> {
     let firsts = snapshot.spans.firsts().iter();
     let firsts: Vec<(u64, u64)> = firsts.map(|id| (id.term.0, id.index.0)).collect();
@@ -211,8 +209,11 @@ mod tests {
     use super::*;
     use crate::kv;
 
-    /// An encoded configuration: voter 1 at "a:1", learner 3 at "b:1" whose join request had the random number 9, the
-    /// removed member 2, and a lease of one second.
+    /// An encoded configuration entry:
+    /// - Member 1 is a voter at "a:1".
+    /// - Member 2 was removed.
+    /// - Member 3 is a learner at "b:1", and joined with nonce 9.
+    /// - The lease duration is one second.
     const ENTRY: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\0\x02\x01\x03a:1\x01\0\x03\x03b:1\0\x01\x09\x01\x02\x01\0";
 
     #[test]

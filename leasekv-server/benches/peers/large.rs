@@ -19,9 +19,9 @@ const AT_START: u64 = 3 * MILLION;
 const MOST: u64 = 10 * MILLION;
 /// A pause in which the servers finish their work in the background.
 const REST: Duration = Duration::from_secs(5);
-/// The number of one-second latency samples to take during snapshots. Equally many are taken between snapshots.
+/// The number of one-second latency samples wanted for each case: during a snapshot, and with no snapshot running.
 const SLICES: usize = 20;
-/// The limit on the total number of one-second latency samples, with or without a snapshot in progress.
+/// The measurement gives up after this many one-second latency samples in total.
 const MAX_SLICES: usize = 240;
 
 pub(crate) fn measure(systems: &mut [System], seconds: Duration, table: &mut Table) {
@@ -100,8 +100,8 @@ fn fill(systems: &mut [System], keys: u64) {
     }
 }
 
-/// Compares the longest latency while a snapshot is written with the longest latency without a snapshot. Both are
-/// measured for the same number of seconds.
+/// Measures how much a snapshot delays requests. Compares the worst latency during snapshots with the worst latency
+/// between them, over the same number of seconds.
 fn waits(system: &mut System, table: &mut Table) {
     let (mut with, mut without) = (Vec::new(), Vec::new());
     let load = puts(MOST, Until::Over(Duration::from_secs(1)));
@@ -114,7 +114,7 @@ fn waits(system: &mut System, table: &mut Table) {
         match (before, system.writes_snapshot(0)) {
             (true, true) => with.push(longest),
             (false, false) => without.push(longest),
-            // A snapshot has begun or ended during this second, so the latency belongs to neither case.
+            // Discard this sample: a snapshot was running for only part of the second.
             _ => {}
         }
     }

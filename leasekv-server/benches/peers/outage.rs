@@ -1,4 +1,4 @@
-//! Measures how long no put is acknowledged after the leader was killed or frozen under load.
+//! Measures failover time: kills or freezes the leader under load, and waits until puts succeed again.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;

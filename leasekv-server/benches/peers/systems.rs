@@ -208,8 +208,8 @@ impl System {
         TcpStream::connect(self.addresses[place]).is_ok()
     }
 
-    /// Runs a load on the leader. If a request fails, for instance because the leader has changed, this is printed
-    /// and the load is repeated.
+    /// Benchmarks the leader with `load`. If a request fails, for instance after a failover, prints the error and
+    /// starts over.
     pub(crate) fn load(&mut self, load: &Load) -> Measured {
         let kind = self.kind;
         self.load_with(load, || kind.language())

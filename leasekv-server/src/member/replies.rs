@@ -37,7 +37,8 @@ impl Replies {
         self.ends.push((to, Some(self.bytes.len())));
     }
 
-    /// Removes the last reply, which begins at `start`, if `is_withheld` returns `true` for it.
+    /// Passes the last reply to `is_withheld`, and discards the reply if the result is `true`. `start` is the reply's
+    /// offset in the buffer.
     pub(super) fn withhold(&mut self, start: usize, is_withheld: impl FnOnce(&[u8]) -> bool) {
         if is_withheld(&self.bytes[start..]) {
             self.bytes.truncate(start);

@@ -67,8 +67,8 @@ fn info(spec: &Spec, reply: &mut Reply) {
     spec.subcommands().for_each(|sub| info(sub, reply));
 }
 
-/// Writes the key specifications, from which newer clients find the keys in a request. If the flags differ between the
-/// keys of a command, each key has its own specification.
+/// Writes a command's key specifications, which tell clients which arguments are keys. Keys with different flags, such
+/// as a source and a destination, get separate specifications.
 fn key_specs(spec: &Spec, reply: &mut Reply) {
     let (first, last, step) = spec.keys;
     let uses: Vec<&str> = spec.key_flags.split('|').collect();
@@ -89,7 +89,8 @@ fn key_spec(flags: &str, (first, range, step): (i8, i8, i8), reply: &mut Reply) 
     search(flags, ("index", first), ("range", &numbers), reply);
 }
 
-/// Writes the key specifications of a command with a varying number of keys, which may follow a destination key.
+/// Writes the key specifications for a command with a variable number of keys, such as
+/// `ZUNIONSTORE destination numkeys key...` or XREAD.
 fn counted_keys(spec: &Spec, reply: &mut Reply) {
     let mut flags = spec.key_flags;
     reply.set(flags.split('|').count());
@@ -107,8 +108,8 @@ fn counted_keys(spec: &Spec, reply: &mut Reply) {
             ),
             reply,
         ),
-        // In `STREAMS key1 key2 id1 id2`, the keys are the first half of the arguments. The shortest request ends with
-        // `STREAMS key id`, so clients can start looking for STREAMS at position `arity - 3`.
+        // XREAD and XREADGROUP end with `STREAMS key1 key2 id1 id2`. `arity - 3` is the earliest possible position of
+        // STREAMS. A `limit` of 2 says that half of the arguments after it are keys.
         None => search(
             flags,
             ("keyword", spec.arity.abs() - 3),

@@ -64,7 +64,7 @@ impl<'a> Reply<'a> {
         self.line(b'+', text.as_bytes());
     }
 
-    /// Writes a simple string with any bytes but line ends.
+    /// Writes a simple string. `text` need not be UTF-8, but must not contain CR or LF.
     pub(super) fn status(&mut self, text: &[u8]) {
         self.line(b'+', text);
     }
@@ -169,7 +169,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Begins an array of `len` [pairs](Self::pair). In RESP2 it is flat.
+    /// Begins an array of `len` [pairs](Self::pair): `[[a, 1], [b, 2]]` in RESP3, and `[a, 1, b, 2]` in RESP2.
     pub(super) fn pairs(&mut self, len: usize) {
         match self.protocol {
             _ if self.is_stored => self.header(b'P', len),

@@ -11,7 +11,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::low_level::pipe;
 
-/// Receives signals, and stores the actions that they request.
+/// Catches SIGINT, SIGTERM and SIGHUP, and remembers them until the event loop asks.
 #[derive(Debug)]
 pub struct Signals {
     /// A socket that becomes readable with each signal.

@@ -11,7 +11,8 @@ fn ask(client: &mut Client, line: &str) -> Value {
     client.ask(&line.split(' ').collect::<Vec<_>>())
 }
 
-/// Starts a cluster, waits until its log version supports all commands, and connects to the leader.
+/// Starts a cluster and connects to the leader. Commands such as LPOP need the latest log format, so this waits until
+/// the cluster has upgraded to that format.
 fn start(count: usize) -> (Cluster, Client) {
     let cluster = Cluster::start(count, &[]);
     wait_until("the log has switched", || {

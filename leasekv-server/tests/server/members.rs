@@ -69,7 +69,7 @@ fn a_follower_and_the_leader_are_replaced_while_they_run() {
     }
 }
 
-/// Starts a command, and returns when it reports that it has to wait.
+/// Spawns `leasekv-server member` with the arguments in `line`. Returns once the process has printed `waiting: `.
 fn waiting(cluster: &Cluster, line: &str) -> Child {
     let mut command = member(line);
     command

@@ -107,7 +107,8 @@ fn wait_for_leader(client: &mut Client) {
     });
 }
 
-/// A spurious failover message would make some clients disconnect from the present leader.
+/// When a member first learns who leads, that is not a failover. The member must not publish `+switch-master`, or some
+/// clients would disconnect from a healthy leader.
 #[test]
 fn subscribed_clients_get_no_message_when_a_started_member_hears_of_the_leader() {
     let cluster = Cluster::start(3, &[]);
@@ -124,7 +125,8 @@ fn subscribed_clients_get_no_message_when_a_started_member_hears_of_the_leader()
 
 #[test]
 fn subscribed_clients_get_the_address_of_a_new_leader() {
-    // Give all members data first. A member that has never had data would not vote in the failover below.
+    // Give all members data first. An empty member would not vote in the failover below: for all it knows, it may have
+    // lost its disk.
     let mut cluster = Cluster::with_data(3, &[]);
     let old = cluster.leader();
     let [mut plain, mut newer] = [(); 2].map(|()| cluster.client((old + 1) % 3));
@@ -203,8 +205,8 @@ fn a_replaced_leader_closes_the_connections_that_need_a_leader() {
     assert!(plain.is_closed());
     reader.ask(&["PING"]);
     observer.ask(&["PING"]);
-    // A client connects to the old leader after the failover, and gets `MOVED`. If it ignores the redirects, the server
-    // closes the connection to make the client look up the leader again.
+    // After the failover, the old leader answers a new client with `MOVED`. If the client keeps sending requests
+    // anyway, the server disconnects it, which forces it to look up the leader again.
     let mut late = cluster.client(old);
     for _ in 0..2 {
         let moved = late.ask(&["GET", "a"]).text();

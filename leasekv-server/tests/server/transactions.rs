@@ -64,7 +64,7 @@ fn repeat_while_leaders_are_killed(cluster: &mut Cluster, transactions: &[Transa
     let work = |transact: Transaction<'_>| {
         let mut connection = None;
         while !is_over.load(Ordering::Relaxed) {
-            // Make sure that `connection` leads to the present leader.
+            // This GET reconnects to the current leader if necessary.
             addresses.insist(&mut connection, &["GET", "a"]);
             match transact(connection.as_mut().expect("it was used")) {
                 Ok(is_run) => {
@@ -161,8 +161,10 @@ fn clients_that_watch_a_counter_lose_no_count_even_if_leaders_are_killed() {
     );
 }
 
-/// The total size of watched keys is limited. Also, a transaction after `WATCH` may not contain `SELECT`: it might
-/// abort, so the server could not tell which database the next request is for.
+/// `WATCH` has two limits:
+/// - The total size of the watched keys is capped.
+/// - The transaction may not contain `SELECT`. The server cannot know in advance whether `EXEC` will abort, so it would
+///   not know which database the following requests are for.
 #[test]
 fn watches_have_limits() {
     let cluster = Cluster::start(1, &[]);

@@ -1,5 +1,5 @@
-//! A cluster of replicas in one thread, without a network. Each replica has its own disk with its own writer thread, or
-//! no disk.
+//! A cluster whose replicas all run in one thread, without a network. If disks are used, each replica also has a writer
+//! thread.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -44,7 +44,8 @@ struct Member {
 }
 
 impl Cluster {
-    /// Creates three replicas, with directories in `place` or in memory, and waits until they have a leader.
+    /// Creates three replicas, and waits until they have a leader. Their data directories go under `place`. With
+    /// `None`, they keep everything in memory.
     pub(crate) fn new(options: &str, place: Option<&Path>) -> Cluster {
         let ids = [0, 1, 2].map(Id);
         let mut options = Options::from_text(options).expect("well-formed");
@@ -108,8 +109,7 @@ impl Cluster {
         commit(usize::from(id.0)) < commit(self.leader().expect("a leader"))
     }
 
-    /// Simulates clients that make puts with `keys` different keys. Each client makes its next put when the last one
-    /// was answered.
+    /// Sends `puts` puts, spread over `keys` keys, and waits for the answers. Each client has one put in flight.
     pub(crate) fn serve(&mut self, clients: u64, puts: u64, keys: u64) {
         let end = self.asked + puts;
         while self.answered < end {

@@ -1,7 +1,7 @@
 //! Repeats failed runs of Python replicas to check that they are reproducible.
 //!
-//! A seed normally determines the whole run. But a program may depend on things that the bench does not control, such
-//! as object addresses or files. So the bench runs each reported failure a second time.
+//! A seed normally determines the whole run. But a program may depend on things that the simulator does not control,
+//! such as object addresses or files.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -24,7 +24,7 @@ pub struct Failed {
     pub digest: u64,
 }
 
-/// Returns for each config the command that reruns its failed seeds.
+/// Returns shell commands for rerunning the failed seeds, one command per config.
 pub fn commands(sweeps: &[Sweep]) -> String {
     let mut text = String::new();
     for sweep in sweeps {

@@ -36,7 +36,7 @@ const UNUSABLE: u8 = 2;
 /// The status that a shell reports for a program that was ended by SIGPIPE.
 const PIPE_CLOSED: u8 = 141;
 
-/// Runs the simulator, or a replica if the program's name is `leasekv`.
+/// Runs the simulator. If the binary was invoked under the name `leasekv`, it acts as a replica instead.
 pub fn main() -> ExitCode {
     let called = std::env::args_os().next();
     if called.is_some_and(|path| Path::new(&path).file_name() == Some(OsStr::new(OWN_REPLICA))) {
@@ -71,7 +71,7 @@ pub fn main() -> ExitCode {
             // If the program cannot be run, write the reason into the file for Gradescope, so that the student sees it.
             let grades = options.gradescope.as_deref();
             if let Some(path) = grades.filter(|path| !input::is_standard(path)) {
-                // Ignore a failed write: it may be the very error that was printed above.
+                // Ignore a failed write. The error printed above may already say that this file is not writable.
                 let _ = std::fs::write(path, gradescope::refusal(&said));
             }
             ExitCode::from(UNUSABLE)

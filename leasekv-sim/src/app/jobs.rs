@@ -28,7 +28,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 pub struct How<'p> {
     /// The replicas' program, and whether it runs in real or in virtual time.
     pub replicas: &'p Replicas,
-    /// The number of runs at the same time, at least one.
+    /// How many runs may execute in parallel. At least 1.
     pub at_a_time: usize,
     /// Whether to show the simulator's own messages.
     pub show_notes: bool,
@@ -36,26 +36,26 @@ pub struct How<'p> {
     pub show_output: bool,
     /// Whether to keep the traces of failed runs.
     pub keep_failed: bool,
-    /// The parent of the replicas' data directories; `None` if they are not kept after the run.
+    /// Where to keep the replicas' data directories. With `None`, they are deleted after the run.
     pub directories: Option<&'p Path>,
 }
 
 /// The result of a run.
 #[derive(Debug)]
 pub struct Made {
-    /// The run's task. The files for its results have already been written.
+    /// The task that was run, with its config and seed.
     pub task: Task,
     /// The run's report.
     pub report: Report,
     /// The first invariant that a replica has violated, if any. Invariants are checked only for embedded replicas.
     pub broken: Option<Violation>,
-    /// The run's violations, in the order of time.
+    /// All violations found in the run, including `broken`, earliest first.
     pub found: Vec<trace::Violation>,
-    /// The conditions of the run besides its config and seed, such as the replica's program.
+    /// How the run was started, for example with which replica program.
     pub circumstances: Circumstances,
     /// The files that were written, and errors while writing.
     pub written: Written,
-    /// The trace of a failed run, if it is to be kept.
+    /// The run's trace. Present only if the run failed and `How::keep_failed` is set.
     pub trace: Option<Trace>,
 }
 
@@ -131,8 +131,8 @@ pub fn make_all(
         if how.at_a_time > 1 {
             stage.terminal.end_progress();
         }
-        // Results are reported in task order, so after an early stop a missing result holds back all later ones. Report
-        // those now.
+        // After an early stop, some results may still be buffered, waiting for an earlier run that never finished.
+        // Report them now.
         let rest = made.iter_mut().filter_map(Option::take);
         rest.for_each(|one| hand_over(stage.terminal, one));
         result
@@ -156,10 +156,9 @@ fn make_some(
             // The run could not be executed. The other runs would hit the same error, so stop them.
             stage.signals.abandon();
         }
-        // This thread stops after an incomplete run. Such a run was either interrupted, or cut short because a replica
-        // in virtual time violated an invariant.
+        // Take no more tasks if this run was cut short, either by an interrupt or by a violated invariant.
         let is_last = made.as_ref().is_ok_and(|made| !made.report.complete);
-        // Wait until the run's own output was written, so that it appears above the result.
+        // Flush the terminal, so that everything the run has printed appears above its result.
         stage.terminal.text(String::new());
         if tell.send((number, made)).is_err() || is_last {
             return;

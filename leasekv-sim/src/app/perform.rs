@@ -23,7 +23,7 @@ use leasekv::replica::Options;
 ///
 /// # Errors
 ///
-/// An error message in one line, if the plan's replicas are not embedded, or no run can be made.
+/// A one-line message if no run can be started, or if the plan uses an external replica program.
 pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
     let Replicas::Embedded(options) = &plan.replicas else {
         return Err("only embedded replicas can be swept".to_owned());
@@ -31,8 +31,7 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
     let signals =
         Signals::install().map_err(|error| format!("signals cannot be handled: {error}"))?;
     let runs = seeds.count() * plan.tasks.len() as u64;
-    // Ignore an error while printing the heading: if the output is not read any more, printing the results fails as
-    // well.
+    // Ignore a write error here. If stdout is closed, the error comes up again when the results are printed.
     let heading = plan.heading(Paint::new(false));
     let _ = io::stdout().write_all(heading.as_bytes());
     let bar = progress::of_sweeps(runs);

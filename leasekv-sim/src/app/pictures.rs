@@ -1,4 +1,4 @@
-//! Writes the trace of a run and its HTML page, and creates the page from an existing trace.
+//! Saves a run as a trace file or an HTML page. Can also convert an existing trace file to a page.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

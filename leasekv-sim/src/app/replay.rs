@@ -1,4 +1,4 @@
-//! The shell commands that repeat runs and draw traces.
+//! Builds shell commands to suggest to the user: for repeating a run, and for turning a trace into an HTML page.
 
 use std::env;
 use std::path::Path;
@@ -15,14 +15,16 @@ pub fn program() -> String {
     called.map_or_else(|| "leasekv-sim".to_owned(), |called| quoted(&called))
 }
 
-/// Builds the shell command that repeats a run; the caller adds the seed. `called` is the config's name or path.
-/// `replica` is a third-party replica program, if one is used. `options` configures this project's own replica.
-/// `is_virtual` selects virtual time.
+/// Builds the shell command that repeats a run. The caller appends the seed.
+///
+/// - `called`: the config's name or path.
+/// - `replica`: the replica program, or `None` for this project's own replica.
+/// - `options`: the settings for this project's own replica.
 pub fn command(called: &str, replica: Option<&str>, options: &str, is_virtual: bool) -> String {
     command_of(&program(), called, replica, options, is_virtual)
 }
 
-/// Returns the command that draws a trace.
+/// Returns the shell command that turns a trace file into an HTML page.
 pub fn drawing(trace: &Path) -> String {
     let trace = quoted(&trace.display().to_string());
     format!("{} --from {trace} --report report.html", program())

@@ -36,7 +36,7 @@ pub struct Faults {
     pub latency: Latency,
     /// The share of messages between replicas that are held back, so that others can overtake them.
     pub reorder: f64,
-    /// The longest time for which a message is held back.
+    /// The maximum extra delay of a reordered message.
     pub reorder_by: Duration,
     /// The share of messages between replicas that are duplicated.
     pub duplicate: f64,

@@ -1,6 +1,6 @@
-//! The results of runs for other programs: grades for Gradescope, and JUnit XML for continuous integration.
+//! Exports test results in machine-readable formats: grades for Gradescope, and JUnit XML for continuous integration.
 //!
-//! Both have an entry for each test, however many runs were made of it.
+//! Both formats have one entry per test, even if the test was run many times.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -47,8 +47,8 @@ fn why(sample: &Sample) -> &str {
     }
 }
 
-/// Describes the results of a test: the number of passed runs, then each failed run with the command that repeats it.
-/// If all runs have passed, the metrics follow instead. An interrupted series may have tests without any runs.
+/// Summarizes a test for the user: how many runs passed, and how to repeat the failed ones. If none failed, shows the
+/// metrics instead. After an interrupt, a test may have no runs at all.
 fn description(sweep: &Sweep) -> String {
     let (good, all) = (good_runs(sweep), sweep.samples.len());
     let mut text = match (good, all) {

@@ -44,7 +44,7 @@ pub struct Observed {
     pub two_leaders: Counted<TwoLeaders>,
     /// The time of the last acknowledged put.
     pub last_put: Option<Duration>,
-    /// The leader kills that the cluster never recovered from, as `(time, leader)`. No put was acknowledged after them.
+    /// Outages that never ended: a leader was killed, and no put succeeded afterwards. Each is `(kill time, leader)`.
     pub unended_outages: Vec<(Duration, Id)>,
 }
 
@@ -116,7 +116,7 @@ pub struct SeenReplica {
     pub death: Option<Death>,
     /// The time at which a planned event killed the replica. `None` if the replica has restarted since.
     pub killed: Option<Duration>,
-    /// When the replica first failed to exit on request, and had to be killed.
+    /// The first time that the replica ignored SIGTERM and had to be killed.
     pub stubborn: Option<Duration>,
     /// The number of requests that the replica received.
     pub requests: u64,
@@ -170,7 +170,7 @@ pub struct Death {
     pub last_words: Vec<String>,
 }
 
-/// An amount of output.
+/// How much a replica has printed, or may print.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Printed {
     /// The number of lines on stdout and stderr.
@@ -203,8 +203,7 @@ pub struct Redirects {
     pub first_to_the_dead: Option<(Duration, u32)>,
 }
 
-/// The grace period after a replica's death in which redirects to it are not reported, because the other replicas
-/// cannot know yet that it is dead.
+/// How long replicas get to notice that a peer has died. Redirects to the dead peer are reported only after this time.
 pub const KNOWN_DEAD: Duration = Duration::from_secs(1);
 
 /// A request that was redirected repeatedly.
@@ -265,7 +264,7 @@ pub struct EarlyAnswer {
     pub by: Id,
     /// The request's number.
     pub request: u32,
-    /// The replicas that could have received the put and confirmed it to `by`, directly or through others.
+    /// The replicas that may have stored the put, as far as `by` could know from the messages exchanged.
     pub had: Vec<Id>,
 }
 
@@ -286,7 +285,7 @@ pub struct WrongValue {
     pub acknowledged: Option<(Duration, Id)>,
     /// The `leader` field of the answer.
     pub named: Id,
-    /// The replica that had most recently claimed to be the leader when the wrong answer was sent.
+    /// The apparent leader at the time of the answer: the last replica that had claimed to lead.
     pub leader: Option<Id>,
     /// Whether this was the run's first incorrect message or value.
     pub is_first: bool,
@@ -314,7 +313,7 @@ pub enum Origin {
 pub struct Misdirected {
     /// The time at which the answer was sent.
     pub time: Duration,
-    /// The replica that sent the answer to itself.
+    /// The replica that put its own ID in the answer's `dst` field.
     pub by: Id,
     /// The answer's type.
     pub kind: String,
@@ -329,7 +328,7 @@ pub struct Deposed {
     pub from: Id,
     /// The new leader.
     pub to: Id,
-    /// How long the old leader had been silent towards its peers.
+    /// The time since the old leader had last claimed to lead in a message to a peer.
     pub silence: Duration,
 }
 
@@ -344,12 +343,12 @@ pub struct TwoLeaders {
     pub other: Id,
 }
 
-/// The state of the cluster when a message was sent.
+/// A phase of a run, such as an election. Messages are counted separately for each phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// No request was made or answered recently, a living leader is known, and the network is not partitioned.
     Idle,
-    /// A request was made or answered within the last [`BUSY`].
+    /// Clients were active: a request or an answer was sent less than [`BUSY`] ago.
     Steady,
     /// No leader was known, or the known leader was dead.
     Election,
@@ -357,7 +356,7 @@ pub enum Phase {
     Partition,
 }
 
-/// The time after a request or an answer during which messages count as [`Phase::Steady`].
+/// How long a run stays in [`Phase::Steady`] after a request or an answer.
 pub const BUSY: Duration = Duration::from_millis(50);
 
 impl Phase {

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 /// The largest number of message types that are counted separately.
 const MAX_TYPES: usize = 50;
-/// The longest name of a message type that is kept, in characters.
+/// Message types with longer names than this are counted under `OTHER_TYPES`.
 const MAX_TYPE_CHARACTERS: usize = 40;
-/// The catch-all name for message types that exceed `MAX_TYPES` or `MAX_TYPE_CHARACTERS`.
+/// The catch-all message type. It is used when a type's name is too long, or there are too many types.
 const OTHER_TYPES: &str = "(other)";
 
 /// Counts and latencies of a run so far.
@@ -25,8 +25,8 @@ pub struct Counters {
     pub messages_by_type: BTreeMap<String, u64>,
     /// The number of requests and answers that were lost between clients and replicas.
     pub client_lost: u64,
-    /// A histogram of requests per round of the simulator's main loop: `3 => 10` means that 10 rounds made 3 requests
-    /// each. Rounds without requests are not counted.
+    /// A histogram of burst sizes. A burst is the requests sent in one round of the simulator's main loop. `3 => 10`
+    /// means 10 bursts of 3 requests. Empty rounds are not counted.
     pub bursts: BTreeMap<u32, u64>,
     /// Like `bursts`, but counts each round's events (such as faults) as well as its requests.
     pub bursts_with_events: BTreeMap<u32, u64>,
@@ -37,7 +37,7 @@ pub struct Counters {
     /// The number of planned gets that were sent as puts, because the client had no key to read yet. They still count
     /// in `generated_get`, not in `generated_put`.
     pub failed_to_generate_get: u64,
-    /// The number of duplicate answers. An answer is a duplicate if the same message was already answered with `ok`.
+    /// The number of duplicate answers: those whose message ID had already been answered with `ok`.
     pub duplicates: u64,
     /// The number of `redirect` answers.
     pub redirects: u64,

@@ -1,4 +1,4 @@
-//! Converts the data that a driver has kept during a run to records of a trace.
+//! Turns the messages, state changes and output of a run into trace records.
 
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -13,7 +13,7 @@ use leasekv::id::Id;
 pub struct Recording {
     /// The messages, by number.
     pub messages: Vec<Message>,
-    /// The state changes, in the order of time.
+    /// The replicas' state changes, earliest first.
     pub states: Vec<State>,
     /// The lines that replicas printed, in the order of time.
     pub output: Vec<Output>,
@@ -61,7 +61,7 @@ fn written<T: serde::Serialize + ?Sized>(value: &T) -> Box<RawValue> {
     serde_json::value::to_raw_value(value).expect("plain values can be written")
 }
 
-/// Returns the datagram of a message. `peer` encodes the payload of a message between replicas.
+/// Rebuilds the JSON datagram of a recorded message. Messages between replicas are encoded by the callback `peer`.
 fn datagram<P>(
     message: &Message<Data<P>>,
     peer: &impl Fn(Id, Id, &P) -> Box<RawValue>,

@@ -16,10 +16,10 @@ use super::scoring;
 /// The overall significance level: the accepted risk of reporting noise as a change. It is divided evenly among all
 /// compared metrics (Bonferroni correction).
 pub const CHANCE: f64 = 0.01;
-/// The smallest change of a mean that is reported, as a share of the old mean.
+/// A metric's mean must change by at least this fraction to be reported.
 const LEAST_EFFECT: f64 = 0.01;
-/// The smallest change of a mean latency in real time that is reported, as a share of the old mean. It is larger than
-/// for other metrics, because such latencies depend on the machine's load.
+/// A latency measured in real time must change by at least this fraction to be reported. The threshold is high because
+/// such latencies vary with the machine's load.
 const LEAST_EFFECT_OF_REAL_TIMES: f64 = 0.10;
 
 /// The compared metrics: the name, whether the value is a time, and a function that returns the value. Lower values are
@@ -47,7 +47,7 @@ const METRICS: [(&str, bool, Value); 9] = [
 /// Extracts a metric's value from a run.
 type Value = fn(&Sample) -> Option<f64>;
 
-/// A change of a metric that is significant and large.
+/// A change worth reporting: a metric has moved by a statistically significant amount that is not tiny.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
     /// The config's name.
@@ -87,8 +87,8 @@ pub struct Comparison {
     pub too_few: Option<(Vec<String>, usize)>,
 }
 
-/// Compares the runs in `now` with those in `before`, config by config. Runs are paired by seed if one side's seeds are
-/// a subset of the other's.
+/// Compares the runs in `now` with those in `before`, config by config. If `before` has all the seeds of `now`, or vice
+/// versa, runs with the same seed are compared in pairs.
 pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
     let mut result = Comparison::default();
     let mut found: Vec<Change> = Vec::new();
@@ -138,8 +138,8 @@ pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
     found.retain(|change| change.p < level);
     result.changes = found;
     let needed = noise::pairs_needed(level);
-    // List the configs with too few runs, except those that showed a significant change anyway. That can happen when
-    // only one side is short of runs.
+    // List the configs that have too few runs to detect a change. Skip a config if a change was detected anyway: many
+    // runs in `before` can make up for few in `now`, and vice versa.
     let has_changed = |config: &String| result.changes.iter().any(|it| it.config == *config);
     most.retain(|(config, runs)| *runs < needed && !has_changed(config));
     if !most.is_empty() {
@@ -160,8 +160,8 @@ fn pairs<'s>(before: &'s [Sample], now: &'s [Sample]) -> Option<Vec<(&'s Sample,
     (is_each_once && pairs.len() == before.len().min(now.len())).then_some(pairs)
 }
 
-/// Compares one metric between `before` and `now`. Returns `(sample sizes, means, result of the significance test)`.
-/// Runs that lack the metric are skipped. Returns `None` if that leaves one side empty.
+/// Compares one metric between `before` and `now`, skipping runs that lack the metric. Returns the sample sizes, the
+/// means and the result of the significance test, or `None` if either sample is empty.
 fn change(
     before: &Sweep,
     now: &Sweep,
@@ -190,9 +190,9 @@ fn change(
     Some(([was.len(), is.len()], [mean(&was), mean(&is)], difference))
 }
 
-/// Counts the grades that a run lost. The scale is bonus, full, partial, none: getting partial where bonus was
-/// achievable counts as 2. The losses for messages, failures and duplicates are added up. Latency is compared
-/// separately.
+/// Counts how many grading tiers a run fell short of the best achievable. The tiers are bonus, full, partial and none,
+/// so partial instead of bonus counts as 2. The result is the sum over three metrics: messages, failures and
+/// duplicates. Latency is compared separately.
 fn lost_tiers(sample: &Sample) -> f64 {
     let pairs = sample.tiers.iter().zip(sample.reachable).take(3);
     let lost = pairs.map(|(tier, best)| scoring::lost_tiers(*tier, best));
@@ -263,7 +263,7 @@ mod tests {
             assert!(change.is_paired && change.metric == "messages");
             assert_eq!(change.is_worse(), worse);
         }
-        // With different seeds, the variation between the seeds hides the change.
+        // With different seeds, runs cannot be paired, and the 30 extra messages disappear in the noise.
         let apart = compare(&before, &[sweep(100..140, more, 1.0)]);
         assert_eq!(apart.changes, []);
     }
@@ -273,8 +273,7 @@ mod tests {
         let before = [sweep(0..40, spread, 1.0)];
         let barely = sweep(0..40, |seed| spread(seed) + 2.0, 1.0);
         assert_eq!(compare(&before, &[barely]).changes, []);
-        // Real-time latencies have a higher threshold than counts: 5 % slower is ignored, 20 % is reported. If the runs
-        // had different conditions, latencies are not compared at all.
+        // For latencies in real time, a slowdown of 5 % is ignored, and one of 20 % is reported.
         assert_eq!(compare(&before, &[sweep(0..40, spread, 1.05)]).changes, []);
         let slow = sweep(0..40, spread, 1.2);
         let found = compare(&before, std::slice::from_ref(&slow));

@@ -22,7 +22,7 @@ use leasekv::id::Id;
 
 /// The number of errors after which wrong values are no longer traced to their origin. Tracing is slow.
 const MAX_EXPLAINED: u64 = 10;
-/// The longest quotation of a wrong value, in characters.
+/// Error messages quote at most this many characters of a wrong value.
 const QUOTED_CHARACTERS: usize = 40;
 
 /// A client's request that is ready to be sent, either for the first time or as a retry.
@@ -41,7 +41,8 @@ pub struct Dispatch {
 pub enum Reaction {
     /// The request is completed.
     Completed(Op),
-    /// A get was answered with a wrong value or none. Contains an error message and, if known, the value's origin.
+    /// The answer to a get has a wrong or missing value. Contains an error message and, if known, where the value came
+    /// from.
     Wrong(String, Option<WrongGet>),
     /// The client tries again.
     Retry(Dispatch),
@@ -75,7 +76,7 @@ pub struct WrongGet {
     pub current: u32,
 }
 
-/// The kind of requests that clients make, and the answers that they can expect.
+/// The settings for the simulated clients.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Workload {
     /// The share of gets among the requests.
@@ -133,7 +134,7 @@ struct Request {
     made: Duration,
     /// The time at which the request was answered with `ok`.
     done: Option<Duration>,
-    /// Whether an attempt was answered with a redirect or a fail.
+    /// Whether a replica has ever answered this request with `redirect` or `fail`.
     refused: bool,
 }
 
@@ -165,7 +166,7 @@ struct Draft {
     client: usize,
     wants_get: bool,
     wants_new_key: bool,
-    /// The choice among the existing keys, as a fraction: 0 picks the first key, and 1 the last.
+    /// A random number from 0 to 1 that selects one of the existing keys.
     which_key: f64,
     /// The generator for the letters of a new key.
     rng: StreamRng,
@@ -175,7 +176,7 @@ struct Draft {
 enum AttemptState {
     Open,
     Completed,
-    /// The attempt was answered with a redirect or a fail.
+    /// The attempt was answered with `redirect` or `fail`.
     Abandoned,
 }
 
@@ -219,7 +220,7 @@ impl Clients {
         }
     }
 
-    /// Makes the next user request. `alive` tells for each replica whether it is alive.
+    /// Generates the workload's next get or put. `alive[i]` is whether replica `i` is alive.
     pub fn make_request(
         &mut self,
         now: Duration,
@@ -274,8 +275,8 @@ impl Clients {
         self.attempt(number, now, alive)
     }
 
-    /// Processes an answer. `leader` is the leader that the answer names, and `alive` tells for each replica whether it
-    /// is alive.
+    /// Handles a replica's answer to a client. `leader` is the answer's `leader` field. `alive[i]` is whether replica
+    /// `i` is alive.
     pub fn hear(
         &mut self,
         answer: &Answer<'_>,
@@ -379,7 +380,7 @@ impl Clients {
         unanswered
     }
 
-    /// Whether any client has an acknowledged put.
+    /// Whether at least one put has been acknowledged.
     pub fn have_stored(&self) -> bool {
         self.clients.iter().any(|client| !client.keys.is_empty())
     }
@@ -389,7 +390,7 @@ impl Clients {
         self.requests.len() as u64
     }
 
-    /// Returns for each request the time at which it was made, and the time at which it was completed, if it was.
+    /// Returns each request's start time and completion time (`None` if it is unfinished).
     pub fn times(&self) -> Vec<(Duration, Option<Duration>)> {
         let times = |request: &Request| (request.made, request.done);
         self.requests.iter().map(times).collect()
@@ -400,7 +401,7 @@ impl Clients {
         self.attempts.len()
     }
 
-    /// The history, if it was kept.
+    /// Returns the history of the clients' operations, or `None` if `keep_history` was off.
     pub fn into_history(self) -> Option<Vec<HistoryEvent>> {
         self.history
     }
@@ -498,7 +499,7 @@ impl Clients {
         }
     }
 
-    /// Finds the origin of a wrong value, and the put whose value the get should have returned.
+    /// Explains a get that returned a wrong `value`: finds the put that wrote it, and the put that wrote the right one.
     fn explain(&self, number: u32, value: &str) -> Option<WrongGet> {
         let get = &self.requests[number as usize];
         let puts = self.requests.iter().zip(0..);

@@ -1,7 +1,7 @@
-//! Faults that change when and how often messages arrive: delays, reordering and duplicates between replicas. Also
-//! losses between clients and replicas.
+//! Random network faults. Messages between replicas can be delayed, reordered or duplicated. Messages between clients
+//! and replicas can be lost.
 //!
-//! This module only draws random numbers, and must never deliver anything. A fault that is not configured draws none.
+//! This module only makes the decisions, and must never deliver a message. A disabled fault uses no random numbers.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use rand::RngExt;
 use super::random::{Stream, StreamRng, exponential};
 use crate::config::{Faults, Latency};
 
-/// The longest delay of a duplicate after the original message.
+/// A duplicate arrives at most this long after the original message.
 const COPY_AFTER_MAX: Duration = Duration::from_millis(10);
 
-/// The random decisions for all messages of a run.
+/// Decides at random which messages are delayed, duplicated or lost.
 #[derive(Clone, Debug)]
 pub struct Transit {
     faults: Faults,

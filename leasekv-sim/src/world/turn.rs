@@ -27,12 +27,12 @@ pub struct Turn {
     handed: Vec<(usize, Mid)>,
 }
 
-/// The number of requests and events that were fired in one iteration of the main loop.
+/// How many client requests and planned events (such as kills) one iteration of the main loop has triggered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fired {
-    /// The number of user requests.
+    /// The number of client requests.
     pub requests: u32,
-    /// The number of user requests and events.
+    /// The number of client requests plus the number of planned events.
     pub all: u32,
 }
 
@@ -42,12 +42,12 @@ impl Turn {
         self.begun = true;
     }
 
-    /// Whether the main loop may now fire the due requests and events. It must first receive a datagram or time out.
+    /// Whether the wait for a datagram is over, so that the main loop may trigger the requests and events that are due.
     pub fn may_fire(&self, now: Duration) -> bool {
         self.begun || now >= self.longest_wait()
     }
 
-    /// The deadline until which the main loop waits for a datagram. Zero if a datagram has arrived in this iteration.
+    /// The time at which the main loop stops waiting for a datagram. Zero means "do not wait": one has already arrived.
     pub fn longest_wait(&self) -> Duration {
         match self.begun {
             true => Duration::ZERO,
@@ -77,7 +77,7 @@ impl Turn {
         of.map(|&(_, attempt)| attempt)
     }
 
-    /// Ends this loop iteration. Returns how many requests and events it has fired.
+    /// Ends this loop iteration. Returns how many client requests and planned events were triggered in it.
     pub fn end(&mut self, now: Duration) -> Fired {
         self.begun = false;
         self.over_at = now;

@@ -65,8 +65,8 @@ fn two_kills_at_the_same_moment_are_told_apart() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// Any replica may answer a put. Here a follower does, and the page must still assign the answer to its request. The
-/// keyboard commands must work as well.
+/// A follower answers a put that was sent to the leader. The page must still link the answer to its request, also when
+/// the user navigates by keyboard.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn an_answer_of_a_follower_belongs_to_its_request() {
@@ -113,8 +113,9 @@ fn an_answer_of_a_follower_belongs_to_its_request() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// For replicas that do not report their state, the page derives it from their messages; `--term-key` names the field
-/// with the term. A dead replica must not be shown as leader, even if the others still name it.
+/// Third-party replicas do not report their state, so the page infers it from their messages. The page must:
+/// - read the term from the field given by `--term-key`;
+/// - not show a dead replica as leader, even if the others still say that it leads.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn terms_and_deaths_of_strangers_are_seen() {
@@ -125,7 +126,7 @@ fn terms_and_deaths_of_strangers_are_seen() {
     let time = kill["time_ns"].as_u64().unwrap();
     let mut lines: Vec<Value> = (played.lines.iter())
         .filter(|line| line["event"] != "state")
-        // Remove all changes of the leader after the kill, as if the other replicas named the dead leader forever.
+        // Drop the `leader` events after the kill, as if the survivors never noticed that the leader had died.
         .filter(|line| line["event"] != "leader" || line["time_ns"].as_u64() < Some(time))
         .cloned()
         .collect();

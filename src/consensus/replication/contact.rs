@@ -1,4 +1,4 @@
-//! The leader's record of whether a follower responds. It does not depend on the follower's log.
+//! The leader's record of how responsive a follower is. The state of the follower's log is tracked elsewhere.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -10,7 +10,8 @@ use crate::consensus::time::Time;
 /// The times of the leader's latest messages to and from one follower.
 #[derive(Clone, Debug)]
 pub(crate) struct Contact {
-    /// Whether the follower has started a campaign. If so, the leader sends an append at once as a sign of life.
+    /// Whether the follower has started a campaign. The leader then sends it an append at once, to show that no
+    /// election is needed.
     pub seeks_leader: bool,
     /// Whether the follower was silent during this leader's election, and has been silent ever since.
     pub missing: bool,
@@ -36,7 +37,7 @@ impl Contact {
         }
     }
 
-    /// Whether a response has been due for at least `patience`.
+    /// Whether the leader has been waiting at least `patience` for the follower to respond.
     pub(crate) fn is_silent(&self, now: Time, patience: Duration) -> bool {
         self.awaiting
             .is_some_and(|since| now.since(since) >= patience)
@@ -74,7 +75,7 @@ impl Contact {
         } = self;
         (seeks_leader, missing, unanswered).hash(hasher);
         let interval = timing.heartbeat_interval;
-        // Cap the age of each timestamp before hashing. Once all its timeouts have passed, the exact age is irrelevant.
+        // Hash each timestamp as an age, capped at the longest timeout that uses it. All greater ages behave alike.
         let longest = measure.horizon().max(4 * interval).max(timing.retry_max);
         let awaiting = awaiting.map(|at| measure.age(at, longest));
         (measure.age(*sent_at, interval), awaiting).hash(hasher);

@@ -23,14 +23,14 @@ use crate::id::Id;
 /// A follower's state.
 #[derive(Clone, Debug)]
 pub(crate) struct Follower {
-    /// The time of the last message from this term's leader; `None` if the leader is suspected or unknown.
+    /// The time of the leader's last message; `None` if the leader is unknown or seems to have failed.
     heard_at: Option<Time>,
-    /// Whether the leader is suspected to have failed and has sent nothing since.
+    /// Whether this follower suspects that the leader has failed. Hearing from the leader clears the flag.
     suspected: bool,
 }
 
 impl Follower {
-    /// The state of a new replica.
+    /// Creates the follower state for a replica that starts for the first time.
     pub(crate) fn at_start<C: Command>(core: &mut Core<C>) -> Follower {
         let patience = core.options.timing.first_election_timeout;
         let election_at = core.now + core.random_duration(patience / 8, patience);
@@ -47,9 +47,8 @@ impl Follower {
         }
     }
 
-    /// Creates the follower state after a restart from stable storage. The replica may have heard from a leader just
-    /// before it stopped, so it acts as if a heartbeat had arrived now. A sole voter skips this, because no other
-    /// replica can lead.
+    /// Creates the follower state after a restart from disk. The cluster may have a healthy leader, which this replica
+    /// should not disrupt. So it acts as if a heartbeat had just arrived, unless it is the only voter.
     pub(crate) fn at_restart<C: Command>(core: &mut Core<C>) -> Follower {
         if core.term == Term(0) || core.members.votes_alone() {
             return Follower::at_start(core);
@@ -59,7 +58,7 @@ impl Follower {
         own
     }
 
-    /// A follower that waits for a leader or the next election, with a new election timeout.
+    /// Creates a follower that knows no leader yet, and starts its election timeout.
     pub(crate) fn begin<C: Command>(core: &mut Core<C>) -> Follower {
         let election_at = election_timeout(core);
         Follower::waiting(core, false, election_at)
@@ -90,18 +89,18 @@ impl Follower {
         })
     }
 
-    /// Restarts the election timeout when this replica's vote is durable and has been sent, so that the candidate has
+    /// Called once this replica's vote has been stored and sent. Restarts the election timeout, to give the candidate
     /// time to win.
     pub(crate) fn on_vote_stored<C: Command>(&self, core: &mut Core<C>) {
         restart_election_timeout(core);
     }
 
-    /// The time since the last message from this term's leader; `None` if the leader is suspected or unknown.
+    /// The time since the leader's last message; `None` if the leader is unknown or seems to have failed.
     pub(crate) fn leader_heard_ago(&self, now: Time) -> Option<Duration> {
         self.heard_at.map(|at| now.since(at))
     }
 
-    /// Whether the leader is suspected to have failed and has sent nothing since.
+    /// Whether this follower currently suspects that the leader has failed.
     pub(crate) fn suspects_leader(&self) -> bool {
         self.suspected
     }
@@ -121,11 +120,11 @@ impl Follower {
         self.suspected = false;
     }
 
-    /// Regards the leader as failed. Unless the leader is heard again, a campaign starts once it has been silent for
-    /// `suspicion_patience` (four times as long for further suspicions in the term).
+    /// Marks the leader as probably failed. This follower will campaign once the leader has been silent for
+    /// `suspicion_patience`. From the second suspicion in a term, it waits four times as long.
     ///
-    /// The wait avoids repeated campaigns against a leader that is alive but lacks a quorum. It usually delays no
-    /// commit, because a new leader must wait for the old lease to end anyway.
+    /// Without the wait, followers would campaign again and again against a leader that is alive but lacks a quorum.
+    /// The wait costs little, because a new leader cannot commit until the old lease has expired anyway.
     pub(crate) fn suspect_leader<C: Command>(&mut self, core: &mut Core<C>) {
         let patience = core.options.timing.suspicion_patience * 4u32.pow(core.suspicions.min(1));
         let heard_at = self.heard_at.take().unwrap_or(core.now);
@@ -161,8 +160,8 @@ impl Follower {
             && !core.options.makes(Mistake::NoPreVoteRefusal);
         let suffices = voter::suffices(core, request.last);
         if !hears_leader && request.last < core.log.last() {
-            // Neither the candidate nor this replica hears from a leader. This replica has the more up-to-date log, so
-            // it cannot vote for the candidate and campaigns itself.
+            // The leader seems to be gone, but the candidate's log is behind this replica's. So this replica is the
+            // better candidate, and starts its own campaign.
             self.suspected |= request.leader_suspected;
             let soon = core.now + moment(core);
             core.timers.hasten(Timer::Election, soon);

@@ -175,7 +175,7 @@ fn a_full_disk_is_a_failure() {
         }
     };
     assert_eq!(failure.kind, std::io::ErrorKind::StorageFull);
-    // The operation that fails must be a write: merely extending the file takes no disk space.
+    // Extending a file allocates no space, so a full disk is noticed only when data is written.
     assert_eq!(failure.doing, "write to it");
     let durable = writer.close().durable;
     disk.lose_power();
@@ -224,8 +224,9 @@ fn a_number_is_durable_only_after_the_last_of_its_batches() {
 
 #[test]
 fn a_full_queue_blocks_until_the_disk_continues_or_fails() {
-    // 16 large batches fill the queue, so the next `submit` blocks. With 16, it must return once the disk has made
-    // room. With 17, the queue stays full, and `submit` must return because the disk fails.
+    // The queue is full at 16 large batches, so the next `submit` blocks. Two things must unblock it:
+    // - The disk makes room (first case).
+    // - The disk fails (second case). A 17th batch keeps the queue full, so that only the failure can unblock it.
     for (count, fail_at) in [(16, None), (17, Some(1))] {
         let disk = SimulatedDisk::new(0);
         let (writer, wakes, go) = start_stepwise(&disk);

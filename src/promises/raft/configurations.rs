@@ -22,8 +22,9 @@ impl<C: Command> Raft<C> {
         }
     }
 
-    /// Checks that each membership change committed after index `checked` is valid. Also checks that `replica` has the
-    /// right configuration at its commit index, whether it got that configuration from its log or from a snapshot.
+    /// Checks that:
+    /// - the newly committed membership changes (those after index `checked`) are valid;
+    /// - `replica` has the right configuration for its commit index, even if it got there through a snapshot.
     pub(super) fn check_configurations(
         &mut self,
         replica: &Consensus<C>,
@@ -50,7 +51,7 @@ impl<C: Command> Raft<C> {
         Ok(())
     }
 
-    /// Checks that an entry is durable on a quorum of voters when the first replica commits it.
+    /// Checks that the newly committed entry `at` is durable on a quorum of voters.
     pub(super) fn check_quorum(&self, replica: &Consensus<C>, at: LogId) -> Checked {
         let id = replica.members().own();
         // A replica with a wiped disk counts as holding the entry, because it may have stored and acknowledged the
@@ -58,8 +59,8 @@ impl<C: Command> Raft<C> {
         let holds =
             |id: Id| !self.disks.lacks(id, at) || self.replicas[usize::from(id.0)].has_forgotten;
         let suffice = |members: &Members| members.is_quorum(holds);
-        // In one step, the leader may commit the entry and then append a new configuration. So accept a quorum of
-        // either configuration: the current one, or the one in force at the entry's index.
+        // This check runs after the step, so the leader may have appended a new configuration since it committed the
+        // entry. Accept a quorum of either the current configuration or the one at the entry's index.
         let committed = replica.log().configuration_at(at.index);
         if suffice(replica.members()) || committed.is_some_and(|it| suffice(&it.members(id))) {
             return Ok(());

@@ -1,5 +1,5 @@
-//! Guarantees of any cluster, whatever it replicates: those of Raft (Figure 3 of the paper), those of the lease, and
-//! those about stable storage.
+//! Checks Raft's safety properties (Figure 3 of the paper), lease safety and durability. The checks work for any
+//! replicated state machine.
 //!
 //! | file | content |
 //! | --- | --- |
@@ -35,7 +35,7 @@ use logs::{Chain, Entries, Mirror};
 pub struct Step<'a, C> {
     /// The time of the step on a clock that is common to all replicas.
     pub time: Duration,
-    /// The replica's consensus after the step.
+    /// The replica's Raft state after the step.
     pub consensus: &'a Consensus<C>,
     /// The last index that the replica has applied.
     pub applied: Index,
@@ -52,9 +52,9 @@ struct Known {
     base: Index,
     commit: Index,
     applied: Index,
-    /// The replica's term and last log index if it was the leader; otherwise `None`.
+    /// The replica's term and last log index; `None` unless it is the leader.
     leading: Option<(Term, Index)>,
-    /// The end of the replica's lease on the common clock.
+    /// When the replica's lease expires, in the simulation's global time.
     lease_end: Option<Duration>,
     /// Whether the replica has ever restarted without its stored state.
     has_forgotten: bool,
@@ -72,19 +72,18 @@ pub struct Raft<C> {
     committed: Vec<(Term, Chain)>,
     /// The indices of the committed configurations.
     configured: Vec<Index>,
-    /// The highest term whose leader has committed anything.
+    /// The latest term in which an entry was committed.
     committing_term: Term,
     disks: Disks<C>,
     /// The number of log compactions, summed over all replicas.
     compactions: u64,
     installs: u64,
-    /// A function that returns the name of a command for reports, if the command has one.
+    /// A function that labels a command in error messages.
     name: fn(&C) -> Option<String>,
 }
 
 impl<C: Command> Raft<C> {
-    /// The checks for a new cluster of `replicas` replicas, whose IDs are counted from `0000`. They keep their state
-    /// only in memory.
+    /// Creates the checker for a new cluster of replicas without disks. Their IDs must count up from `0000`.
     ///
     /// # Panics
     ///
@@ -105,7 +104,7 @@ impl<C: Command> Raft<C> {
         }
     }
 
-    /// Sets the function that names commands in reports.
+    /// Sets how commands are labelled in error messages.
     pub fn with_names(self, name: fn(&C) -> Option<String>) -> Raft<C> {
         Raft { name, ..self }
     }
@@ -122,7 +121,7 @@ impl<C: Command> Raft<C> {
         self.entries.find(index, chain)
     }
 
-    /// The highest term whose leader has committed anything.
+    /// The latest term in which an entry was committed.
     pub(super) fn committing_term(&self) -> Term {
         self.committing_term
     }
@@ -154,7 +153,8 @@ impl<C: Command> Raft<C> {
         self.follow_log(replica)?;
         self.check_leader(replica)?;
         self.check_commit(replica, step.applied)?;
-        // Leases need checking only if this replica holds one, or if this step made the first commit of a newer term.
+        // A lease is violated when a leader of a later term commits. So a new violation is possible only if this
+        // replica holds a lease, or if `committing_term` has just risen.
         if replica.lease_left().is_some() || self.committing_term > committing {
             self.check_leases(step.time)?;
         }
@@ -202,8 +202,8 @@ impl<C: Command> Raft<C> {
         }
     }
 
-    /// Updates the mirror of a replica's log, and checks log matching: entries with the same index and term have the
-    /// same content, and so have all entries before them.
+    /// Updates the checker's copy of a replica's log. Also checks Raft's log matching property: if two logs have an
+    /// entry with the same index and term, they are identical up to that entry.
     fn follow_log(&mut self, replica: &Consensus<C>) -> Checked {
         let base = replica.log().base().index;
         let known = &mut self.replicas[usize::from(replica.members().own().0)];
@@ -356,8 +356,8 @@ impl<C: Command> Raft<C> {
                 .expect("what is committed is in the log");
             self.committed.push(entry);
         }
-        // The first replica to commit an entry need not be the leader. Followers forward an append to each other, and
-        // the last one of them may commit its entries before the leader does.
+        // Unlike in standard Raft, a follower can commit before the leader. Followers pass an append along a chain, so
+        // the last one is the first to know that a quorum has the entries.
         self.committing_term = self.committing_term.max(own.0);
         if commit > through {
             self.check_quorum(replica, at)?;
@@ -404,20 +404,20 @@ impl<C: Command> Raft<C> {
         }
     }
 
-    /// Hashes the recorded history, so that the model checker can tell states apart. A field is skipped if it cannot
-    /// lead to a violation, or if it follows from the replicas' state.
+    /// Hashes the recorded history for the model checker. Leaves out whatever cannot affect a later check.
     ///
-    /// It is safe to skip an entry that has vanished from all logs. Only the leader of its term could create a
-    /// conflicting entry. That leader would have to drop the entry from its own log first, which fails another check.
+    /// That includes old entries that are no longer in any log. They could only reveal a leader that creates two
+    /// different entries at one index. But that leader would first have to truncate its own log, and another check
+    /// catches that.
     pub fn fingerprint(&self, hasher: &mut impl Hasher) {
         let Raft {
-            // Skipped: this only mirrors the replicas' state, which the model checker already hashes.
+            // Not hashed: this is a copy of the replicas' state, which the model checker already hashes.
             replicas: _,
             leaders,
-            // Skipped: this only numbers the log prefixes in the order they were first seen, which is irrelevant.
+            // Not hashed: this only assigns arbitrary IDs to log prefixes.
             entries: _,
             committed,
-            // Follows from `committed`.
+            // Not hashed: this can be derived from `committed`.
             configured: _,
             committing_term,
             disks,
@@ -428,7 +428,7 @@ impl<C: Command> Raft<C> {
         } = self;
         disks.fingerprint(hasher);
         (leaders, committing_term, committed.len()).hash(hasher);
-        // The index and term of a committed entry determine its content.
+        // Hashing the terms is enough, because an entry's index and term determine its content.
         for (term, _) in committed {
             term.hash(hasher);
         }
@@ -445,8 +445,8 @@ fn check_loyalty<C: Command>(
 ) -> Checked {
     let heard_ago = sender.leader_heard_ago();
     let limit = sender.options().timing.suspected_stickiness;
-    // Count the leader's message only if it arrived in an earlier step. Within this step, the pre-vote request may have
-    // come first.
+    // If the leader's message and the pre-vote request arrived in the same step, the request may have come first, and
+    // granting it was fine. So only consider leader messages from earlier steps.
     let was_heard_before = |ago: Duration| !ago.is_zero() && sender.now() <= before + ago;
     let is_loyal = heard_ago.is_some_and(|ago| ago < limit && was_heard_before(ago));
     match &message.body {

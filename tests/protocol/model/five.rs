@@ -44,10 +44,10 @@ fn bounded(scenes: Vec<State>) -> Bounded {
     }
 }
 
-/// The leader changes while a put is forwarded 0 → 1 → 2. Replica 2 is assigned to answer the client.
+/// The leader changes while a put is forwarded 0 → 1 → 2. As the last in the chain, replica 2 should answer the client.
 ///
-/// The old leader, replica 0, is cut off, is deposed or continues. Any quorum elects replica 1, 2 or 3 (4 would behave
-/// like 3). The search allows one put, one election, and one retry by either leader. That covers these cases:
+/// Replica 0 is the old leader, and may be cut off at any time. Replica 1, 2 or 3 may be elected by any quorum (4 would
+/// behave like 3). The search allows one put, one election, and one retry by either leader. That covers these cases:
 /// - The put is lost at any hop.
 /// - Replica 2's response is lost, late or unnecessary.
 /// - The new leader may or may not have the put, and may or may not have heard from replica 2.
@@ -74,8 +74,8 @@ fn route() -> Bounded {
 /// Like [`route`], but replica 1 or 2 may restart at any time and lose all its state. Only replica 1 can be elected,
 /// and only by a bare majority.
 ///
-/// The peers already know the replica, so they detect the restart and ignore its new messages. Messages from before the
-/// restart may still arrive. (The checks with three replicas cover an undetected restart.)
+/// The peers detect the loss, because they have heard from the replica before. They ignore its new messages, but
+/// messages from before the restart may still arrive. (The checks with three replicas cover an undetected loss.)
 fn forgotten_on_route() -> Bounded {
     Bounded {
         must_happen: vec![
@@ -93,8 +93,8 @@ fn forgotten_on_route() -> Bounded {
     }
 }
 
-/// Replica 2 is assigned to answer a put's client, but is unreachable. So the new leader, replica 1, appends a
-/// take-over entry, which reassigns that job to the leader.
+/// A put's *answerer* is the replica that should send `ok` to the client. Here the answerer, replica 2, is unreachable.
+/// So the new leader, replica 1, appends a take-over entry, which lets it send the `ok` itself.
 ///
 /// Replica 2 may reconnect at any point: before the entry is appended, before it is committed, or later. Replica 1 may
 /// also fail and be replaced. Replica 0 stays down, so the next leader then needs replica 2 for a quorum.
@@ -121,8 +121,8 @@ fn answerer_returns() -> Bounded {
     }
 }
 
-/// Two replicas are unreachable, and each is assigned to answer the client of one put. One of these puts is from before
-/// the leader's term. Both replicas may reconnect, in any order.
+/// Two followers each owe a client the `ok` for a put, but are unreachable. One of the puts is from an earlier term.
+/// Both followers may reconnect, in any order.
 fn two_answerers_return() -> Bounded {
     let scene = |first, second| two_answerers_absent(&batched(), first, second);
     Bounded {
@@ -148,8 +148,8 @@ fn two_answerers_return() -> Bounded {
     }
 }
 
-/// Replica 2 is assigned to answer a put's client, but is unreachable. It then reconnects and becomes the leader, and
-/// may fail again before it commits anything.
+/// Replica 2 owes a client the `ok` for a put, but is unreachable. It then reconnects and becomes the leader, and may
+/// fail again before it commits anything.
 fn absent_answerer_leads() -> Bounded {
     let scene = |reached| answerer_absent(&batched(), reached).returned(0).begin();
     Bounded {
@@ -165,8 +165,8 @@ fn absent_answerer_leads() -> Bounded {
     }
 }
 
-/// A leader appends a take-over entry, which lets it answer a client in place of an unreachable replica. Then the
-/// leader fails. At most one other replica has received the entry, so later leaders may or may not have it.
+/// An unreachable follower owes a client an `ok`. The leader appends an entry to take over that duty, and then fails.
+/// The entry has reached at most one other replica, so the next leader may overwrite it.
 fn take_over_is_overwritten() -> Bounded {
     let scene = |reached, hops| taking_over(&batched(), reached, hops);
     Bounded {
@@ -187,7 +187,8 @@ fn take_over_is_overwritten() -> Bounded {
     }
 }
 
-/// The scenario of Figure 8 in the Raft paper, except that followers forward the old entry to each other.
+/// Figure 8 of the Raft paper: an entry from an earlier term reaches a majority, but can still be overwritten. Here the
+/// followers forward that entry to each other.
 fn contest() -> Bounded {
     Bounded {
         must_happen: vec![

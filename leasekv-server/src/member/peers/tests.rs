@@ -11,7 +11,7 @@ use leasekv::id::Id;
 
 const NOW: Time = Time::ZERO;
 
-/// A member and the values in its directory.
+/// A member under test. The map `kept` stands in for its data directory.
 struct Member {
     id: Id,
     peers: Peers,
@@ -19,7 +19,7 @@ struct Member {
 }
 
 impl Member {
-    /// Starts one of three members. `kept` are the values in its directory, which may be empty.
+    /// Starts a member of a three-member cluster. `kept` is the content of its data directory.
     fn start(id: u16, kept: &Kept, mark: u32) -> Member {
         let peers: Vec<Id> = (1..=3).filter(|it| *it != id).map(Id).collect();
         let peers = Peers::start(&Members::new(Id(id), &peers), String::new(), 2, kept, NOW);
@@ -42,7 +42,7 @@ impl Member {
         self
     }
 
-    /// Stores all values that are due, as a driver does after each step.
+    /// Simulates the disk: stores whatever `Peers` wants to save, and reports it as durable.
     fn keep(&mut self, now: Time) {
         loop {
             let kept = self.peers.to_keep(now);
@@ -74,8 +74,7 @@ impl Member {
         }
     }
 
-    /// Opens a connection to another member. If it is accepted, also sends a status update with the data directory's
-    /// write progress.
+    /// Connects to member `to` and sends a status update. Returns `false` if `to` refuses the connection.
     fn join(&mut self, to: &mut Member) -> bool {
         let is_accepted = self.link(to);
         if is_accepted {
@@ -126,7 +125,7 @@ fn an_older_copy_is_refused_and_knows_why() {
     let mut two = Member::start(2, &Kept::new(), 2).with_log();
     assert!(two.link(&mut one));
     let copy = two.kept.clone();
-    // The copy is made while the member is running, and the member writes more afterwards.
+    // Member 2 keeps writing after its directory was copied, so the copy becomes outdated.
     two.peers.note_write();
     two.keep(after(1));
     two.tell(after(1), &mut one);
@@ -150,8 +149,8 @@ fn an_older_copy_is_refused_and_knows_why() {
     assert_eq!(refused_by(&two), None);
 }
 
-/// Member 2's directory is copied, and member 2 restarts. Member 3 misses that restart, so it does not object when
-/// member 2 later runs on the old copy. When member 2 returns to its current directory, member 3 must accept that too.
+/// Member 2 runs for a while on an outdated copy of its directory. Member 3 accepts it, because member 3 has never seen
+/// the newer state. When member 2 switches back to its real directory, member 3 must still accept it.
 #[test]
 fn the_latest_directory_is_welcome_also_where_an_older_copy_was_accepted_before() {
     for is_refused_first in [false, true] {
@@ -188,9 +187,9 @@ fn a_member_takes_part_once_all_that_it_reaches_have_accepted_it() {
     assert!(one.peers.takes_part(NOW));
 }
 
-/// Two members have one connection in each direction, and these may open seconds apart. The handshake on the slower
-/// connection then carries a stale write counter. The receiver must not conclude that the sender's data was rolled
-/// back.
+/// A handshake includes the sender's write counter, and a counter that goes down normally means rolled-back data. But
+/// two members have two connections, one in each direction, so their handshakes can arrive out of order. A late
+/// handshake must not be mistaken for a rollback.
 #[test]
 fn an_introduction_that_arrives_late_is_no_older_copy() {
     let mut one = Member::start(1, &Kept::new(), 1).with_log();
@@ -203,8 +202,8 @@ fn an_introduction_that_arrives_late_is_no_older_copy() {
     assert_eq!(answer.expect("it is new").refusal, None);
 }
 
-/// A member is restored from a very recent copy of its directory, so its write counter looks current. The leader must
-/// still refuse the member if an acknowledged entry is missing from the member's log.
+/// A member is restored from a backup that is too recent for the usual rollback check to notice. The leader must still
+/// refuse the member if its log lacks an entry that it had acknowledged.
 #[test]
 fn a_leader_refuses_a_member_that_lacks_what_it_has_acknowledged() {
     let mut leader = Member::start(1, &Kept::new(), 1).with_log();
@@ -216,7 +215,7 @@ fn a_leader_refuses_a_member_that_lacks_what_it_has_acknowledged() {
     assert!(!two.link(&mut leader));
     two.peers.set_log(LogEnd { term: 3, index: 9 });
     assert!(two.link(&mut leader));
-    // A shorter log is fine in a later term: a new leader has truncated it, unknown to this old leader.
+    // If the member is in a later term, a shorter log is fine: a newer leader may have truncated it.
     two.peers.set_log(LogEnd { term: 4, index: 8 });
     assert!(two.link(&mut leader));
 }
@@ -244,7 +243,7 @@ fn empty_members_do_not_found_a_cluster_beside_one_with_data() {
     assert!(meet(&mut two, &mut three));
     two.peers.note_link(one.id, Link::Absent);
     assert!(!two.peers.may_found(after(10)));
-    // Once member 1 is empty as well, there is no data left that could be lost.
+    // Member 1 comes back without its data. Now a new cluster cannot destroy anything, so member 2 may bootstrap one.
     let mut one = Member::start(1, &Kept::new(), 6);
     assert!(meet(&mut two, &mut one));
     assert!(two.peers.may_found(NOW));
@@ -263,7 +262,7 @@ fn new_members_do_not_wait_for_one_that_is_absent() {
     // Member 3 can be reached, but has not answered yet.
     one.peers.note_link(Id(3), Link::Silent);
     assert!(!one.peers.may_found(after(10)));
-    // Member 1 is still trying to connect to member 3, but has waited long enough.
+    // If member 3 still cannot be reached after a long wait, member 1 may bootstrap the cluster without it.
     one.peers.note_link(Id(3), Link::Sought);
     assert!(one.peers.may_found(after(10)));
 }
@@ -288,8 +287,8 @@ fn room_is_lacking_if_a_member_is_short_of_it_and_no_majority_has_some() {
         has_log: true,
         lacks_room,
     };
-    // `own`: this member's disk is full. `others`: each peer's disk is full, or `None` for an unreachable peer.
-    // `is_lacking`: the expected result.
+    // The columns: whether this member's disk is full, whether each peer's disk is full (`None` if the peer is
+    // unreachable), and whether the cluster should count as out of space.
     for (own, others, is_lacking) in [
         (false, [None, None], false),
         (false, [Some(false), None], false),
@@ -314,8 +313,8 @@ fn room_is_lacking_if_a_member_is_short_of_it_and_no_majority_has_some() {
     }
 }
 
-/// A member regularly saves its write counter. If syncs are slow, it must do so less often, or the disk would do little
-/// else.
+/// While a member writes, it regularly increments a counter on disk, so that peers can detect a rollback. On a slow
+/// disk it must do so less often, to leave time for other writes.
 #[test]
 fn the_counter_goes_up_while_the_member_writes_and_more_rarely_on_a_slow_disk() {
     let mut one = Member::start(1, &Kept::new(), 1);

@@ -1,4 +1,4 @@
-//! Tests of how the lease adapts to the disks' speed, and of the outage after a leader's failure.
+//! Tests of failover time, and of adapting the lease duration to the speed of the disks.
 
 use std::time::Duration;
 

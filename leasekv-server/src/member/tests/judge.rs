@@ -13,7 +13,8 @@ use crate::member::{Connection, Member};
 use crate::redis::{Protocol, Reply, find};
 use leasekv::linearizability::{Outcome, check};
 
-/// Checks the results of a run whose last part had no faults. The error describes the first violation.
+/// Checks a finished run, and returns the first violation. The run must end with a fault-free period, so that the
+/// cluster has had time to recover.
 pub(super) fn judge(world: &mut World) -> Result<(), String> {
     for client in &mut world.clients.all {
         client.lose_connection();
@@ -66,7 +67,7 @@ fn things_are_there(world: &World) -> Result<(), String> {
             asked_at: world.cluster.now,
             is_readonly: false,
         };
-        // Expiry times are not checked here, because they were already checked for the clients' reads.
+        // `None` skips the check of expiry times. The clients have checked those during the run.
         thing.clone().check(look, &reply, world.cluster.now, None)?;
     }
     Ok(())
@@ -98,8 +99,8 @@ fn members_agree(world: &World) -> Result<(), String> {
         if *states.entry(through).or_insert_with(|| state.clone()) != state {
             return Err(format!("different keyspaces through {through}"));
         }
-        // A member that has lost its data directory is allowed to lag behind. Peers that remember its old state may
-        // ignore its Raft messages, even if they accept its connection.
+        // A member that has lost its data directory may never catch up, because peers that notice the loss may ignore
+        // its Raft messages. So leave it out of the lag check.
         if !node.has_forgotten {
             applied.push(through.0);
         }
@@ -111,8 +112,9 @@ fn members_agree(world: &World) -> Result<(), String> {
     }
 }
 
-/// Checks that each acknowledged element is in its list exactly once, and that refused elements are absent. Also checks
-/// that each connection's requests were executed in the order sent, without gaps.
+/// Checks the lists that the clients have pushed to:
+/// - An acknowledged push appears exactly once, and a refused push does not appear.
+/// - Each connection's pushes were executed in the order sent, and none was skipped.
 fn lists_are_right(world: &World) -> Result<(), String> {
     let keyspace = most_advanced(world)?.keyspace();
     let mut places: BTreeMap<(String, String), usize> = BTreeMap::new();
@@ -147,7 +149,7 @@ fn lists_are_right(world: &World) -> Result<(), String> {
     }
     // For each connection and list: the position of the latest element that was appended.
     let mut last: BTreeMap<(Connection, &str), usize> = BTreeMap::new();
-    // For each connection: the first element that got no reply and is not in its list.
+    // For each connection: its first lost push (no reply, and not in the list). No later push may have taken effect.
     let mut ended: BTreeMap<Connection, &str> = BTreeMap::new();
     for it in pushed() {
         let Pushed {
@@ -160,7 +162,7 @@ fn lists_are_right(world: &World) -> Result<(), String> {
         match (fate, place) {
             (Fate::Done, None) => return Err(format!("{element} was acknowledged and is gone")),
             (Fate::NotDone, Some(_)) => return Err(format!("{element} was refused and is there")),
-            // This need not be a lost request: the write may have been refused because the client had lost its lock.
+            // A lock protects this list, so the push may have been refused rather than lost.
             (Fate::Unknown, None) if locks::is_guarded(list) => {}
             (Fate::Unknown, None) => {
                 ended.entry(*connection).or_insert(element);

@@ -18,7 +18,7 @@ fn assert_sent_once(sync: Duration, bandwidth: Option<u32>) {
         ..Plan::default()
     };
     let mut world = World::new(1, &plan);
-    // The log keeps no entries that a snapshot covers.
+    // Compact the log as far as possible, so that the follower can only catch up from a snapshot.
     world.cluster.options = Options {
         log_bytes: 0,
         ..Options::default()

@@ -26,8 +26,8 @@ pub(super) struct End<'a> {
 }
 
 impl End<'_> {
-    /// Converts the request's expiry time to milliseconds on `clock`. The result may be in the past, or even negative.
-    /// `name` is the command's name, for error messages.
+    /// Returns the absolute time at which the key expires, in milliseconds of the replicated `clock`. The time may be
+    /// in the past, or even negative. `name` is the command's name, for error messages.
     fn ms(self, clock: Clock, name: &str) -> Result<i64, Error> {
         let number = integer(self.number).ok_or(Error::NOT_INTEGER)?;
         let ms = match self.unit {
@@ -41,8 +41,8 @@ impl End<'_> {
         ms.ok_or_else(|| Error::invalid_expire_time(name))
     }
 
-    /// Converts the expiry time to a reading of `clock`, in milliseconds. Rejects a zero or negative argument, such as
-    /// `EX 0`.
+    /// Returns the absolute time at which the key expires, like `ms`. Fails if the client passed zero or a negative
+    /// number, as in `EX 0`.
     pub(super) fn in_future(self, clock: Clock, name: &str) -> Result<u64, Error> {
         let ms = self.ms(clock, name)?;
         match integer(self.number) {

@@ -96,8 +96,10 @@ impl<'a> Scan<'a> {
         self.pattern.is_none_or(|pattern| matches(pattern, name))
     }
 
-    /// Returns one page of a scan and the cursor of the next page (0 after the last). `rest` yields the remaining
-    /// (cursor, value) pairs. Values that share a cursor stay on one page, so a page can exceed `count`.
+    /// Takes one page of a scan from `rest`. Returns the page and the next cursor, which is 0 at the end.
+    ///
+    /// Several values can have the same cursor. A scan cannot resume between them, so they all go on one page, even if
+    /// the page then exceeds `count`.
     pub(super) fn step<T>(&self, rest: impl Iterator<Item = (u64, T)>) -> (Vec<T>, u64) {
         let (mut found, mut last) = (Vec::new(), None);
         for (cursor, value) in rest {

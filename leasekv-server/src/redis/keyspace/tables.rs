@@ -21,8 +21,7 @@ const MAX_REPEATED: u64 = 1 << 20;
 pub(crate) trait Tabled: Type {
     type Value: Element;
 
-    /// The option that adds values to the reply of HRANDFIELD or ZRANDMEMBER: WITHVALUES or WITHSCORES. `None` for
-    /// sets.
+    /// The keyword for requesting values too: WITHVALUES in HRANDFIELD, WITHSCORES in ZRANDMEMBER. Sets have none.
     const WITH_VALUES: Option<&str>;
 
     fn table(&self) -> &Table<Self::Value>;
@@ -33,7 +32,7 @@ pub(crate) trait Tabled: Type {
     /// Writes a value. With `as_text`, it is written as a bulk string even in RESP3.
     fn write(value: &Self::Value, as_text: bool, reply: &mut Reply);
 
-    /// All members, in the order in which a reply lists them. Only a small collection is sorted as in Redis.
+    /// Returns all members. Small collections are sorted to match Redis; large ones stay in the table's order.
     fn members(&self) -> Vec<&Slot<Self::Value>> {
         let mut members: Vec<_> = self.table().slots().iter().collect();
         if members.len() <= MAX_SMALL {

@@ -42,7 +42,7 @@ pub(super) fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// Returns a number, or the number that a string contains. Returns `None` for all other values.
+/// Converts a value like Lua's `tonumber`: accepts numbers and numeric strings.
 pub(super) fn number(lua: &Lua, value: &Value) -> Option<f64> {
     match value {
         Value::Integer(number) => Some(*number as f64),

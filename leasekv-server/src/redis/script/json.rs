@@ -1,4 +1,4 @@
-//! `cjson`, with the same texts and errors as in Redis.
+//! The Lua library `cjson`. Its output and error messages match those of Redis.
 
 use mlua::{IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
 
@@ -8,7 +8,7 @@ use super::format;
 use super::library::{Function, Host};
 use super::strings::made;
 
-/// The maximum depth of tables.
+/// The maximum nesting depth when encoding or decoding JSON.
 const MAX_DEPTH: usize = 1000;
 /// The cost of processing one JSON value, in steps of the script's execution budget.
 const VALUE_STEPS: usize = 10;
@@ -45,7 +45,7 @@ impl Default for Settings {
     }
 }
 
-/// Stores argument number `place` in `setting`, if the script passed that argument. Fails if it is outside `range`.
+/// Updates `setting` from the optional argument at position `place`. Fails if the value is outside `range`.
 fn change(args: &Arguments, place: usize, range: (i64, i64), setting: &mut usize) -> Result<()> {
     let (low, high) = range;
     let number = args.int_or(place, *setting as i64)?;
@@ -285,7 +285,7 @@ enum Token {
     Boolean(bool),
     Null,
     End,
-    /// A description of the problem.
+    /// Malformed JSON, with a description for the error message.
     Invalid(&'static str),
 }
 

@@ -1,4 +1,5 @@
-//! The functions of `table` that do not call back into the script. Their cost grows with the number of moved elements.
+//! Lua's `table` library, except for functions that take a callback. A call is charged to the script's execution budget
+//! according to the number of elements that it moves.
 
 use mlua::{IntoLuaMulti, MultiValue, Result, Table, Value};
 
@@ -7,7 +8,7 @@ use super::budget::BYTES_PER_STEP;
 use super::library::{Function, Host};
 use super::strings::made;
 
-/// The functions that scripts call.
+/// The functions that scripts can call as `table.concat`, `table.getn` and so on.
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("concat", concat),
     ("getn", |args, _| {
@@ -77,7 +78,8 @@ fn insert(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(MultiValue::new())
 }
 
-/// `table.insert` at a position outside `1..=len`. As in Lua, a position below 1 still shifts all later elements up.
+/// Runs `table.insert` for a position outside `1..=len`. Lua allows this: inserting at 0, for example, shifts the whole
+/// array up by one.
 fn insert_outside(table: &Table, len: i64, place: i64, value: &Value) -> Result<()> {
     for place in (place..=len).rev() {
         let moved: Value = table.raw_get(place)?;
@@ -103,7 +105,7 @@ fn remove(args: &Arguments, host: &Host) -> Result<MultiValue> {
 fn sort(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let table = args.table(1)?;
     let len = table.raw_len();
-    // The number of comparisons for each element.
+    // Sorting takes about log2(len) comparisons per element. Charge them to the script's budget.
     let comparisons = len.checked_ilog2().unwrap_or(0) as usize + 1;
     let (mut texts, mut numbers) = (Vec::new(), Vec::new());
     for place in 1..=len {
@@ -117,8 +119,8 @@ fn sort(args: &Arguments, host: &Host) -> Result<MultiValue> {
                 texts.push(text.to_vec());
             }
             Value::Integer(number) => numbers.push(number as f64),
-            // Leave NaN and float zeros to the slow path. NaN is unordered. 0 and -0 compare equal, so another sorting
-            // algorithm could put them in another order.
+            // Leave NaN, 0.0 and -0.0 to the slow path. Their order depends on the sorting algorithm, because NaN is
+            // unordered and the two zeros compare equal.
             Value::Number(number) if number.abs() > 0.0 => numbers.push(number),
             _ => return false.into_lua_multi(args.lua),
         }

@@ -8,7 +8,7 @@ use super::budget::MAX_STEPS;
 
 /// The name of the user's script in error messages. The `@` makes Lua print it like a file name.
 pub(super) const SCRIPT: &str = "@user_script";
-/// The name that Lua gives `library.lua` in error messages. It is only a marker, which we strip from the messages.
+/// The Lua chunk name of `library.lua`. The unusual name is easy to recognise and strip from error messages.
 pub(super) const LIBRARY: &str = "@\x01";
 /// The maximum number of Lua stack frames to search when looking for the script's current line number.
 const MAX_LEVELS: usize = 30;
@@ -16,7 +16,7 @@ const MAX_LEVELS: usize = 30;
 /// An error of a library function.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Thrown {
-    /// A text, like Lua's own errors.
+    /// An error message. Scripts see it as a plain string.
     Text(Vec<u8>),
     /// An error reply from a Redis command. Scripts see it as the table `{err = message}`.
     Reply(Vec<u8>),
@@ -30,7 +30,7 @@ impl Thrown {
         Thrown::Text(format!("{}{text}", position(lua)).into_bytes())
     }
 
-    /// Returns the text for an error that nothing has caught.
+    /// Returns the message that the client gets if the script does not catch this error.
     pub(super) fn text(&self) -> Vec<u8> {
         match self {
             Thrown::Text(text) => [b"ERR ", &text[..]].concat(),
@@ -83,7 +83,7 @@ pub(super) fn of_error(error: &Error) -> Thrown {
     }
 }
 
-/// Strips the location prefix from an error message if it points into `library.lua`: `\x01:12: oops` becomes `oops`.
+/// Strips the `file:line: ` prefix from an error message if the file is our internal `library.lua`.
 fn without_library(text: &[u8]) -> &[u8] {
     let rest = text.strip_prefix(&LIBRARY.as_bytes()[1..]);
     let rest = rest.and_then(|rest| rest.strip_prefix(b":"));

@@ -1,14 +1,14 @@
 //! Runs unmodified Python replicas in virtual time, so that a seed reproduces a run.
 //!
-//! Most replicas for the course have a single thread: a loop around a UDP socket and a clock. Python imports a module
-//! called `sitecustomize` before the program. The module of this name in this folder replaces clocks, random numbers
-//! and sockets, and lets the program and the driver run alternately. A program that uses anything else that depends on
-//! real time, for example threads, is refused with an error message.
+//! Most student replicas are a single-threaded loop around a UDP socket and a clock. At startup, Python automatically
+//! imports our `sitecustomize.py`, which replaces clocks, random numbers and sockets with simulated ones. The replica
+//! and the simulator then take turns running. A replica is refused if it depends on real time in any other way, for
+//! example through threads.
 //!
 //! | file | contents |
 //! | --- | --- |
 //! | `sitecustomize.py` | runs inside the replica's process |
-//! | [`pace`] | the times that programs take |
+//! | [`pace`] | simulated execution times |
 //! | `process` | one replica's process, and the connection to it |
 //! | [`run`] | makes one run: the main loop in virtual time |
 

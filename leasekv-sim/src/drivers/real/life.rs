@@ -17,10 +17,11 @@ use super::watchdog::Watchdog;
 
 /// The time that a replica has to exit after SIGTERM, before it gets SIGKILL.
 pub(super) const GRACE: Duration = Duration::from_millis(500);
-/// The longest wait for the last output of a dead replica. A surviving descendant may keep the pipes open.
+/// How long to wait for a dead replica's remaining output. EOF may never come, because a surviving descendant can keep
+/// the pipes open.
 pub(super) const LAST_WORDS: Duration = Duration::from_millis(200);
 
-/// A process that is or was a replica.
+/// A replica's process, tracked from its start until the cleanup after its exit.
 #[derive(Debug)]
 pub(super) struct Life {
     child: Child,
@@ -30,8 +31,8 @@ pub(super) struct Life {
     mark: Mark,
     phase: Phase,
     said: Said,
-    /// The background thread that kills descendants that have left the process group. It starts when the replica is
-    /// stopped or dies.
+    /// A background thread for killing descendants outside the process group. It starts when the replica is stopped or
+    /// dies.
     hunt: Option<JoinHandle<()>>,
 }
 
@@ -44,7 +45,7 @@ enum Phase {
     Killed,
     /// The process has ended by itself at this time. Its last output may still arrive.
     Ended(Instant),
-    /// The process is gone, and all its exit events have been reported.
+    /// The process is gone, and there is nothing more to report about it.
     Over,
 }
 
@@ -150,8 +151,8 @@ impl Life {
         self.said.may_have_more()
     }
 
-    /// Polls the process, and returns its new exit events. The exit itself is reported immediately; the last output
-    /// follows once it has been read completely.
+    /// Checks whether the process has exited, and returns any news. A crash is reported at once as `Died`. `LastWords`
+    /// follows when the remaining output has been read.
     pub(super) fn look_after(&mut self, now: Instant, watchdog: &Watchdog) -> Vec<Ending> {
         let mut endings = Vec::new();
         let ended = match self.phase {
@@ -165,7 +166,8 @@ impl Life {
                 self.hunt_strays();
             }
             (phase, Some(status)) => {
-                // Use the exit status to detect a SIGKILL, because the background thread in `hunt` can send one too.
+                // Did the process ignore SIGTERM and need SIGKILL? Only the exit status can tell, because the SIGKILL
+                // may have come from the `hunt` thread.
                 let was_killed = status.signal() == Some(Signal::KILL.as_raw());
                 if was_killed && matches!(phase, Phase::Asked(_)) {
                     endings.push(Ending::HadToBeKilled);
@@ -187,7 +189,7 @@ impl Life {
     }
 
     pub(super) fn signal(&self, signal: Signal) {
-        // The child has not been reaped yet, so its process group still has this number.
+        // The child has not been reaped yet, so the kernel cannot have reused the group's ID.
         let _ = kill_process_group(self.group, signal);
     }
 
@@ -210,8 +212,8 @@ impl Life {
     }
 }
 
-/// Runs work on a background thread, because searching all processes takes too long for the thread that routes
-/// messages. If no thread can be started, the remaining processes are found at the end of the run.
+/// Runs a search for leftover processes on its own thread, so that it does not hold up message routing. If the thread
+/// cannot be started, the cleanup at the end of the run finds those processes.
 fn in_background(work: impl FnOnce() + Send + 'static) -> Option<JoinHandle<()>> {
     let started = thread::Builder::new().name("strays".to_owned()).spawn(work);
     started.ok()

@@ -1,6 +1,5 @@
-//! The driver for virtual time. It embeds this project's replicas in the bench's process, so it can make thousands of
-//! runs in the time of one. A run can be repeated exactly, and every step is checked. An embedded replica is called a
-//! *core* here.
+//! Runs this project's replicas inside the simulator's process, in virtual time. This is thousands of times faster than
+//! real time, and every step is checked. Such an embedded replica is called a *core* here.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -17,7 +16,7 @@
 //! | `transcript` | everything that happens in a run, as text |
 //! | `recorder` | records the data for a trace |
 //!
-//! Only this module uses both `world`, which is independent of Raft, and the cores, which are independent of the bench.
+//! `world` knows nothing about Raft, and the cores know nothing about the simulator. Only this module connects the two.
 //! It must never read a clock. All random numbers come from the run's seed, so a run can be repeated byte for byte.
 
 mod checks;

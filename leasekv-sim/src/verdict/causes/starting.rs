@@ -1,4 +1,4 @@
-//! Rules that explain failed runs by replicas that do not start or do not stay alive.
+//! Diagnoses runs in which a replica failed to start or crashed.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ const NO_PROGRAM: &str = "exit status 127";
 
 /// The exit statuses of a process that ended without an error.
 const EXITS: [&str; 2] = ["exit status 0", "exit status: 0"];
-/// The startup time that a replica is allowed. A `hello` within this time is not reported as a slow start.
+/// A replica counts as slow to start if it takes this long to send its `hello`.
 const START: Duration = Duration::from_secs(1);
 
 /// Finds replicas that ended before they had sent their hello message. The first such death ends the run.
@@ -99,8 +99,7 @@ pub(super) fn no_hello(seen: &Seen<'_>) -> Option<Cause> {
     Some(Cause::new("no_hello", text).shown_by(evidence, 0))
 }
 
-/// Finds replicas that do not send a hello message after a restart. The other replicas may be able to work without
-/// them.
+/// Finds replicas that send no `hello` after a restart. If the run passed anyway, this is reported only as a hint.
 pub(super) fn no_second_hello(seen: &Seen<'_>) -> Option<Cause> {
     let silent = |replica: &&SeenReplica| {
         let lives = replica.death.is_none() && replica.killed.is_none();
@@ -150,8 +149,11 @@ fn is_back(replica: &SeenReplica) -> bool {
     !replica.started.is_zero()
 }
 
-/// Finds replicas whose `hello` came too late: a message had already been sent to them. The course's simulator counts
-/// them as dead, and so does this one. If the replica started quickly and the sender was a peer, that peer is blamed.
+/// Finds replicas that were sent a message before they had said `hello`. As in the course's simulator, they count as
+/// dead.
+///
+/// Normally the diagnosis is a slow start. But if the replica started quickly and the message came from a peer, the
+/// diagnosis is that the peer sent too early.
 pub(super) fn late_hello(seen: &Seen<'_>) -> Option<Cause> {
     let late = seen.observed.replicas.iter().filter_map(|replica| {
         let (early, by) = replica.too_early?;
@@ -217,7 +219,7 @@ fn telling_line(death: &Death) -> String {
     told.unwrap_or("nothing on stderr").to_owned()
 }
 
-/// Creates a cause with one piece of evidence for each death. It quotes the last output of the replica that died first.
+/// Builds the diagnosis for crashed replicas. It lists each crash, and quotes the stderr of the first.
 fn told(kind: &'static str, text: String, crashed: &[(&SeenReplica, &Death)]) -> Cause {
     let evidence = crashed.iter().map(|(replica, death)| {
         let said = match death.last_words.len() {
