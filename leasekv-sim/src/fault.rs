@@ -6,16 +6,16 @@ use leasekv::id::Id;
 
 /// A fault, or the end of one. The names of the variants and fields are part of the trace format.
 ///
-/// `R` names a replica, and `P` a partition. In a config they are rules such as "the leader"; see [`Planned`]. When the
-/// fault happens, the simulation replaces the rules by actual IDs.
+/// `R` identifies a replica, and `P` a partition. A config uses selectors such as "the leader" for them; see
+/// [`Planned`]. When the fault happens, the simulation resolves the selectors to replica IDs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum FaultKind<R = Id, P = Partition> {
-    /// The simulator ends a replica. Its datagrams that the simulator has not read yet are lost.
+    /// The simulator terminates a replica. Any unread datagrams from that replica are lost.
     Kill {
-        /// The replica that ends.
+        /// The replica to terminate.
         replica: R,
-        /// The way in which the replica ends. Traces do not store this field.
+        /// How the replica is terminated, and whether it restarts. Traces do not store this field.
         #[serde(skip)]
         how: Stop,
     },
@@ -56,7 +56,7 @@ pub enum FaultKind<R = Id, P = Partition> {
 /// A fault in a config. The affected replicas are chosen only when it happens.
 pub type Planned = FaultKind<Who, Sides>;
 
-/// The way in which the simulator ends a replica.
+/// How the simulator terminates a replica, and whether it restarts the replica afterwards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stop {
     /// The replica is killed and never restarted.

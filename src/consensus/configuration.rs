@@ -1,8 +1,9 @@
-//! The configuration of a cluster whose members can change: its members, their addresses, and the leader's lease.
+//! A cluster's configuration: its members and their addresses. Unlike in plain Raft, it also holds the duration of
+//! leader leases, because all members must agree on that.
 //!
-//! A configuration is the payload of a log entry, and snapshots keep the last one that they cover. Each replica uses
-//! the latest configuration in its log, committed or not (thesis §4.1). Until the log has one, a replica uses the
-//! members and the lease with which it was started.
+//! A configuration is stored as a log entry, and each snapshot includes the configuration as of its last index. A
+//! replica uses the latest configuration in its log, committed or not (thesis §4.1). If the log has none yet, the
+//! replica uses its startup settings.
 //!
 //! A [`Change`] adds or removes at most one voter, so every old quorum overlaps every new quorum. `role/leader.rs` has
 //! the rules for when a leader may make a change.
@@ -19,18 +20,19 @@ use crate::id::Id;
 
 /// The maximum length of an address in bytes: a host name, a colon and a port.
 pub const MAX_ADDRESS_BYTES: usize = 260;
-/// The maximum number of present and removed members together. The limit ensures that a configuration fits into the
-/// metadata of a snapshot file.
+/// The maximum number of member IDs that a cluster can ever use. A configuration lists removed members too, and must
+/// fit into the metadata of a snapshot file.
 const MAX_IDS: usize = 10_000;
 
-/// The members of a cluster, and the duration of its leader's lease.
+/// The cluster-wide settings that are replicated through the log: the membership and the lease duration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Configuration {
     /// The members.
     pub seats: BTreeMap<Id, Seat>,
-    /// The IDs of removed members, which are never used again.
+    /// The IDs of removed members. These IDs are never reused.
     pub removed: BTreeSet<Id>,
-    /// The duration of the leader's lease.
+    /// The duration of a leader lease. It is replicated so that a new leader knows how long the old leader's lease can
+    /// last.
     pub lease: Duration,
 }
 
@@ -64,7 +66,7 @@ pub enum Change {
     Remove(Id),
     /// Change a member's address.
     Move(Id, String),
-    /// Change the duration of the lease.
+    /// Change the duration of leader leases.
     Lease(Duration),
 }
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use super::time::Time;
 
-/// Converts times into numbers for a fingerprint: distances from the current time, in ticks of the driver's clock.
-/// Two states whose times have the same distances behave alike.
+/// Makes timestamps relative before they are hashed: each becomes a number of clock ticks before or after `now`. So two
+/// states get the same fingerprint if one is just the other shifted in time.
 #[derive(Clone, Copy, Debug)]
 pub struct Measure {
     now: Time,
@@ -31,8 +31,8 @@ impl Measure {
         }
     }
 
-    /// The longest timeout, as passed to [`new`](Self::new). Once a timestamp is older than this, its exact age no
-    /// longer matters.
+    /// The age beyond which all timestamps are equivalent, because every timeout has expired. It is set in
+    /// [`new`](Self::new).
     pub fn horizon(&self) -> Duration {
         self.horizon
     }

@@ -139,7 +139,7 @@ impl<C> Log<C> {
         spans
     }
 
-    /// The index through which entries are known to be committed.
+    /// The index of the last entry known to be committed.
     pub fn commit(&self) -> Index {
         self.commit
     }
@@ -345,7 +345,7 @@ impl<C: Command> Log<C> {
         }
     }
 
-    /// Removes the first entry after the base, because a snapshot covers it. The entry becomes the new base.
+    /// Removes the oldest entry from memory, once a snapshot covers it. The log remembers its ID and arrival time.
     ///
     /// # Panics
     ///
@@ -372,7 +372,7 @@ impl<C: Command> Log<C> {
         {
             self.configurations.remove(0);
         }
-        // Arrival times never decrease along the log, so this entry's time is an upper bound for all compacted entries.
+        // Keep only this entry's arrival time. No other compacted entry arrived later, so it is an upper bound for all.
         self.base.held_since = held.held_since;
     }
 
@@ -497,8 +497,8 @@ impl<C: Hash> Log<C> {
             extent.fingerprint(hasher);
         }
         let timing = &options.timing;
-        // An entry's age matters for three timeouts: a new leader's wait for the old lease, the quorum timeout, and the
-        // retry timeout. So ages are capped at the longest of the three before hashing.
+        // Cap the entries' ages before hashing: once all timeouts have passed, the exact age no longer matters. The
+        // relevant timeouts are a new leader's wait for the old lease, the quorum timeout, and the retry timeout.
         let lease = configurations
             .iter()
             .map(|(_, it)| it.lease)

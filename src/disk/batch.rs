@@ -2,7 +2,7 @@
 
 use super::item::{HardState, Item};
 
-/// Initial capacity of a batch: enough for one usual entry.
+/// The initial capacity of a batch's buffer: enough for one typical log entry.
 const USUAL_BYTES: usize = 512;
 
 /// An ordered list of changes to the hard state and the log. A batch is atomic: after a crash, either all of its
@@ -47,8 +47,8 @@ impl Batch {
     ///
     /// # Panics
     ///
-    /// If the value is longer than [`Batch::MAX_KEPT_BYTES`]. The limit exists because each segment of the log contains
-    /// a copy.
+    /// If the value is longer than [`Batch::MAX_KEPT_BYTES`]. Values must be small, because they are copied into every
+    /// new log segment.
     pub fn keep(&mut self, number: u8, bytes: &[u8]) {
         assert!(bytes.len() <= Batch::MAX_KEPT_BYTES);
         Item::Kept { number, bytes }.write(&mut self.items);

@@ -2,7 +2,8 @@
 //!
 //! The data is handed on immediately and not kept here, so opening a directory needs little memory of its own.
 
-/// Earlier releases split snapshot pieces at this length in bytes, even in the middle of an item.
+/// The maximum chunk size in snapshot files of earlier releases, in bytes. Those releases cut longer chunks at this
+/// size, regardless of their contents.
 pub const CUT_PIECE_BYTES: usize = 1 << 20;
 /// The maximum length of the caller's data that is stored with a snapshot, in bytes.
 pub const MAX_EXTRA_BYTES: usize = 1 << 16;
@@ -17,9 +18,10 @@ pub enum Found<'a> {
     Piece(&'a [u8]),
     /// The next log entry. Indices are consecutive; after `TruncateAfter(n)`, they continue at `n + 1`.
     Entry(Entry<'a>),
-    /// A truncation of the log. The caller must discard the entries above this index that it has received so far.
+    /// A truncation of the log. The caller must discard all entries after this index.
     TruncateAfter(u64),
-    /// A key and a value stored with [`Batch::keep`](super::Batch::keep). The value replaces the key's previous one.
+    /// A metadata slot's number and value, from [`Batch::keep`](super::Batch::keep). It replaces any earlier value of
+    /// that slot.
     Kept(u8, &'a [u8]),
 }
 

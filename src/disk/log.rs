@@ -13,13 +13,13 @@ use super::item::{HardState, Item, Items};
 use super::mistakes::Mistake;
 use super::names;
 
-/// The part of the log that is still valid after a snapshot was written.
+/// The boundary between the snapshot and the log that follows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Bounds {
     /// The index of the last entry that the snapshot covers.
     pub(super) through: u64,
-    /// The number of the first log frame whose entries still count. The snapshot replaces the entries in earlier
-    /// frames.
+    /// The number of the first log frame from which entries are replayed. The snapshot supersedes the entries in
+    /// earlier frames.
     pub(super) log_from: u64,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Segment {
     pub(super) number: u64,
     /// The number of the segment's first frame.
     pub(super) first_frame: u64,
-    /// An upper bound for the last index that the log had when this segment was started.
+    /// The log's last index when this segment was created. May be an overestimate.
     pub(super) last_index: u64,
     /// The length of the segment's intact frames, in bytes.
     pub(super) bytes: u64,
@@ -43,9 +43,9 @@ pub(super) struct Log {
     pub(super) segments: Vec<Segment>,
     /// The last hard state.
     pub(super) hard_state: Option<HardState>,
-    /// For each slot number, the latest value that [`Batch::keep`](super::Batch::keep) has stored there.
+    /// The latest value of each metadata slot; see [`Batch::keep`](super::Batch::keep).
     pub(super) kept: BTreeMap<u8, Vec<u8>>,
-    /// An upper bound for the index of the last valid entry.
+    /// The log's last index. May be an overestimate.
     pub(super) last_index: u64,
     /// The number of the next frame to be written.
     pub(super) next_frame: u64,
@@ -81,7 +81,7 @@ struct Reader<'a, F> {
     bounds: Bounds,
     take: Take<'a>,
     log: Log,
-    /// The index range `(first, last)` of the valid entries read so far. It can overlap the snapshot.
+    /// The first and last index of the valid entries read so far. The snapshot may cover some of these entries, too.
     entries: Option<(u64, u64)>,
 }
 

@@ -16,7 +16,8 @@ use crate::id::Id;
 pub(super) struct Redirects(BTreeMap<Id, (Time, u64)>);
 
 impl Redirects {
-    /// Records that a client is redirected to the leader.
+    /// Records that a client is redirected to the leader. To bound memory, first clears the map if it has `limit`
+    /// entries.
     pub(super) fn note(&mut self, now: Time, request: &Request, limit: usize) {
         if self.0.len() >= limit {
             self.0.clear();

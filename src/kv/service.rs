@@ -33,14 +33,14 @@ pub struct Service {
     options: Options,
     store: Store,
     compactor: Compactor<Store>,
-    /// A copy of the store for the next snapshot, and the last index applied to it.
+    /// A pending snapshot, as (last applied index, copy of the store).
     next_snapshot: Option<(Index, Arc<dyn State>)>,
     /// The last index that has been applied to the store.
     applied: Index,
     /// Whether the last step hit the limit `MOST_AT_ONCE` and left committed entries unapplied. If so, the next step
     /// must run immediately.
     is_behind: bool,
-    /// The commit index when `redirect_overwritten` last ran. That check is skipped until the commit index changes.
+    /// The commit index at the last call of `redirect_overwritten`, which does nothing until the index changes.
     decided: Index,
     replies: Replies,
     /// Requests that have arrived since the last step.
@@ -51,7 +51,7 @@ pub struct Service {
     answers: Vec<Answer>,
 }
 
-/// Whether this replica was leading, following or without a leader in its last step.
+/// This replica's relation to the leader: it leads, follows, or knows no leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Stance {
     Leading(Term),
@@ -87,7 +87,7 @@ impl Service {
     }
 
     /// Creates the service after a restart from disk. `store` comes from the snapshot, and `log` holds the entries
-    /// after the snapshot. `settled` is the log index through which all puts are known to have been answered.
+    /// after the snapshot. All puts up to the index `settled` are known to have been answered.
     ///
     /// # Panics
     ///
@@ -120,8 +120,8 @@ impl Service {
         self.replies.hear(from, note);
     }
 
-    /// Returns how far this replica has got with applying and answering puts. Piggyback this on every message to a
-    /// peer.
+    /// Returns a progress report: how far this replica has applied the log and answered clients' puts. The caller
+    /// should attach it to every message to a peer.
     pub fn note(&self) -> Note {
         self.replies.note()
     }
@@ -173,8 +173,9 @@ impl Service {
 
     /// Takes a snapshot if the log has grown too long, and removes the entries that the latest snapshot covers.
     ///
-    /// A new snapshot is held back until all its puts are known to have been answered. A replica that installs a
-    /// snapshot does not apply those puts one by one, so it would never answer their clients.
+    /// A new snapshot is held back until all puts in it are known to have been answered. The reason is that followers
+    /// answer clients too, when they apply a put. A follower that installed the snapshot would skip those puts, and
+    /// their clients would get no answer.
     fn compact(&mut self, consensus: &mut Consensus<Command>) {
         let limits = &self.options.limits;
         let share = u64::from(limits.log_percent) * self.store.bytes() as u64 / 100;
@@ -199,7 +200,7 @@ impl Service {
         self.compactor.compact(consensus, limit);
     }
 
-    /// Updates the service to the current state of consensus: the leader, and the entries in the log.
+    /// Reacts to changes in the Raft state, such as a new leader or a truncated log.
     fn follow(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes) {
         let truncated_after = consensus.take_truncation();
         self.replies.follow(consensus, truncated_after);
@@ -241,8 +242,8 @@ impl Service {
         }
     }
 
-    /// Redirects the clients of all puts that this replica has added to the log. This is a deliberate mistake for
-    /// tests.
+    /// An injected bug for tests: a deposed leader redirects the clients of its pending puts, although those puts may
+    /// still be committed.
     fn redirect_taken(&mut self, consensus: &Consensus<Command>) {
         for put in self.replies.forget_all() {
             let leader = self.waiting.next_to_try(consensus);
@@ -251,11 +252,11 @@ impl Service {
     }
 
     /// Applies committed entries in order. Stops early in two cases:
-    /// - The next entry is a put, and it is not yet decided which replica will answer the client.
+    /// - The next entry is a put, and it is not yet decided who answers the client: a follower or the leader.
     /// - `MOST_AT_ONCE` entries have been applied. The next step then runs immediately, and gets are held until then.
     fn apply(&mut self, consensus: &Consensus<Command>) {
-        // Apply nothing while our commit index is known to lag behind the leader's. Applying a put may answer its
-        // client, but an entry that we have yet to commit may have given that job to another replica.
+        // Each put is assigned to one replica, which answers the client when it applies the put. A later entry can
+        // reassign the put. So apply nothing while our commit index is known to lag: we could miss a reassignment.
         if !consensus.is_current() {
             self.is_behind = false;
             return;
@@ -287,7 +288,8 @@ impl Service {
         }
     }
 
-    /// Redirects the clients of puts that this replica added to the log and that can no longer take effect.
+    /// Redirects clients whose puts were lost, so that they retry. A put is lost if this replica appended it as leader,
+    /// but it can no longer be committed.
     fn redirect_overwritten(&mut self, consensus: &Consensus<Command>) {
         let commit = consensus.log().commit();
         if std::mem::replace(&mut self.decided, commit) == commit {
@@ -481,8 +483,8 @@ impl Service {
         }
     }
 
-    /// Redirects requests that have timed out to other replicas, because a client may reach replicas that this one
-    /// cannot. A leader does so only while it suspects that it has lost its quorum.
+    /// Redirects clients that have waited too long, because they may be able to reach replicas that this one cannot. A
+    /// leader does so only while it suspects that it has lost its quorum.
     pub fn pass_on_overdue(&mut self, consensus: &Consensus<Command>, routes: &Routes) {
         if consensus.leads() && !routes.doubts_quorum(consensus) {
             return;
@@ -566,7 +568,7 @@ impl Service {
         self.replies.owed()
     }
 
-    /// The number of requests that wait outside of the log: for a leader or, at the leader, for a quorum or a lease.
+    /// The number of requests that are waiting for a leader, a quorum or a lease. Puts already in the log do not count.
     pub fn waiting(&self) -> usize {
         self.waiting.len()
     }

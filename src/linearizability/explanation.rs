@@ -1,6 +1,7 @@
 //! Explains in one sentence why a few operations on a key are not linearizable.
 //!
-//! The explanation must always be true. If no known pattern matches, it only states the violation.
+//! The sentence must never be wrong. Known patterns, such as a stale read, get a specific explanation. Everything else
+//! gets a generic one.
 
 use std::collections::HashMap;
 
@@ -119,7 +120,8 @@ fn contradiction(
     let mut values: Vec<&str> = operations.iter().map(|o| &*o.value).collect();
     values.sort_unstable();
     values.dedup();
-    // The empty value is left out because it is also the initial value.
+    // Keep only values that were written exactly once. Skip the empty value: every key starts with it, even without a
+    // put.
     values.retain(|&value| !value.is_empty() && by_value[value].puts.len() == 1);
     let link = |one: &str, other: &str| {
         let ones = operations.iter().filter(|o| *o.value == *one);

@@ -22,7 +22,7 @@ pub enum Kind {
 pub struct Operation {
     /// The client.
     pub client: Id,
-    /// The number of the client's request. A request can take several attempts.
+    /// The number of the client's request. All retries of a request share this number.
     pub request: u32,
     /// The type of the operation.
     pub kind: Kind,
@@ -58,13 +58,13 @@ pub enum Outcome {
     },
 }
 
-/// Operations on one key that are not linearizable. `Display` draws them.
+/// A counterexample to linearizability, made of operations on one key. `Display` draws them on a timeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The key. If several keys are violated, it is the one whose first operation comes first in the history.
+    /// The affected key. If several keys have violations, this is the one that appears first in the history.
     pub key: Arc<str>,
-    /// The operations that prove the violation, ordered by invocation time. For each get, the list includes every put
-    /// that the get could have read. The list is minimal, unless the minimisation ran out of budget.
+    /// The operations that prove the violation, ordered by invocation time. Each get comes with every put that it could
+    /// have read. The checker shrinks the list until it is minimal, or until a work limit is reached.
     pub operations: Vec<Operation>,
     /// An explanation in one sentence.
     pub explanation: String,

@@ -5,18 +5,18 @@
 //! loss, a replica counts as failed after two missing responses. If a third of all messages is lost, even ten missing
 //! responses are not enough.
 
-/// The assumed probability that a replica has failed or is disconnected. A silent replica counts as failed once the
-/// other explanation, a run of lost messages, is less likely than this.
+/// The assumed probability that a replica is down or disconnected. A silent replica is presumed dead once the chance of
+/// losing that many messages in a row drops below this value.
 pub(crate) const DEATH: f64 = 0.003;
 
-/// A follower may seem silent only because of a run of lost messages. The leader rules that out once such a run is less
-/// likely than this threshold. The threshold is very low for two reasons:
-/// - If the leader is wrong, a client may get a duplicate answer.
-/// - The fault may lie with another follower, which did not forward the messages.
+/// The leader gives up on a silent follower once the chance of losing that many messages in a row drops below this
+/// value. The value is very low for two reasons:
+/// - The leader then answers clients in the follower's place. If the follower is alive, they may get two answers.
+/// - Followers forward messages to each other, so a different follower may be to blame for the silence.
 const NO_CHANCE: f64 = 1e-5;
 
-/// The estimated fraction of entries that are acknowledged without a retry. With few samples, the estimate is their
-/// plain average. Later it is an exponential moving average.
+/// The leader's estimate of how often replication succeeds without a retry. It starts as a plain average, and becomes
+/// an exponential moving average once there are enough samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Delivery {
     rate: u32,
@@ -29,8 +29,8 @@ const ALWAYS: u32 = 1 << 16;
 const GUESS: u32 = ALWAYS / 4 * 3;
 
 impl Delivery {
-    /// Creates the initial estimate. Later estimates will average about the last `remembered` attempts. A `remembered`
-    /// of 0 turns estimation off: every attempt is then assumed to succeed.
+    /// Creates an estimate without any measurements. `remembered` is the window size of the moving average. A size of 0
+    /// turns estimation off: replication is then assumed to always succeed.
     pub(crate) fn unknown(remembered: u32) -> Delivery {
         let rate = match remembered {
             0 => ALWAYS,
@@ -52,39 +52,41 @@ impl Delivery {
         }
     }
 
-    /// The probability that an attempt is acknowledged. It is clamped, because the extremes would break failure
-    /// detection. With 0, a replica would never count as failed. With 1, it would after one missing response.
+    /// The probability that a replication attempt succeeds. It is kept away from 0 and 1 for the sake of failure
+    /// detection. At 0, any silence would be blamed on message loss. At 1, one lost message would look like a dead
+    /// replica.
     pub(crate) fn success(self) -> f64 {
         (f64::from(self.rate) / f64::from(ALWAYS)).clamp(0.1, 0.985)
     }
 
-    /// Whether the network is lossy: more than 3% of the attempts fail, so one missing response may well be a lost
-    /// message. Only measured attempts count, not the initial `GUESS`.
+    /// Whether the network is lossy: more than 3% of the measured replication attempts have failed. The initial `GUESS`
+    /// is subtracted, because it is not a measurement.
     pub(crate) fn loses_much(self) -> bool {
         let seen = f64::from(self.attempts - 1);
         let succeeded = f64::from(self.rate) * f64::from(self.attempts) - f64::from(GUESS);
         succeeded < 0.97 * f64::from(ALWAYS) * seen
     }
 
-    /// The probability that message loss alone makes this many replication attempts in a row fail.
+    /// The probability that message loss alone makes replication fail `attempts` times in a row.
     ///
-    /// Callers may also pass the number of appends that one follower has not answered. Such an append is about as
-    /// likely to be lost as an attempt, because both usually pass through several followers.
+    /// This also approximates the probability that one follower leaves that many appends unanswered. In both cases, the
+    /// messages usually pass through several followers, so the risk of loss is similar.
     pub(crate) fn chance_of_silence(self, attempts: u32) -> f64 {
         power(1.0 - self.success(), attempts)
     }
 
-    /// Whether this many failed attempts point to a dead replica rather than to lost messages.
+    /// Whether `attempts` unanswered appends in a row are more likely due to a dead replica than to message loss.
     pub(crate) fn is_death(self, attempts: u32) -> bool {
         attempts > 0 && self.chance_of_silence(attempts) < DEATH
     }
 
-    /// Whether lost messages are ruled out as an explanation for this many failed attempts.
+    /// Whether `attempts` unanswered appends in a row are far too many to blame on message loss.
     pub(crate) fn is_no_chance(self, attempts: u32) -> bool {
         self.chance_of_silence(attempts) < NO_CHANCE
     }
 
-    /// The probability that a single message arrives, given that an attempt needs `hops` messages in a row.
+    /// The probability that a single message arrives. A replication attempt succeeds if all its `hops` messages arrive,
+    /// so this is the `hops`-th root of the success rate.
     pub(crate) fn arrival(self, hops: u32) -> f64 {
         let success = self.success();
         // Bisection instead of `powf`, because the last bits of `powf` may differ between machines.

@@ -24,8 +24,8 @@ use crate::machine::ask;
 
 const SEEDS: u64 = 25;
 const RUN: Duration = Duration::from_secs(20);
-/// The quiet period at the end of a run, without faults or new requests, so that all answers can arrive. A new leader
-/// answers the clients of an unreachable replica only after a delay, so this period must be longer than that.
+/// The quiet period at the end of a run, without faults or new requests, so that all answers can arrive. It must be
+/// long enough for a new leader to give up on an unreachable replica and answer clients in its place.
 const CALM: Duration = Duration::from_secs(20);
 const CLIENTS: u16 = 6;
 
@@ -42,7 +42,7 @@ fn promises_hold_whatever_happens() {
         answered.duplicates * 200 < answered.ok,
         "too many second answers: {answered:?}"
     );
-    // Only a few requests to replicas that survive may remain unanswered.
+    // Fewer than 1 in 20,000 requests may go unanswered. Requests to replicas that died do not count.
     assert!(
         answered.silent * 20_000 < answered.ok,
         "too many were never answered: {answered:?}"
@@ -103,7 +103,6 @@ struct Attempt {
     outcome: Option<(Duration, Outcome)>,
 }
 
-/// The faults of the network.
 struct NetworkFaults {
     rng: Xoshiro256PlusPlus,
     loss: f64,

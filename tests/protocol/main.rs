@@ -27,7 +27,7 @@ fn directory(layer: &str) -> PathBuf {
     root.join("tests/protocol/scripts").join(layer)
 }
 
-/// Creates a test for each script in a directory, and one that fails if the list and the directory differ.
+/// Creates a test for each named script. An extra test checks that the names match the files in the script directory.
 macro_rules! scripts {
     ($layer:ident, $runner:path: $($name:ident),* $(,)?) => {
         mod $layer {

@@ -17,7 +17,7 @@ const WINDOW_UPDATE: u8 = 8;
 
 /// The flag of the last [`DATA`] or [`HEADERS`] frame of a request or a response.
 const END_STREAM: u8 = 1;
-/// The flag of a [`HEADERS`] frame that contains all headers, so that no frame continues them.
+/// Marks a [`HEADERS`] frame as complete: no CONTINUATION frame follows.
 const END_HEADERS: u8 = 4;
 /// The flag of a [`SETTINGS`] or [`PING`] frame that only acknowledges a received one.
 const ACK: u8 = 1;
@@ -30,7 +30,7 @@ const TOLD_BYTES: u32 = 32 << 10;
 pub(crate) struct Grpc {
     /// The number of requests on this connection so far.
     requests: u32,
-    /// The number of bytes of the present response's message that have arrived.
+    /// The number of body bytes received so far for the current response.
     message_bytes: usize,
     /// The number of bytes received since the flow-control window was last extended.
     untold_bytes: u32,
@@ -83,7 +83,7 @@ impl Grpc {
         let headers = headers(path, self.requests == 0);
         self.requests += 1;
         frame(HEADERS, END_HEADERS, stream, &headers, to);
-        // A gRPC message begins with 0, which means uncompressed, and its length.
+        // A gRPC message has a prefix: a compression flag (0 for none), then the message's length.
         let mut data = vec![0];
         data.extend_from_slice(&(message.len() as u32).to_be_bytes());
         data.extend_from_slice(message);

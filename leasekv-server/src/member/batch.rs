@@ -1,9 +1,11 @@
 //! The command in a log entry: the requests that the leader received in one iteration of its event loop.
 //!
-//! From version 2 of the log format on, a batch may begin with *records*, which are packed in the same way as requests.
-//! A record's name begins with `#`, and no command's name does. So programs that can only read version 1 refuse batches
-//! with records. They also refuse requests for [databases](crate::redis::database) other than 0, because these requests
-//! begin with `#`, too.
+//! From version 2 of the log format on, a batch may begin with metadata *records*. A record is encoded like a request,
+//! but its name begins with `#`. No Redis command has such a name. So a release that only knows version 1 sees an
+//! unknown command, and rejects the batch.
+//!
+//! Requests for [databases](crate::redis::database) other than 0 also begin with `#`, so such a release rejects them
+//! too.
 
 use std::sync::Arc;
 
@@ -15,7 +17,7 @@ use crate::redis::{Args, Command, find_write, pack, transaction, unpack};
 use leasekv::consensus::{self, Index, Members, bytes};
 use leasekv::stored::codec::Recorded;
 
-/// The maximum number of bytes that a batch takes in a message besides its requests.
+/// The maximum encoding overhead of a batch, in bytes.
 const FRAME_BYTES: usize = 32;
 
 /// The content of one log entry: write requests and a timestamp.
@@ -25,13 +27,13 @@ pub struct Batch {
     /// at the same entry on all members. The clock never goes back. In version 1 of the log format, the timestamp is
     /// the leader's Unix time.
     pub at_ms: u64,
-    /// The [packed](crate::redis::pack) write requests, preceded by any [`Record`]s. An empty batch only lets keys
-    /// expire or renews the lease.
+    /// The [packed](crate::redis::pack) write requests, preceded by any [`Record`]s. May be empty: the leader appends
+    /// empty batches to make keys expire, or to renew its lease.
     #[serde(with = "bytes")]
     pub requests: Arc<[u8]>,
 }
 
-/// Data in a batch other than requests.
+/// An item of metadata at the start of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Record {
     /// The version of the log format from this batch on.
@@ -223,8 +225,8 @@ mod tests {
 
     #[test]
     fn a_request_of_many_words_is_taken_for_no_record() {
-        // Metadata records have `#` as their third byte. This request has it, too, but is not a record. Its word count
-        // (200) takes two bytes. The third byte is then the first word's length: 35, the ASCII code of `#`.
+        // Build a request that looks like a metadata record, because its third byte is `#` (ASCII 35). The first two
+        // bytes encode the number of words, 200. The third is the length of the first word, 35.
         let name = [b'x'; 35];
         let mut words = vec![&name[..]];
         words.resize(200, b"");

@@ -11,12 +11,12 @@ use leasekv::consensus::{Change, Configuration};
 use leasekv::id::Id;
 
 impl Member {
-    /// Takes the next step towards a requested membership change (`goal`), and returns the ID of the new or removed
-    /// member once the goal is reached.
+    /// Takes the next step towards `goal`, a requested membership change. Once the change is complete, returns the ID
+    /// of the member that was added or removed.
     ///
     /// # Errors
     ///
-    /// The reason why the goal is not reached.
+    /// The change is still in progress, or was refused. The error says why.
     pub fn pursue(&mut self, goal: &Goal, peers: &Peers) -> Result<Id, Unreached> {
         let waiting = |reason: &str| Err(Unreached::Waiting(reason.to_owned()));
         self.follow_leadership();
@@ -35,8 +35,8 @@ impl Member {
                     "member {old} runs an older release, or with --hold-version: upgrade it first"
                 )));
             }
-            // Upgrade the log format without waiting for every member to confirm that it supports the new one. A failed
-            // member would never confirm, and so could never be replaced.
+            // Membership changes need a newer log format. An upgrade normally waits until all members confirm that they
+            // support the format. Skip that wait, or a dead member would block its own replacement.
             self.required_version = CONFIGURED_VERSION;
             return waiting("the cluster switches to the present data format");
         };
@@ -53,8 +53,8 @@ impl Member {
                 waiting("a majority has to store the last change")
             }
             Err(unreached) => {
-                // The leader needs to know which followers are alive. Followers do not acknowledge heartbeats, so send
-                // them a new entry.
+                // The change may have to wait until the leader knows which followers are alive. To find out, append an
+                // entry: followers acknowledge entries, but not heartbeats.
                 self.requests.gathered.needs_entry = true;
                 Err(unreached)
             }
@@ -97,8 +97,8 @@ impl Member {
         }
         let (present, longest) = (self.consensus.lease(), self.options.consensus.timing.lease);
         let lease = match self.consensus.members().votes_alone() {
-            // This is the only voter, so there is no failover to speed up. A short lease would only need more renewals,
-            // which cost disk syncs.
+            // A short lease speeds up failover, but a single voter has no failover. So use the longest lease, which
+            // needs the fewest disk syncs for renewals.
             true => longest,
             false => self
                 .pace

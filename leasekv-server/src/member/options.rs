@@ -1,17 +1,17 @@
-//! All constants of a member, with their units and reasons.
+//! A cluster member's timeouts and limits, and the reasons for their values.
 
 use std::time::Duration;
 
 use leasekv::consensus::options::{Limits as LogLimits, Timing};
 use leasekv::consensus::{self, Storage};
 
-/// The constants of a member.
+/// A cluster member's timeouts and limits.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {
     /// Raft's settings, such as timeouts and size limits.
     pub consensus: consensus::Options,
-    /// The shortest lease that a leader chooses; `consensus` sets the longest. It is about twice the duration of an
-    /// election. Shorter leases cost more syncs: a leader with readers syncs twice per lease.
+    /// The minimum lease duration, about twice as long as an election. Shorter leases would cost more disk syncs,
+    /// because a leader that serves reads syncs twice per lease. The maximum is `consensus.timing.lease`.
     pub shortest_lease: Duration,
     /// The maximum time that a request waits for a leader. Most clients time out after 5 seconds; they should get an
     /// error before that.
@@ -20,19 +20,19 @@ pub struct Options {
     /// commit may take several syncs on a slow disk. A timeout is also worse here: the client cannot tell whether its
     /// write took effect.
     pub commit_patience: Duration,
-    /// The maximum number of log entries that are proposed and not applied yet. Requests that arrive in the meantime
-    /// share the next entry. With a higher limit, each entry and each sync would serve fewer requests.
+    /// The maximum number of log entries in flight (proposed, but not yet applied). At the limit, new requests are
+    /// batched into the next entry. So a higher limit would mean smaller batches and more disk syncs.
     pub max_under_way: usize,
     /// The limit on buffered bytes: requests queued for the next log entry, plus pending replies. While it is exceeded,
     /// [`has_room`](super::Member::has_room) returns `false`, and the server does not read from clients.
     pub max_gathered_bytes: usize,
-    /// The maximum number of requests that are held until there is a leader. Beyond it, the oldest one is refused.
+    /// The maximum number of requests that may wait for a leader. If more arrive, the oldest request is refused.
     pub max_held_requests: usize,
-    /// The maximum size in bytes of the requests that are held until there is a leader. Beyond it, the oldest one is
-    /// refused.
+    /// The maximum total size of the requests that wait for a leader, in bytes. If it is exceeded, the oldest request
+    /// is refused.
     pub max_held_bytes: usize,
-    /// The bytes of log entries that stay in memory after compaction. A follower that lacks only these entries needs no
-    /// snapshot.
+    /// The amount of log that compaction leaves in memory, in bytes. It lets a slightly lagging follower catch up
+    /// without a snapshot.
     pub log_bytes: usize,
 }
 
@@ -60,16 +60,16 @@ fn consensus_options() -> consensus::Options {
         members_change: true,
         timing: Timing {
             heartbeat_interval: Duration::from_millis(100),
-            // A frozen leader keeps its connections open, so only this timeout detects it. The value keeps the outage
-            // below a second, including the election. It also spans three heartbeats of a leader that runs the old
-            // release 3f83848, which sends one every 200 ms.
+            // Only this timeout detects a frozen leader, whose connections stay open. 600 ms keeps the outage below a
+            // second, including the election. It is also long enough for leaders of the old release 3f83848: three
+            // times their heartbeat interval of 200 ms.
             election_timeout: Duration::from_millis(600),
             first_election_timeout: Duration::from_millis(300),
             leaderless_patience: Duration::from_millis(100),
             leader_stickiness: Duration::from_millis(500),
             suspected_stickiness: Duration::from_millis(20),
             suspicion_patience: Duration::from_millis(20),
-            // Retry vote requests soon: a voter ignores them while it syncs its vote for another candidate.
+            // A voter ignores vote requests while it is writing a vote to disk, so candidates should retry soon.
             campaign_retry_max: Duration::from_millis(250),
             // An append is resent if it gets no response within this time. Most disks sync faster than that.
             retry_min: Duration::from_millis(200),

@@ -28,7 +28,7 @@ impl Pace {
     /// Samples the commit latency, one entry at a time. Called at the end of each step.
     pub(super) fn measure(&mut self, consensus: &Consensus<Batch>) {
         let (log, now) = (consensus.log(), consensus.now());
-        // Skip the first commit of a term, which includes the wait for the previous leader's lease.
+        // Do not measure the first commit of a term: it is delayed until the previous leader's lease expires.
         if !consensus.leads() || !consensus.is_up_to_date() {
             self.timed = None;
             return;
@@ -44,8 +44,8 @@ impl Pace {
         }
     }
 
-    /// Chooses the next lease duration; `present` is the current one. To avoid oscillation, a shorter lease is chosen
-    /// only if it would still be long enough with commits twice as slow.
+    /// Chooses a lease duration that suits the commit latency. `present` is the current duration. To avoid oscillation,
+    /// the lease shrinks only if the shorter duration would also suit twice the latency.
     pub(super) fn lease(
         &self,
         present: Duration,

@@ -17,11 +17,11 @@ use leasekv::consensus::{Compactor, Consensus, Index};
 use leasekv::stored::codec;
 use leasekv::stored::opening::Rebuilt;
 
-/// A snapshot is taken when the in-memory log outgrows both the configured limit and 1/16 of the keyspace's size. This
-/// makes snapshots rarer for large keyspaces, where they cost more: the keyspace is copy-on-write, so after a snapshot,
-/// writes have to copy each part that they touch.
+/// Compaction takes no snapshot until the in-memory log exceeds 1/16 of the keyspace's size, even if the configured
+/// limit is lower. Snapshots of a large keyspace should be rare, because each one causes a lot of copy-on-write work.
 const SHARE_OF_KEYS: usize = 16;
-/// A deleted collection is a tree, which is freed gradually: this many branches per call of `compact`.
+/// The number of tree branches that one call of `compact` frees. Collections are stored as trees, and deleted ones are
+/// freed gradually.
 const FREED_AT_ONCE: usize = 16;
 /// The number of requests whose keys are prefetched together.
 const FETCHED_AT_ONCE: usize = 16;
@@ -36,7 +36,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Creates the store at a member's start. `applied` is the last entry that the keyspace contains.
+    /// Creates the store at startup. `applied` is the index of the last log entry applied to `keyspace`.
     pub(super) fn new(keyspace: Keyspace, applied: Index) -> Store {
         Store {
             keyspace,
@@ -45,9 +45,11 @@ impl Store {
         }
     }
 
-    /// Applies a batch for which clients are waiting. `group` holds their requests: the batch's writes, interleaved
-    /// with reads. Runs these requests in order, and adds the replies to `all`. Reads calculate TTLs relative to
-    /// `now_ms`.
+    /// Applies a batch and answers the clients that are waiting for it.
+    ///
+    /// - `group` lists their requests in execution order: the batch's writes, and any reads between them.
+    /// - `now_ms` is the time from which reads calculate TTLs.
+    /// - `all` receives the replies.
     pub(super) fn run(&mut self, batch: &Batch, group: &Group, now_ms: u64, all: &mut Requests) {
         set_clock(&mut self.keyspace, batch);
         let requests = group.each(batch.writes());
@@ -63,8 +65,8 @@ impl Store {
         });
     }
 
-    /// Takes a snapshot if the log has become too long. Also removes some of the entries that the last snapshot
-    /// covers, and frees a part of the older snapshots. `log_bytes` is the configured limit for the log in memory.
+    /// Takes a snapshot if the log has become too long. Also does a little cleanup on each call, freeing old log
+    /// entries and old snapshots. `log_bytes` is the configured size limit of the in-memory log.
     pub(super) fn compact(&mut self, consensus: &mut Consensus<Batch>, log_bytes: usize) {
         let limit = log_bytes.max(self.keyspace.bytes() / SHARE_OF_KEYS);
         if self.compactor.is_due(consensus, limit) {
@@ -115,8 +117,8 @@ fn set_clock(keyspace: &mut Keyspace, batch: &Batch) {
     keyspace.set_clock(clock);
 }
 
-/// Calls `run` for each request, in order. The keys of several requests are prefetched together, because the
-/// processor can load them in parallel.
+/// Calls `run` for each request, in order. Prefetches the keys of several requests at a time, so that their cache
+/// misses overlap.
 fn run_each<'r, W>(
     keyspace: &mut Keyspace,
     mut requests: impl Iterator<Item = (&'static Spec, Args<'r>, W)>,

@@ -34,8 +34,8 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// Matches one byte with the beginning of a pattern. Returns the length of the matching part, or `None` if there is
-/// no match.
+/// Matches `byte` against the first element of `pattern`, such as `a`, `?` or `[a-c]`. Returns the element's length if
+/// it matches.
 fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,

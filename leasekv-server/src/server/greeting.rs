@@ -10,7 +10,7 @@ use super::frames::{self, Hello};
 use crate::member::peers;
 use leasekv::consensus::Time;
 
-/// The reply to a client beyond the limit of clients, as in Redis.
+/// The error that a new client gets when the connection limit is reached. The text is the same as in Redis.
 pub const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// Determines whether a connection comes from a client or from another member, and sets `connection.remote`. Checks a

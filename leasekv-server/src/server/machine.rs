@@ -30,8 +30,7 @@ pub fn keep_alive(socket: impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Lowers the priority of the present thread. This has an effect only on Linux, where single threads have a priority of
-/// their own.
+/// Lowers the calling thread's priority. Works only on Linux, which has per-thread priorities.
 pub fn yield_to_others() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(10) {

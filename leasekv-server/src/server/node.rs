@@ -21,7 +21,7 @@ use leasekv::disk::Failure;
 use leasekv::id::Id;
 use leasekv::stored::jobs;
 
-/// The time without a leader after which new requests are refused immediately.
+/// After this long without a leader, new requests fail immediately instead of waiting.
 const HELD_FOR: Duration = Duration::from_secs(5);
 /// `CLUSTER INFO` reports the cluster as failed only after this long without a leader. The delay hides most elections,
 /// which matters because some clients refuse to connect to a failed cluster.
@@ -32,8 +32,7 @@ const UNNOTICED_FOR: Duration = Duration::from_secs(1);
 pub struct Node {
     /// This server's Raft state and its copy of the keyspace.
     pub member: Member,
-    /// Information about the other members that consensus does not have: their versions, and whether their directories
-    /// are up to date.
+    /// The peer state that Raft does not track, such as each peer's version and whether it has lost data.
     pub peers: Peers,
     /// The IDs of the member and its cluster.
     pub identity: Identity,
@@ -41,19 +40,19 @@ pub struct Node {
     pub directory: Directory,
     room: Room,
     started: Instant,
-    /// The last known leader; at first this member. It is reported to clients as the master, even while there is no
-    /// leader.
+    /// The member that is reported to clients as the Redis master: the last known leader. Before any leader is known,
+    /// it is this member.
     last_leader: Id,
-    /// Whether clients may still believe that this member is the leader. Becomes `true` when the member leads, and at a
-    /// restart if it may have led before. Becomes `false` once another leader is known.
+    /// Whether clients may still believe that this member is the leader. The belief can date from before a restart. The
+    /// flag is cleared once another leader is known.
     has_led: bool,
-    /// The last time that the cluster had a leader in contact with a majority, as far as this member knows.
+    /// The last time that this member knew of a working leader, one that could reach a majority.
     led_at: Option<Time>,
     /// The last logged reason why this member cannot serve up-to-date keys. `None` if it can.
     problem: Option<Problem>,
-    /// The state of consensus that was last passed to the disk: the term, the vote and the last entry of the log.
+    /// The Raft state last submitted to the disk thread, as (term, vote, last log entry).
     written: (Term, Option<Id>, LogId),
-    /// The pending disk write of the information about peers; `None` once it is durable.
+    /// The ticket of the disk write that is saving `peers`; `None` if no such write is in progress.
     storing_peers: Option<Ticket>,
 }
 
@@ -142,7 +141,7 @@ impl Node {
         self.last_leader
     }
 
-    /// The last known leader. `None` until this member knows a leader that can reach a majority.
+    /// The last known leader. `None` if this member has not yet seen any leader that could reach a majority.
     pub fn known_leader(&self) -> Option<Id> {
         self.led_at.map(|_| self.last_leader)
     }
@@ -171,8 +170,8 @@ impl Node {
             self.storing_peers = None;
             self.peers.note_durable(now);
         }
-        // Only a cluster member exits when its files were deleted. A single server keeps running, because its memory is
-        // the last copy of the keys.
+        // Exit if the data files were deleted, unless this is a standalone server. Its memory then holds the last copy
+        // of the keys, so it must keep running.
         if !self.member.consensus().members().peers().is_empty() {
             self.room.check()?;
         }
@@ -223,8 +222,8 @@ impl Node {
     /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
     pub fn speak(&mut self, links: &mut Links) {
         let now = self.now();
-        // Send the status update first: peers must learn of this member's restart before they get a vote from it.
-        // Otherwise the directory could be rolled back to a copy from before the vote, and no peer would notice.
+        // Send the status update before any vote. The update tells the peers that this member has restarted, so they
+        // will reject older backups of its directory. Restoring such a backup would erase the vote.
         if let Some(notice) = self.peers.notice(now) {
             links.tell(&notice);
         }
@@ -270,9 +269,10 @@ impl Node {
         matches!(self.problem, None | Some(Problem::Behind))
     }
 
-    /// Whether client requests fail immediately instead of waiting for a leader. They do if there has been no leader
-    /// for too long. They also do if there is no leader and a peer rejects this member: it may have lost its directory,
-    /// and must not act as an empty standalone server.
+    /// Whether client requests fail immediately instead of waiting for a leader. They do if there is no working leader,
+    /// and one of these holds:
+    /// - The outage has lasted too long.
+    /// - A peer rejects this member. This member may have lost its data, and must not pose as an empty server.
     pub fn is_down(&self, now: Time) -> bool {
         !self.is_led()
             && (now.since(self.led_at.unwrap_or(Time::ZERO)) >= HELD_FOR
@@ -330,8 +330,8 @@ impl Node {
         self.problem = problem;
     }
 
-    /// Waits until all data that was passed to the disk is durable. Does not free the memory of the keys, because this
-    /// may take seconds, and the system does it when the process ends.
+    /// Waits for pending disk writes before the process exits. Leaks the keyspace on purpose, because freeing it could
+    /// take seconds.
     pub fn close(self) {
         let Node {
             member, directory, ..

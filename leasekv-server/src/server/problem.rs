@@ -8,16 +8,16 @@ use leasekv::id::Id;
 /// The reason why a member cannot serve up-to-date keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Problem {
-    /// This member is barred from consensus. Either a peer refuses it, or its data directory is empty although a peer
-    /// may have data.
+    /// This member must stay out of Raft, because it may have lost data. Either a peer has rejected it, or its
+    /// directory is empty and a peer's might not be.
     NotAdmitted(peers::Problem),
     /// This member has joined a cluster, and has no data yet.
     Joining,
-    /// No leader is known. This member may be refusing a peer, for example because the peer lost its data directory. If
-    /// that peer could help to form the missing majority, the field holds its ID.
+    /// No leader is known. The field gives a possible cause if no majority is reachable: the ID of a peer that this
+    /// member has rejected for losing data.
     NoLeader(Option<Id>),
-    /// This member is the leader, but cannot reach a majority. If it is refusing a peer that could help to form a
-    /// majority, the field holds that peer's ID.
+    /// This member is the leader, but cannot reach a majority. The field gives a possible cause: the ID of a peer that
+    /// this member has rejected for losing data.
     NoMajority(Option<Id>),
     /// This member is a follower that has not caught up with its leader, so its data may be stale.
     Behind,
@@ -39,8 +39,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// A suffix for error messages: it tells the operator what to do about the refused member with this ID. `None` prints
-/// nothing.
+/// Prints recovery advice for the operator about a member that has lost its data. Prints nothing if the ID is `None`.
 struct Missed(Option<Id>);
 
 impl fmt::Display for Missed {

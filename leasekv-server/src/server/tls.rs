@@ -24,7 +24,7 @@ use leasekv::text;
 #[derive(Clone, Debug)]
 pub struct Tls(Arc<Mutex<Configs>>);
 
-/// The configurations for rustls, made from the certificates and keys in the files.
+/// The rustls configurations for incoming and outgoing connections.
 #[derive(Debug)]
 struct Configs {
     accepting: Arc<ServerConfig>,
@@ -127,8 +127,8 @@ impl Configs {
     }
 }
 
-/// Creates a TLS client connection for the command-line actions `--dump`, `--join` and `member`. `files` are a server's
-/// TLS files. `address` is the "host:port" of that server, or of another member of its cluster.
+/// Opens a TLS connection to the member at `address` ("host:port"). Used by the command-line actions `--dump`, `--join`
+/// and `member`. `files` may be the TLS files of that member, or of another one in its cluster.
 ///
 /// # Errors
 ///

@@ -10,7 +10,7 @@ use crate::server::written;
 
 const STREAMS: u64 = 300;
 
-/// Returns the complete requests that the crate redis-protocol finds in a stream, and the position behind them.
+/// Parses `stream` with the `redis-protocol` crate. Returns the complete requests and the number of bytes consumed.
 fn expected(stream: &[u8]) -> (Vec<Vec<Vec<u8>>>, usize) {
     let (mut requests, mut at) = (Vec::new(), 0);
     while let Some((frame, bytes)) = decode(&stream[at..]).expect("no error") {

@@ -1,5 +1,5 @@
-//! Tests of the databases of a single server. The replies to commands in them are compared with a real Redis in
-//! `tests/redis`.
+//! Tests of numbered databases (`SELECT`) on a standalone server. See also `tests/redis`, which compares replies with a
+//! real Redis.
 
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
@@ -88,8 +88,8 @@ fn databases_survive_a_crash_a_snapshot_and_a_dump() {
         check(&mut client);
         assert_eq!(sizes(&mut client), expected);
     }
-    // With `--hold-version` there is only database 0, so the dump's `SELECT`s fail and all keys land there. Database 0
-    // is last in the dump, so its own values win.
+    // A server with `--hold-version` has only database 0. The dump's `SELECT`s fail, so all keys land in database 0.
+    // Where names collide, the values from the original database 0 win, because they come last in the dump.
     let other = Cluster::start(1, &["--hold-version"]);
     let mut client = other.client(0);
     assert_eq!(restore(&mut client, &cluster.dump(0)), 3);
@@ -137,8 +137,8 @@ fn there_is_one_database_where_others_could_not_be_read() {
     assert_eq!(client.ask(&["SELECT", "1"]), refused);
     assert_eq!(client.ask(&["SET", "a", "0"]), Value::ok());
     assert_eq!(databases(&mut client), "1");
-    // First restart without `--hold-version` and write to database 1. After that, restarting with the option must no
-    // longer disable the other databases.
+    // Once the server has run without `--hold-version` and used database 1, there is no way back. All databases must
+    // stay available, even after a restart with the option.
     for words in [&[][..], &["--hold-version"]] {
         single.set_words(words);
         assert!(single.terminate(0).success());

@@ -102,7 +102,7 @@ fn two_emptied_members_found_no_cluster_beside_one_with_data() {
             three.restart(place);
             three.await_refusal(place, "this directory is empty");
         }
-        // The refusal must last even if the member with data is down for a while.
+        // The emptied members must stay locked out, even if the only member with data goes down for a while.
         three.cluster.terminate(survivor);
         std::thread::sleep(std::time::Duration::from_secs(1));
         three.restart(survivor);
@@ -141,7 +141,8 @@ fn an_emptied_member_is_not_ready_and_the_others_go_on() {
     }
 }
 
-/// On Linux, writes to a deleted file succeed, but the file is lost when the process ends. So the server must stop.
+/// A member must exit when its files are deleted. On Linux its writes would still succeed, but would not survive a
+/// restart.
 #[test]
 fn a_member_ends_when_its_directory_is_emptied_while_it_runs() {
     let mut three = Three::start();
@@ -177,8 +178,8 @@ fn an_older_copy_of_a_directory_is_refused_and_the_latest_one_welcome() {
         three.restart(place);
         three.await_refusal(place, "this directory is an older copy");
         three.assert_useless(place);
-        // After the leader's kill, one up-to-date member and one with an old directory remain. They must not form a
-        // majority.
+        // Kill the leader. The two remaining members must not form a majority, because one of them has an outdated
+        // directory.
         three.cluster.kill(leader);
         std::thread::sleep(std::time::Duration::from_secs(2));
         three.await_refusal(place, "this directory is an older copy");

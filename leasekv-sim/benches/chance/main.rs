@@ -1,9 +1,12 @@
 //! Measures whether virtual time predicts how often a Python replica fails in real time.
 //!
-//! `cargo bench --bench chance [-- RUNS]`. Each of three replicas has a mistake that makes it fail only now and then.
-//! Each replica plays two tests, with 100 seeds in virtual time, and RUNS times in real time (default 20, ten runs at
-//! the same time). The share of failures in virtual time should lie within the 95 % confidence interval (Wilson) of the
-//! share in real time, and the most frequent cause should be the same. The machine must have nothing else to do.
+//! Run `cargo bench --bench chance [-- RUNS]` on an idle machine.
+//!
+//! It uses three replica programs, each with a bug that shows only now and then. Each program goes through two tests:
+//! 100 times in virtual time, and RUNS times in real time (default 20, ten in parallel).
+//!
+//! The failure rate in virtual time should lie within the 95 % Wilson confidence interval of the rate in real time. The
+//! most frequent cause of failure should also match.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +18,7 @@ const TESTS: [&str; 2] = ["crash-3", "advanced-1"];
 /// The measured replicas: classes in `replica.py`, each with one deliberate mistake.
 const MISTAKES: [&str; 3] = ["EarlyAnswers", "QuorumOfTwo", "VotesForAnybody"];
 
-/// The results of many runs.
+/// Failure statistics from running one test repeatedly.
 struct Runs {
     count: usize,
     failed: usize,
@@ -71,7 +74,7 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(!all_agree))
 }
 
-/// Plays a test many times.
+/// Runs `test` repeatedly on the Python replica that has the bug `mistake`. `how` holds extra simulator arguments.
 fn play(test: &str, mistake: &str, how: &[&str]) -> Result<Runs, String> {
     let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
     let json = folder.path().join("results.jsonl");
@@ -110,7 +113,7 @@ fn play(test: &str, mistake: &str, how: &[&str]) -> Result<Runs, String> {
     })
 }
 
-/// The 95 % confidence interval of Wilson for the share of failures.
+/// The 95 % Wilson confidence interval for the failure rate.
 fn interval(failed: usize, count: usize) -> [f64; 2] {
     const Z: f64 = 1.96;
     let (n, share) = (count as f64, failed as f64 / count as f64);

@@ -1,8 +1,10 @@
 //! Measures the cost of stable storage, compared with the cost of plain writes to the same disk.
 //!
-//! `cargo bench --bench durable [-- [DIRECTORY] ROW...]`. DIRECTORY selects the disk; the default is the target
-//! directory's disk. Each ROW is a name in `ROWS`; the default is all of them. Rows that do not wait for a disk measure
-//! processor time, so that a busy machine makes no difference.
+//! Usage: `cargo bench --bench durable [-- [DIRECTORY] ROW...]`
+//! - DIRECTORY is a directory on the disk to test. The default is Cargo's target directory.
+//! - Each ROW names a benchmark in `ROWS`. By default, all are run.
+//!
+//! If a benchmark does not wait for the disk, it reports CPU time, so other load on the machine does not matter.
 
 mod cluster;
 mod start;
@@ -25,7 +27,7 @@ use leasekv_sim::drivers::virtual_time::run::run;
 /// A benchmark function. Its argument is an empty scratch directory.
 type Measure = fn(&Path);
 
-/// The name and the function of each measurement.
+/// All benchmarks, with their command-line names.
 const ROWS: [(&str, Measure); 7] = [
     ("bytes", bytes),
     ("syncs", syncs),
@@ -38,8 +40,7 @@ const ROWS: [(&str, Measure); 7] = [
 
 /// Options that disable snapshots.
 const LOG_ALONE: &str = "log_floor=1000000000";
-/// Options with which a snapshot is taken as soon as the log exceeds `log_percent` of the store's size, even if the
-/// store is small.
+/// Options that remove the minimum log size for a snapshot, so that even a small store takes snapshots.
 const SMALL: &str = "log_floor=0";
 const MILLION: u64 = 1_000_000;
 
@@ -88,7 +89,7 @@ fn written() -> u64 {
     number_in("/proc/self/io", "wchar:")
 }
 
-/// Returns the number after a name in one of the `/proc` files about this process.
+/// Reads the numeric field `name` from a `/proc` file, for example `wchar:` from `/proc/self/io`.
 fn number_in(file: &str, name: &str) -> u64 {
     let text = fs::read_to_string(file).expect("Linux has it");
     let line = text.lines().find_map(|line| line.strip_prefix(name));
@@ -123,7 +124,7 @@ fn writer(place: &Path, number: usize) -> Sender<Sender<()>> {
     asks
 }
 
-/// Sends a request to all writers, and returns the time until `wanted` of them have answered.
+/// Has every writer thread do one write and sync. Returns the time until the first `wanted` threads have finished.
 fn write_bare(writers: &[Sender<Sender<()>>], wanted: usize) -> Duration {
     let (done, answers) = mpsc::channel();
     let began = Instant::now();
@@ -137,7 +138,8 @@ fn write_bare(writers: &[Sender<Sender<()>>], wanted: usize) -> Duration {
     took
 }
 
-/// Measures the latency of a single client's puts, alternating with plain writes. All three replicas use the same disk.
+/// Measures the put latency of a single client, with all three replicas on one disk. As a baseline, also times raw file
+/// writes between the rounds of puts.
 fn put(place: &Path) {
     const BLOCKS: u64 = 20;
     const BLOCK: u64 = 100;
@@ -213,7 +215,7 @@ fn memory(_: &Path) {
     );
 }
 
-/// Measures the speed of virtual time with and without simulated disks.
+/// Measures how much simulated disks slow down the simulator in virtual time.
 fn virtual_time(_: &Path) {
     const SEEDS: u64 = 40;
     for name in ["simple-2", "advanced-4"] {

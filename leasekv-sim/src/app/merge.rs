@@ -15,8 +15,10 @@ use super::runner::Outcome;
 ///
 /// # Errors
 ///
-/// An error message in one line, if a file cannot be read, if it contains other data than results, if runs of a config
-/// were made under different conditions, or if a seed in virtual time occurs twice.
+/// A one-line message in these cases:
+/// - A file cannot be read, or is not a results file.
+/// - The same config was run under different conditions.
+/// - Two virtual-time runs of a config have the same seed.
 pub fn merge(files: &[PathBuf], ends: Ends) -> Result<Outcome, String> {
     let started = Instant::now();
     let sweeps = baseline::read(files)?;

@@ -155,7 +155,7 @@ pub fn read(from: impl BufRead) -> Result<Trace, String> {
     }
 }
 
-/// Returns the time of a record. The first record has none.
+/// Returns a record's time in nanoseconds; `None` for the `Start` record.
 fn time(record: &Record) -> Option<u64> {
     Some(match record {
         Record::Start(_) => return None,
@@ -179,7 +179,8 @@ fn read_line(line: &[u8]) -> Result<Record, String> {
     }
     fn body<T: DeserializeOwned>(line: &[u8], event: &str) -> Result<T, String> {
         serde_json::from_slice(line).map_err(|error| match error.line() {
-            // Line 0 means that the JSON parsed, but a fault's fields failed validation. That message needs no prefix.
+            // Serde reports line 0 if the JSON is well-formed but describes an invalid fault. That error message is
+            // clear without the event's name.
             0 => error.to_string(),
             _ => format!("`{event}`: {}", plain(&error)),
         })

@@ -12,8 +12,9 @@
 //! | [`played`] | reads the output of `--json` |
 //! | [`results`] | the results of a run as one JSON object, for `--json` and for a trace's last line |
 //!
-//! This module may use the university course's protocol. Its only dependency on the replica's code may be the format of
-//! state reports ([`course::state`](leasekv::course::state)). It must never draw anything.
+//! This module may use the university course's protocol and the format of state reports
+//! ([`course::state`](leasekv::course::state)). It must not use any other code of the replica, and must not render
+//! anything.
 
 pub mod compile;
 pub mod file;

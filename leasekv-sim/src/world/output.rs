@@ -1,6 +1,7 @@
 //! The simulation's output: actions for the driver, and records of what happened.
 //!
-//! The records must never influence the run, except for the counters: a run with too many messages ends early.
+//! Recording must not influence the run. The one exception is the message count: a run with too many messages ends
+//! early.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,18 +24,18 @@ pub(super) const MAX_INCORRECT_TEXTS: usize = 10;
 /// The simulation's output so far: actions for the driver, and records of the run.
 #[derive(Debug)]
 pub(super) struct Output<P> {
-    /// The time since the start of the run, as of the last step. All records have this time.
+    /// The time of the latest step, measured from the start of the run. New records get this timestamp.
     pub(super) now: Duration,
     pub(super) counters: Counters,
     pub(super) observer: Observer,
     pub(super) timeline: Timeline,
-    /// All messages, if they are kept.
+    /// The record of all messages; `None` if recording is off.
     pub(super) journal: Option<Journal<P>>,
-    /// The outages that have not ended: the time at which each leader was killed, and its ID.
+    /// The ongoing outages, each caused by killing a leader, as (time of the kill, leader's ID).
     pub(super) outages: Vec<(Duration, Id)>,
-    /// Texts about the first incorrect messages and values.
+    /// Error descriptions for the first few incorrect messages or values that replicas sent.
     pub(super) incorrect: Vec<String>,
-    /// The actions that the driver has not fetched yet, each with its message's number in the journal.
+    /// The queue of actions for the driver. If an action delivers a message, `Number` identifies it in `journal`.
     actions: VecDeque<(Action<P>, Number)>,
 }
 
@@ -64,7 +65,7 @@ impl<P: Clone> Output<P> {
         self.actions.push_back((action, number));
     }
 
-    /// Removes and returns the first action, and its message's number.
+    /// Pops the next action for the driver. If the action delivers a message, `Number` identifies it in the journal.
     pub(super) fn next_action(&mut self) -> Option<(Action<P>, Number)> {
         self.actions.pop_front()
     }

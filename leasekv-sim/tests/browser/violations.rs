@@ -1,4 +1,4 @@
-//! Tests of pages about runs with a violation.
+//! Tests of how the HTML report shows a safety violation.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ const BATCH: u64 = 8;
 /// The number of seeds to try before giving up.
 const SEEDS: u64 = 200;
 
-/// Finds a seed with which a lease is broken, because the clocks are wrong by more than the documented limit.
+/// Finds a seed that causes a lease violation. The config provokes one with more clock drift than leases tolerate.
 fn seed_of_a_violation() -> u64 {
     let violated = |first: u64| {
         let range = format!("{first}..{}", first + BATCH);
@@ -78,8 +78,8 @@ fn a_broken_promise_opens_at_its_moment_with_the_logs_side_by_side() {
             violation["operations"].as_array().unwrap().len() as f64
         );
     }
-    // The text of a lease violation contains replica IDs and the message ID (MID) of a put. The page must use that MID
-    // to select the put's request.
+    // The description of a lease violation mentions several IDs: those of replicas, and a put's message ID (MID). The
+    // page must pick out the MID and select that put.
     if violation["name"] == "lease" {
         let text = violation["text"].as_str().unwrap();
         let named = |line: &&Value| line["MID"].as_str().is_some_and(|mid| text.contains(mid));
@@ -98,8 +98,7 @@ fn a_broken_promise_opens_at_its_moment_with_the_logs_side_by_side() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// The test adds a violation to the trace of a run: a get returned a value that had been overwritten before the get
-/// began.
+/// Inserts a made-up stale read into a trace, and checks that the HTML report shows the operations involved.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn operations_that_no_order_explains_stand_side_by_side() {

@@ -1,5 +1,5 @@
-//! Appends that travel from follower to follower, along a *route*. This extension of Raft saves messages. Only the
-//! course's replica uses it; the server's leader sends to every follower directly.
+//! An extension of Raft that saves messages: followers forward an append to each other along a chain, its *route*. Only
+//! the replica for the university course uses this. In the Redis server, the leader sends to every follower directly.
 //!
 //! Each follower adds its acknowledgement to the append. A follower that sees acknowledgements from a quorum commits
 //! the entries itself. It then applies the leader's rules: only entries of the current term count, each replica counts
@@ -26,8 +26,8 @@ pub(super) fn pass_on<C: Command>(
     mut append: Append<C>,
 ) {
     match outcome {
-        // The entries are not durable yet. Forward the append without this follower's acknowledgement, and send that
-        // directly to the leader after the sync.
+        // This follower cannot acknowledge the entries until they are on disk. So it forwards the append now, and
+        // acknowledges directly to the leader after the sync.
         AppendOutcome::Matched(matched) if receipts::awaited_write(core).is_some() => {
             let owed = OwedReceipt {
                 response_wanted: append.response_wanted,
@@ -61,7 +61,8 @@ pub(super) fn commit_on_route<C: Command>(
     receipts: &[Receipt],
     matched: Index,
 ) {
-    // With `members_change`, a follower's configuration may be outdated, so only the leader counts quorums.
+    // If membership can change, a follower may have an outdated list of voters and miscount the quorum. So only the
+    // leader may commit.
     if core.options.members_change && !core.options.makes(Mistake::RouteIsNoQuorum) {
         return;
     }

@@ -17,8 +17,7 @@ pub(crate) enum State {
     /// The leader is searching for the point where the follower's log matches its own. It guesses the next index, sends
     /// one append, and waits for the response.
     Probe {
-        /// Whether the leader has received a refusal and has not retried yet. A refusal gives the leader a better guess
-        /// for the next index.
+        /// Whether the follower has rejected the last append, and the leader has yet to retry with a better guess.
         is_refused: bool,
     },
     /// The follower's log matches. New entries are sent without waiting for a response.
@@ -32,15 +31,15 @@ pub(crate) enum State {
 pub(crate) struct Progress {
     /// The mode in which entries are sent.
     pub state: State,
-    /// The index through which the follower's log is known to equal the leader's.
+    /// Raft's `matchIndex`: the last index at which the follower's log is known to match the leader's.
     pub matched: Index,
     /// The index of the next entry to send, either for the first time or again.
     pub next: Index,
     /// The last index that has been sent in this term.
     pub sent_through: Index,
-    /// The highest commit index sent to the follower. Appends that require no response do not count.
+    /// The highest commit index that was sent to the follower in an append that asked for a response.
     pub told: Index,
-    /// Whether the last append had no room for all entries that the follower lacks.
+    /// Whether the follower needs more entries than fitted into the last append.
     pub backlog: bool,
     /// The times of the latest messages to and from the follower.
     pub contact: Contact,
@@ -88,9 +87,9 @@ impl Progress {
     /// last message. There are three exceptions:
     ///
     /// - A snapshot transfer has its own schedule.
-    /// - A follower that has started a campaign gets a message at once.
-    /// - Unacknowledged entries are resent sooner if `resends` is set or the follower is far behind. The timeout starts
-    ///   at twice `patience`, and doubles with each attempt.
+    /// - A follower that has started an election gets a message at once.
+    /// - Unacknowledged entries are resent early, if the caller asks for that (`resends`) or the follower is far
+    ///   behind. The first resend comes after twice the response timeout, `patience`. The wait then doubles each time.
     pub(crate) fn heartbeat_at(
         &self,
         interval: Duration,
@@ -165,7 +164,7 @@ impl Progress {
         self.matched.max(through)
     }
 
-    /// Records that the follower's log equals the leader's through `index`.
+    /// Records that the follower has acknowledged all entries up to `index`. `last` is the leader's last index.
     pub(crate) fn note_matched(&mut self, index: Index, last: Index) {
         self.matched = self.matched.max(index);
         let transfer = self.transfer();

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// The smoothed round-trip time to the followers and its variation, computed as in TCP (RFC 6298, §2). On a busy
-/// machine responses are late, and sending again too early would add to the load.
+/// An estimate of the round-trip time to the followers, computed as in TCP (RFC 6298, §2). The leader's retry timeout
+/// adapts to it. A fixed timeout would fire too early on a busy machine, and the retries would add to the load.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RoundTrips {
     smoothed: Option<Duration>,

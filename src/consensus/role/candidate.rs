@@ -1,17 +1,18 @@
 //! Election campaigns: first for pre-votes, which change no term, then for votes (Raft §5.2; thesis §9.6).
 //!
 //! There are two departures from Raft:
-//! - A pre-candidate with a quorum waits a moment for the remaining responses. If another replica is the leader or
-//!   has a longer log, the pre-candidate leaves the election to it. Since entries travel along routes, some followers
-//!   lack the latest ones, and an entry that only one follower has should not be lost. Safety does not depend on
-//!   this: a quorum holds all committed entries, and no candidate can win without them.
+//! - A pre-candidate with a quorum waits a moment for the remaining responses. It withdraws if another replica is the
+//!   leader or has a longer log. This preserves uncommitted entries that have reached only one follower, as happens
+//!   when followers forward entries to each other. Safety does not depend on the wait: no candidate can win without all
+//!   committed entries.
 //! - If two pre-candidates receive each other's requests, one of them becomes a follower again, so that they do not
 //!   split the votes.
 //!
-//! With stable storage, an election takes as long as storing the votes: the candidate stores its own vote before it
-//! asks for others, and each voter stores its vote before it responds. Therefore a replica that is storing its vote
-//! starts no other election and grants no pre-vote, timeouts grow with the measured storage time, and a vote still
-//! counts if it arrives after the candidate has given up.
+//! With stable storage, disk writes dominate the duration of an election. The candidate stores its own vote before it
+//! asks for others, and each voter stores its vote before it responds. Three rules allow for slow disks:
+//! - While a replica is storing its vote, it starts no other election and grants no pre-vote.
+//! - Timeouts grow with the measured storage time.
+//! - A vote still counts if it arrives after the candidate has timed out.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -29,7 +30,7 @@ use crate::consensus::timers::Timer;
 use crate::consensus::types::LogId;
 use crate::id::Id;
 
-/// State that pre-candidates and candidates share: one round of requests.
+/// The state of a campaign for votes or pre-votes.
 #[derive(Clone, Debug)]
 struct Campaign {
     /// The replicas that have granted the request. Includes this replica, unless it may have lost its state and
@@ -37,11 +38,11 @@ struct Campaign {
     supporters: Vec<Id>,
     /// The replicas that have responded.
     answered: Vec<Id>,
-    /// The last log entry of each replica that has responded in this round or the one before.
+    /// The last log ID of each replica, as reported in its vote or pre-vote response.
     known: BTreeMap<Id, LogId>,
     /// Whether the leader is suspected to have failed.
     leader_suspected: bool,
-    /// The wait before the next repetition of the request.
+    /// The delay before the vote or pre-vote request is resent.
     retry_delay: Duration,
 }
 
@@ -127,7 +128,8 @@ pub(crate) struct PreCandidate {
     campaign: Campaign,
     /// Whether a replica that has responded in this round has a longer log.
     outdone: bool,
-    /// The votes from this replica's timed-out candidacy in the current term. Late votes may still complete a quorum.
+    /// The votes that this replica won in the current term, before its election timed out. They are kept because late
+    /// votes may still complete the quorum.
     votes: Vec<Id>,
 }
 
@@ -161,13 +163,12 @@ impl PreCandidate {
         let is_request_due = core.timers.take_end(Timer::Request, now);
         let has_quorum = self.campaign.has_quorum(core) && !self.outdone;
         if is_request_due && has_quorum {
-            // With a quorum, no retry is needed now. Keep the timer running anyway: a late response may reveal a longer
-            // log, and then another round is needed.
+            // A quorum has granted the pre-vote, so do not resend the request. But restart the retry timer: if a late
+            // response reveals a longer log, this replica will have to ask again.
             core.timers
                 .start(Timer::Request, now + self.campaign.retry_delay);
         } else if is_request_due {
-            // With responses from less than a quorum this replica is probably cut off, and frequent requests would
-            // only cost messages.
+            // If fewer than a quorum have responded, this replica is probably cut off. Back off to save messages.
             if self.campaign.answered.len() + 1 < core.members.quorum() {
                 self.campaign.slow_down(core);
             }
@@ -192,16 +193,16 @@ impl PreCandidate {
         self.stand_if_heard_out(core)
     }
 
-    /// Handles a vote that arrives after this replica has given up as a candidate. It still counts in the current
-    /// term, because storing a vote may take longer than a candidate waits.
+    /// Handles a vote that arrives after this replica's election has timed out. The term has not changed, so the vote
+    /// still counts. This matters with slow disks, where storing a vote can take longer than the timeout.
     pub(crate) fn on_late_vote<C: Command>(
         &mut self,
         core: &Core<C>,
         from: Id,
         response: VoteResponse,
     ) -> Option<Transition> {
-        // If the log has an entry of this term, another replica has already won the election. Late votes must not count
-        // then, because the winner may have changed the set of voters.
+        // Ignore late votes if another replica has already won this term, as a log entry of this term proves. The
+        // winner may have changed the membership, so the votes could add up to a second quorum.
         let is_decided = core.log.last().term == core.term;
         if is_decided || self.votes.is_empty() || !response.granted || self.votes.contains(&from) {
             return None;
@@ -231,8 +232,8 @@ impl PreCandidate {
         is_ahead && voter::suffices(core, request.last)
     }
 
-    /// Becomes a candidate once the wait for pre-vote responses is over. Requires a quorum of pre-votes, and that no
-    /// responder has a longer log.
+    /// Becomes a candidate if a quorum has granted the pre-vote, no responder has a longer log, and the wait for
+    /// further responses is over.
     pub(crate) fn stand_if_heard_out<C: Command>(&mut self, core: &Core<C>) -> Option<Transition> {
         if !self.campaign.has_quorum(core) || self.outdone || !self.has_heard_all(core) {
             return None;
@@ -244,8 +245,8 @@ impl PreCandidate {
         })
     }
 
-    /// Whether the wait for pre-vote responses is over: all voters have responded, or the wait has timed out. A shorter
-    /// timeout applies if the leader is suspected to have failed and only one response is missing.
+    /// Whether to stop waiting for pre-vote responses: all voters have responded, or the wait has timed out. The
+    /// timeout is shorter if the only missing response is presumably that of a failed leader.
     fn has_heard_all<C: Command>(&self, core: &Core<C>) -> bool {
         let peers = core.members.other_voters().len();
         let answered = self.campaign.answered.len();
@@ -278,8 +279,8 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    /// Starts the candidacy in a new term with this replica's own vote. The others are [asked](Self::ask_others) once
-    /// that vote is durable.
+    /// Becomes a candidate in a new term, and votes for itself. [Vote requests](Self::ask_others) go out only once that
+    /// vote is durable.
     pub(crate) fn begin<C: Command>(
         core: &mut Core<C>,
         leader_suspected: bool,
@@ -303,7 +304,7 @@ impl Candidate {
 
     /// Asks the other replicas for their votes.
     pub(crate) fn ask_others<C: Command>(&mut self, core: &mut Core<C>) -> Option<Transition> {
-        // The time to give up is random, so that two candidates that split the votes do not do so again.
+        // Randomize the election timeout, so that a split vote is unlikely to repeat.
         let patience = core.election_patience(core.options.timing.campaign_timeout);
         let gives_up_at = core.now + core.random_duration(patience, 2 * patience);
         core.timers.start(Timer::Candidacy, gives_up_at);
@@ -338,8 +339,8 @@ impl Candidate {
         self.lead_with_quorum(core)
     }
 
-    /// Handles a late response to a pre-vote request. It no longer counts, but it shows the end of the other
-    /// replica's log.
+    /// Handles a pre-vote response that arrives after the real election has begun. Only records the sender's last log
+    /// ID.
     pub(crate) fn on_pre_vote_response(&mut self, from: Id, response: VoteResponse) {
         let known = &mut self.campaign.known;
         known.entry(from).or_insert(response.last);

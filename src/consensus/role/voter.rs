@@ -1,4 +1,4 @@
-//! Votes and pre-votes, which a replica gives in the same way in every role.
+//! The rules for granting votes and pre-votes. They are the same in every role.
 //!
 //! A replica votes once in a term, and only for a candidate whose log is at least as up to date as its own (Raft §5.2,
 //! §5.4.1). A pre-vote is not binding.
@@ -15,8 +15,10 @@ use crate::id::Id;
 /// Whether a candidate whose log ends with `last` may get this replica's vote or pre-vote.
 pub(crate) fn suffices<C: Command>(core: &Core<C>, last: LogId) -> bool {
     let holds_enough = last >= core.log.last() || core.options.makes(Mistake::NoUpToDateCheck);
-    // Electing a candidate with an empty log creates a new cluster, so `may_found` must allow that. To vote for any
-    // other candidate, a replica that started empty must first catch up: it may have forgotten votes and entries.
+    // Two extra rules guard against lost data:
+    // - Electing a candidate with an empty log bootstraps a new cluster. That needs permission (`may_found`).
+    // - A replica that started empty may have forgotten votes and entries. It must catch up before it votes in an
+    //   existing cluster.
     let may_judge = match last == LogId::default() {
         true => core.may_found,
         false => !core.is_newcomer,

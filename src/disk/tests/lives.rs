@@ -25,7 +25,7 @@ const MAX_STEPS: u64 = 25;
 pub(super) struct Counts {
     pub(super) opened: u64,
     pub(super) torn: u64,
-    /// Starts that were refused because a read returned a flipped bit.
+    /// The number of times that opening the directory failed because of an injected bit flip.
     pub(super) refused: u64,
     pub(super) writes: u64,
     /// Restarts that found changes which had not been reported as durable before the crash.
@@ -42,7 +42,7 @@ struct Lives {
     settings: Settings,
     /// The state that is certainly durable.
     sure: State,
-    /// The state including the write that the last crash interrupted. A restart may find either this state or `sure`.
+    /// The state to expect after a crash if the interrupted write did reach the disk. If it did not, expect `sure`.
     maybe: Option<State>,
     /// The snapshot that is being written.
     writing: Option<(About, Vec<u8>)>,
@@ -85,7 +85,8 @@ pub(super) fn play(seed: u64, mistake: Option<Mistake>) -> Result<Counts, String
 }
 
 impl Lives {
-    /// Opens the directory and checks its contents. Injects random faults into the opening too, and retries after them.
+    /// Opens the directory and checks its contents. Random disk faults are injected here too; if one makes the attempt
+    /// fail, tries again.
     fn open(&mut self) -> Result<Directory<SimulatedDisk>, String> {
         loop {
             let mut faults = Faults::default();

@@ -36,13 +36,14 @@ pub(crate) struct Bounded {
     pub(crate) ask_leaders: bool,
     pub(crate) puts: usize,
     pub(crate) gets: usize,
-    /// The limit on simulated time. It is ignored in checks where the replicas have no common clock.
+    /// The limit on simulated time. It applies only if the model gives all replicas one shared clock.
     pub(crate) time: Duration,
-    /// The maximum number of atomic elections, in which the model runs a whole election as one step.
+    /// The maximum number of one-step elections. These are a shortcut: the model checker runs a whole election as one
+    /// action.
     pub(crate) elections: usize,
-    /// The replicas that can win an atomic election.
+    /// The replicas that the model checker may elect in a single step.
     pub(crate) candidates: Vec<Id>,
-    /// The possible sets of voters in an atomic election.
+    /// The sets of voters that the model checker tries when it runs an election as a single step.
     pub(crate) electorates: Vec<Vec<Id>>,
     /// The replicas that can be cut off, once each.
     pub(crate) leave: Vec<Id>,
@@ -117,8 +118,8 @@ impl Bounded {
             if state.is_due(id) {
                 actions.push(Action::Wake(id));
             }
-            // `Oversleep` pauses a replica beyond all its timeouts. Only leaders need this action: for other roles, it
-            // has the same effect as a normal timeout.
+            // `Oversleep` pauses a replica until all its timers have expired. Try it only on leaders. For other roles,
+            // it would have the same effect as `Wake`.
             let leads = state.view(id).role() == RoleName::Leader;
             if leads && !state.has_common_clock() && !self.only_leaders_act {
                 actions.push(Action::Oversleep(id));

@@ -15,9 +15,10 @@
 //! about a member comes from this one connection, so it arrives in order. The only message in the other direction is
 //! the [answer](Answer) to the introduction, which accepts or refuses the member.
 //!
-//! The stored moment is updated only by notices, not by introductions. A notice has a moment only while its sender
-//! takes part in consensus. So if one member accepts an older copy and another one refuses it, the moments of the copy
-//! are not stored. The latest directory is then accepted again when it is put back.
+//! An operator who has restored an old copy by mistake must be able to put the latest directory back. So no peer may
+//! store the moments of a refused copy, not even a peer that has accepted the copy. Two rules ensure this: peers take
+//! moments only from notices, not from introductions; and a member includes its moment in notices only while it takes
+//! part in consensus.
 //!
 //! This module must not use a socket, a clock or a disk. The driver transmits the messages, and stores the values that
 //! [`Peers::to_keep`] returns.
@@ -48,17 +49,18 @@ use storing::Storing;
 /// How long a starting member waits for its peers to accept or reject its handshake. A closed port is noticed
 /// immediately, but a machine that is switched off never responds.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// How long this member waits before it stores the write progress ([`Moment`]) that a peer has reported. The first
-/// report after a peer's restart is stored at once.
+/// Peers keep reporting their write counters ([`Moment`]). This member saves a report to disk after this delay.
+/// Exception: a peer's first report after a restart is saved at once.
 const STORING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What this member knows about its peers, such as their addresses, versions and connection states.
 #[derive(Debug)]
 pub struct Peers {
-    /// The latest log format version that this member offers to its peers. The settings may hold it below the latest
-    /// version that the program can read.
+    /// The highest log format version that this member advertises. With `--hold-version`, it can be lower than what the
+    /// program supports.
     version: u32,
-    /// The durable record of process starts and write progress in this member's data directory.
+    /// A record of this member's process starts, each with a write counter. Peers use it to detect that the data
+    /// directory was replaced by an older copy.
     history: History,
     /// The status that this member reports to its peers: whether it has a log, and whether its disk is nearly full.
     state: State,
@@ -72,37 +74,37 @@ pub struct Peers {
     address: String,
     /// Whether this member's log has a configuration.
     is_configured: bool,
-    /// The other members, by ID. A new member may connect, and so appear here, before this member's log lists it.
+    /// The other members, by ID. May include a new member that has connected, but is not in the local configuration
+    /// yet.
     peers: BTreeMap<Id, Peer>,
     /// Whether any other member was ever known to have a non-empty log. The flag is persisted and never reset.
     is_founded: bool,
-    /// When the record of this process's start became durable in `history`; `None` until then.
+    /// The time when this process finished recording its startup on disk; `None` until then.
     started_at: Option<Time>,
-    /// The schedule for writing `history`, `is_founded` and the peers' write progress to disk.
+    /// The schedule for saving the persistent fields of this struct to disk.
     storing: Storing,
-    /// The last status update that was sent to the other members; `None` if a connection has opened since then.
+    /// The last status update sent to the peers. Reset to `None` when a connection opens, to force a resend.
     told: Option<Notice>,
 }
 
-/// Information about another member.
 #[derive(Clone, Debug, Default)]
 struct Peer {
-    /// The state of the connection to the member.
+    /// The state of the outgoing connection to the peer.
     link: Link,
     /// The address at which this member last reached the peer.
     linked_at: String,
-    /// The address in the member's last handshake.
+    /// The address that the peer announced in its last accepted handshake.
     address: Option<String>,
-    /// The latest version of the log format that the member can read; `None` if it has not introduced itself. Members
-    /// of the old release 3f83848 never introduce themselves.
+    /// The highest log format version that the peer supports; `None` if the peer has sent no handshake. The old release
+    /// 3f83848 never sends one.
     version: Option<u32>,
-    /// The peer's last reported status. The old release 3f83848 sends no reports, so for such a peer the status is
+    /// The peer's last reported status. If the peer runs the old release 3f83848, which reports nothing, the status is
     /// inferred from its Raft messages.
     state: Option<State>,
-    /// The write progress of the peer's data directory, as last reported while the peer took part in consensus. Used to
-    /// detect a rollback of the directory.
+    /// The last write counter that the peer reported while it took part in Raft. If the peer reconnects with an older
+    /// counter, its data directory was rolled back.
     moment: Option<Moment>,
-    /// The peer's match index from when this member was last the leader, and the term of that leadership.
+    /// The last log index that the peer acknowledged while this member was the leader, and the term at that time.
     acknowledged: LogEnd,
     /// Whether this member has rejected the peer's handshake.
     is_refused: bool,
@@ -119,10 +121,10 @@ impl Peer {
 /// The state of the connection to another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Link {
-    /// The connection is being opened, and it is unknown whether the member can be reached.
+    /// A connection attempt is in progress.
     #[default]
     Sought,
-    /// The member cannot be reached.
+    /// The peer cannot be reached.
     Absent,
     /// The peer is reachable, but has not accepted this member's handshake yet.
     Silent,
@@ -130,8 +132,8 @@ pub enum Link {
     Open,
 }
 
-/// Encoded values to store in the member's data directory, by numeric storage key. Each replaces the key's previous
-/// value.
+/// Metadata for the member's data directory: a map from storage key to encoded value. Saving a value overwrites the old
+/// value of its key.
 pub type Kept = BTreeMap<u8, Vec<u8>>;
 
 /// The storage key for the fields `history` and `is_founded` of [`Peers`].
@@ -139,7 +141,7 @@ const HISTORY: u8 = 3;
 /// The storage key for the write counter in `history`. The counter has its own key because it changes more often than
 /// the rest of `history`.
 const COUNT: u8 = 4;
-/// The storage key for the write progress ([`Moment`]) that each peer last reported.
+/// The storage key for the peers' last reported write counters ([`Moment`]).
 const MOMENTS: u8 = 5;
 
 impl Peers {
@@ -184,8 +186,9 @@ impl Peers {
         })
     }
 
-    /// Records this process's start in the data directory's history, with the random ID `mark`. The member must not
-    /// send anything to the other members until the values that [`to_keep`](Self::to_keep) returns next are durable.
+    /// Adds this process start to the data directory's history. `mark` is a random ID for the start.
+    ///
+    /// Before contacting any peer, the caller must call [`to_keep`](Self::to_keep) and make the result durable.
     pub fn begin(&mut self, mark: u32) {
         self.history.begin(mark);
         self.storing.has_new_history = true;
@@ -236,15 +239,16 @@ impl Peers {
         self.peers.keys().copied()
     }
 
-    /// Whether `id` is a known peer, one of [`ids`](Self::ids). The event loop must close all connections with an
-    /// unknown member, and must not report events of these connections.
+    /// Whether `id` is one of the peers in [`ids`](Self::ids). If not, the caller must close its connections to `id`
+    /// and ignore their events.
     pub fn knows(&self, id: Id) -> bool {
         self.peers.contains_key(&id)
     }
 
-    /// Whether a handshake may be passed to [`greet`](Self::greet). This is so for current and former members. An
-    /// unknown sender may be a new member that this member's log does not list yet. So a limited number of unknown
-    /// senders pass, too, if their own logs contain a cluster configuration.
+    /// Whether `from` may be a cluster member. Only then may its handshake be passed to [`greet`](Self::greet).
+    ///
+    /// Current and former members qualify. So does an unknown sender that already has a cluster configuration, because
+    /// it may have just joined. The number of such senders is limited.
     pub fn may_be_member(&self, from: Id, its: Option<&Introduction>) -> bool {
         let is_other = from != self.members.own() && !from.is_unknown();
         let has_room = self.peers.len() < 2 * MAX_MEMBERS;
@@ -281,7 +285,7 @@ impl Peers {
                 .any(|peer| peer.refusal == Some(Refusal::Removed))
     }
 
-    /// Sets this member's state.
+    /// Sets the status that this member reports to its peers.
     pub fn set_state(&mut self, state: State) {
         self.state = state;
     }
@@ -296,8 +300,8 @@ impl Peers {
         self.peer(by).acknowledged = log;
     }
 
-    /// Checks a member that has opened a connection, and returns the answer to its introduction. Members of the old
-    /// release 3f83848 do not introduce themselves; they are accepted, and get no answer.
+    /// Accepts or rejects a peer's handshake, `its`, and returns the answer to send. Peers of the old release 3f83848
+    /// send no handshake; they are accepted without an answer.
     pub fn greet(&mut self, from: Id, its: Option<&Introduction>) -> Option<Answer> {
         if self.removed.contains(&from) {
             return Some(Answer {
@@ -320,7 +324,7 @@ impl Peers {
     /// Returns the reason to refuse a member; `None` if it is accepted.
     fn judge(&self, from: Id, its: &Introduction) -> Option<Refusal> {
         let peer = self.peers.get(&from)?;
-        // If neither member has data, none can have been lost.
+        // If both logs are empty, there was no data to lose.
         if !self.state.has_log && !its.state.has_log {
             return None;
         }
@@ -335,19 +339,19 @@ impl Peers {
         })
     }
 
-    /// Handles a peer's response to this member's handshake. Members of the old release 3f83848 accept every
-    /// connection, and send no answer.
+    /// Handles a peer's answer to this member's handshake. `answer` is `None` for peers of the old release 3f83848,
+    /// which accept every connection silently.
     ///
     /// # Errors
     ///
-    /// The reason why the other member refuses this one, as a sentence.
+    /// If the peer has rejected this member. The message says why.
     pub fn hear_answer(&mut self, from: Id, answer: Option<&Answer>) -> Result<(), String> {
         let refusal = answer.and_then(|answer| answer.refusal);
         self.peer(from).refusal = refusal;
         if let Some(refusal) = refusal {
             return Err(Problem::Refused(from, refusal).to_string());
         }
-        // Have the status update sent again, because the newly connected peer has not received it.
+        // The peer has just connected, so it has missed the last status update. Force a resend.
         self.told = None;
         Ok(())
     }
@@ -367,8 +371,8 @@ impl Peers {
         }
     }
 
-    /// Records whether a peer's log is non-empty, as inferred from a Raft message. This affects only peers of old
-    /// releases, which send no handshake. Newer peers report the fact in their status updates.
+    /// Records whether a peer has any log entries, as inferred from one of its Raft messages. Only needed for peers of
+    /// old releases. Does nothing for newer peers, which report their status themselves.
     pub fn note_message(&mut self, from: Id, has_log: bool) {
         let peer = self.peer(from);
         if peer.version.is_none() {
@@ -385,7 +389,7 @@ impl Peers {
         self.peer(to).link = link;
     }
 
-    /// Notes the address at which the connection to another member has opened.
+    /// Records that this member has reached the peer `to` at `address`.
     pub fn note_linked_at(&mut self, to: Id, address: &str) {
         address.clone_into(&mut self.peer(to).linked_at);
     }
@@ -469,8 +473,9 @@ impl Peers {
         awaited.next()
     }
 
-    /// Whether writes must be refused for lack of disk space. This is so if some reachable members are short of space,
-    /// and the other reachable members do not form a majority.
+    /// Whether writes must be refused because disks are nearly full. Two conditions must hold:
+    /// - At least one reachable voter is short of disk space.
+    /// - The reachable voters with enough space are not a majority.
     pub fn lacks_room(&self) -> bool {
         let is_short = |id: Id| match self.peers.get(&id) {
             Some(peer) => peer
@@ -524,7 +529,8 @@ impl Peers {
             .is_none_or(|started| now.since(started) < PATIENCE)
     }
 
-    /// Notes that the member is about to write to its directory.
+    /// Records that Raft state is about to be written to disk. This schedules an increment of the write counter, which
+    /// lets peers detect outdated copies of the data directory.
     pub fn note_write(&mut self) {
         self.storing.has_written |= !self.peers.is_empty();
     }
@@ -550,8 +556,8 @@ impl Peers {
         kept
     }
 
-    /// Notes that the values last returned by [`to_keep`](Self::to_keep) are durable. Only now may they be sent to the
-    /// other members.
+    /// Records that the last result of [`to_keep`](Self::to_keep) is safely on disk. Its values must not be reported to
+    /// peers before this call.
     pub fn note_durable(&mut self, now: Time) {
         self.started_at.get_or_insert(now);
         self.history.count(self.storing.note_durable(now));
@@ -569,7 +575,8 @@ impl Peers {
         is_news.then_some(notice)
     }
 
-    /// The next time at which a value must be stored, or the wait for the peers' handshake responses ends.
+    /// The time of the next timer event: either a disk write is due, or this member stops waiting for answers to its
+    /// handshakes.
     pub fn deadline(&self, now: Time) -> Option<Time> {
         let patience = self.started_at.map(|started| started + PATIENCE);
         let patience = patience.filter(|end| *end > now);

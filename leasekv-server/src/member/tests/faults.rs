@@ -78,8 +78,8 @@ pub(super) fn break_something(cluster: &mut Cluster, operators: &mut Operators) 
             });
         }
         8 => {
-            // Crash the member and back up its directory. The member writes more after its restart, so a later fault
-            // can restore a stale backup.
+            // Crash the member and back up its directory. A later fault may restore this backup, which is stale by
+            // then.
             cluster.crash_for(at, for_a_while);
             let Cluster { nodes, rng, .. } = cluster;
             let node = &mut nodes[at];
@@ -94,7 +94,7 @@ pub(super) fn break_something(cluster: &mut Cluster, operators: &mut Operators) 
     }
     let next = Duration::from_millis(cluster.rng.random_range(50..1_500));
     cluster.after(next, Event::Fault);
-    // Members that have handed over the leadership stop, as real ones do.
+    // A real server exits after it has resigned as leader. Simulate that with a crash.
     for at in 0..cluster.nodes.len() {
         let member = cluster.nodes[at].member.as_ref();
         if member.is_some_and(|member| member.has_resigned()) {
@@ -114,8 +114,8 @@ fn replace_directory(
     let members = cluster.members();
     let others = cluster.nodes.iter().enumerate();
     let others = others.filter(|(other, node)| *other != at && node.has_forgotten);
-    // During a membership change, voters may disagree on how many voters there are. Use the lowest count, because that
-    // configuration may still take effect.
+    // Members with lost data must remain a minority of the voters. During a membership change, the old or the new
+    // configuration may prevail, so use the lowest voter count that any voter sees.
     let voters = members.voters().iter().map(|id| cluster.node(*id).voters);
     let voters = voters.fold(members.voters().len(), usize::min);
     if 2 * (others.count() + 1) >= voters || !members.is_voter(id(at)) {
@@ -123,13 +123,13 @@ fn replace_directory(
     }
     operators.cancel_goals();
     cluster.crash_for(at, for_a_while);
-    // Restore the backup only if all other members will detect that it is stale. They may not detect a very recent
-    // backup, because they record each peer's write progress with a delay.
+    // Restore the backup only if all other members will notice that it is stale. A very recent backup can go unnoticed,
+    // because members save each other's write counters with a delay.
     let copy = cluster.nodes[at].copy.take();
     let mut others = members.peers().iter().filter(|other| **other != id(at));
     let copy = copy.filter(|(_, kept)| others.all(|it| cluster.node(*it).refuses(id(at), kept)));
-    // Skip the backup if it may list this member as the only voter. The member would then serve clients on its own,
-    // even though the other members reject it.
+    // If this member was ever the only voter, its backup may date from that time. Do not restore it: the member would
+    // serve clients on its own, even though the others reject it.
     let copy = copy.filter(|_| !cluster.nodes[at].was_alone);
     let is_empty = copy.is_none();
     cluster.tell(|| format!("{at}'s directory is replaced; by an empty one: {is_empty}"));
@@ -137,8 +137,8 @@ fn replace_directory(
     nodes[at].has_forgotten = true;
     match copy {
         Some((copy, _)) => nodes[at].disk.put_back(copy),
-        // This member would restart with `--join`, and get a new ID because its directory is empty. So the member with
-        // the old ID stays off for good.
+        // A real server with `--join` and an empty directory would join again under a new ID. The old ID would never
+        // return, so switch this member off for good.
         None if at >= cluster.founders || cluster.founders == 1 => cluster.switch_off(at),
         None => nodes[at].disk.wipe(rng),
     }

@@ -2,12 +2,13 @@
 //! when keys expire. Its reading, the *log's time*, is the same on all members. This module also defines the versions
 //! of the log format.
 
-/// The first version of the log format, in which keys expire by the leader's wall clock. From version 2 on, the expiry
-/// clock is independent of wall clocks.
+/// The oldest version of the log format. In this version, key expiry follows the leader's wall clock. In later
+/// versions, it is independent of wall clocks.
 pub const FIRST_VERSION: u32 = 1;
 /// The first log format version that stores the cluster's configuration in the log.
 pub const CONFIGURED_VERSION: u32 = 3;
-/// The first version with hashes, sets, sorted sets, streams and channels, and with lists of any length.
+/// The log format version that adds hashes, sets, sorted sets, streams and channels. It also lifts the size limit on
+/// lists.
 pub const TYPES_VERSION: u32 = 3;
 /// The latest version of the log format.
 pub const LATEST_VERSION: u32 = 3;
@@ -44,7 +45,7 @@ impl Clock {
         self.version
     }
 
-    /// The clock's reading, converted to Unix time in milliseconds according to the leader's wall clock.
+    /// This clock's reading as Unix time in milliseconds. The conversion uses the offset to the leader's wall clock.
     pub fn day_ms(&self) -> u64 {
         self.since_1970(self.ms)
     }

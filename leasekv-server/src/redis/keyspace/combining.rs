@@ -39,7 +39,7 @@ impl<'a> Source<'a> {
             .map(|(name, score)| (name, or_zero(score * self.weight)))
     }
 
-    /// The weighted score of a member, which may be NaN.
+    /// The score of the member `name`, multiplied by this set's weight. The product may be NaN (infinity times 0).
     fn score(&self, name: &[u8]) -> Option<f64> {
         let plain = self.set.and_then(|set| set.get(name)).map(|()| 1.0);
         Some(plain.or_else(|| self.sorted?.score(name))? * self.weight)
@@ -65,7 +65,7 @@ struct Combination<'a> {
     /// The function that combines two scores of a member.
     aggregate: fn(f64, f64) -> f64,
     with_scores: bool,
-    /// The number of members after which counting stops.
+    /// The LIMIT option of SINTERCARD and ZINTERCARD: the maximum number of members to count.
     limit: usize,
 }
 

@@ -57,7 +57,7 @@ pub(crate) fn pushx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     }
 }
 
-/// Removes elements at one end of a list, and replies with them. With a `count`, they are in an array.
+/// Pops elements from one end of a list. The reply is an array if `count` is given, and a single element otherwise.
 fn take(
     items: &mut Items,
     key: &[u8],
@@ -215,8 +215,8 @@ fn matches(
     from_right: bool,
     most: usize,
 ) -> impl Iterator<Item = usize> {
-    /// This many comparisons take about as long as one set lookup, so a script's execution budget is charged only once
-    /// for them.
+    /// A Lua script's execution budget is charged once per 16 elements scanned. Scanning 16 elements takes about as
+    /// long as one set lookup.
     const PER_VISIT: usize = 16;
     let seen = list.iter().directed(from_right).take(most).enumerate();
     let found = seen.filter(move |(at, it)| {

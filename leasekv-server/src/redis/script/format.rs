@@ -156,7 +156,8 @@ fn fixed(number: f64, decimals: usize, keeps_point: bool) -> String {
     format!("{number:.decimals$}{point}")
 }
 
-/// The exponent of a number in scientific notation, such as 3 for `1.5e3`, after rounding to this number of decimals.
+/// The exponent of `number` in scientific notation, after rounding to `decimals` places. For example, 999 with one
+/// decimal place is `1.0e3`, so the result is 3.
 fn exponent_of(number: f64, decimals: usize) -> i32 {
     let text = format!("{number:.decimals$e}");
     let exponent = text.rsplit('e').next();
@@ -180,7 +181,7 @@ fn scientific(number: f64, decimals: usize, keeps_point: bool) -> String {
     text
 }
 
-/// Removes zeros at the end of the decimals.
+/// Removes trailing zeros after the decimal point: `1.500e3` becomes `1.5e3`, and `2.0` becomes `2`.
 fn without_zeros(text: &str) -> String {
     let (digits, exponent) = match text.split_once('e') {
         Some((digits, exponent)) => (digits, format!("e{exponent}")),

@@ -1,8 +1,9 @@
 //! Scripts in Lua 5.1.
 //!
-//! Every member runs each script from the log, so its result must depend only on the keyspace, the log's clock and the
-//! arguments. Therefore scripts see no addresses, no clocks, no random numbers but those of a fixed sequence, and no
-//! effects of the garbage collector. Their work is bounded by a [budget](budget::MAX_STEPS) of steps.
+//! Scripts are replicated through the log and run on every member, so they must be deterministic. A result may depend
+//! only on the keyspace, the replicated clock and the arguments. Scripts therefore cannot observe memory addresses,
+//! local clocks or the garbage collector, and their random numbers follow a fixed sequence. A
+//! [budget](budget::MAX_STEPS) of steps limits how long they run.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -139,7 +140,7 @@ pub fn eval(
     })
 }
 
-/// Splits the arguments of a script into the keys and the others.
+/// Splits the arguments of an EVAL request into `KEYS` and `ARGV`.
 fn split<'a>(args: Words<'a>) -> Result<(Words<'a>, Words<'a>), Error> {
     let count = integer(args[2]).ok_or(Error::NOT_INTEGER)?;
     let rest = &args[3..];

@@ -14,7 +14,7 @@ use leasekv::id::Id;
 /// The highest slot number.
 const LAST_SLOT: i64 = 16_383;
 
-/// A member, as it is described to clients.
+/// The details of a member that are reported to Redis clients.
 pub(super) struct Seen {
     pub(super) id: Id,
     pub(super) name: String,

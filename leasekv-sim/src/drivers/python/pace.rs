@@ -28,7 +28,7 @@ pub enum Machine {
     Overloaded,
 }
 
-/// Draws the simulated times that the Python programs of one run take.
+/// A generator of random execution times for simulated Python replicas.
 #[derive(Debug)]
 pub(super) struct Pace {
     machine: Machine,

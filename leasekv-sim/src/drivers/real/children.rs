@@ -1,7 +1,7 @@
-//! The replicas' processes: starts, kills, stops and restarts them.
+//! Starts, pauses, kills and restarts the replicas' processes. This module must know nothing about their messages.
 //!
-//! No process is left after a run, however it ends: dropping [`Children`] kills them all. If the simulator itself is
-//! killed, `guard` and `watchdog` kill them. This module must not depend on messages.
+//! No process outlives its run: dropping [`Children`] kills them all. If the simulator itself is killed, the modules
+//! `guard` and `watchdog` do that job.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -22,7 +22,7 @@ use leasekv::course::arguments::DIRECTORY_VARIABLE;
 use leasekv::course::state;
 use leasekv::id::Id;
 
-/// The name under which the simulator's own program acts as this project's replica.
+/// When the simulator's executable is started with this name as `argv[0]`, it runs as the built-in leasekv replica.
 pub const OWN_REPLICA: &str = "leasekv";
 
 /// The time between two checks of a replica that is about to exit.
@@ -63,7 +63,7 @@ struct Replica {
     life: Life,
 }
 
-/// The place of the replicas' directories.
+/// Where the replicas' data directories are created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place<'p> {
     /// The replicas have no directories.
@@ -95,8 +95,8 @@ impl<'w> Children<'w> {
         })
     }
 
-    /// Starts another replica and returns its process ID. The replica is told to report its state only if `reader`
-    /// accepts such reports.
+    /// Starts a new replica and returns its process ID. `reader` handles the replica's output. If `reader` collects
+    /// state reports, the replica is told to print them.
     ///
     /// # Errors
     ///
@@ -146,19 +146,19 @@ impl<'w> Children<'w> {
         Ok(life.process())
     }
 
-    /// Asks a replica to exit: sends SIGTERM to its processes, and later SIGKILL if necessary. If the replica has
-    /// already died by itself, that is still reported, even if it was not noticed before.
+    /// Asks a replica to exit: sends SIGTERM to its processes, and later SIGKILL if necessary. If the replica turns out
+    /// to have died already, its death is still reported as unexpected.
     pub fn terminate(&mut self, replica: usize, now: Instant) {
         self.replicas[replica].life.terminate_all(now);
     }
 
-    /// Kills a replica immediately, with all its processes. If the replica has already died by itself, that is still
-    /// reported.
+    /// Kills all of a replica's processes immediately. If the replica turns out to have died already, its death is
+    /// still reported as unexpected.
     pub fn kill(&mut self, replica: usize) {
         self.replicas[replica].life.kill();
     }
 
-    /// Whether all processes of a replica's last start are gone.
+    /// Whether the replica's process and all its subprocesses have exited.
     pub fn is_over(&self, replica: usize) -> bool {
         self.replicas[replica].life.is_over()
     }
@@ -190,7 +190,7 @@ impl<'w> Children<'w> {
         endings
     }
 
-    /// Returns the time until [`Children::look_after`] must be called again, unless SIGCHLD arrives first.
+    /// Returns how soon [`Children::look_after`] must be called again. `None` if it is enough to wait for SIGCHLD.
     pub fn look_again_in(&self) -> Option<Duration> {
         let mut all = self.replicas.iter();
         all.any(|replica| !(replica.life.is_running() || replica.life.is_over()))

@@ -38,24 +38,25 @@ use crate::verdict::report::Report;
 use crate::world::border::{Action, Input};
 use crate::world::simulation::Simulation;
 
-/// How long the driver busy-polls after sending a datagram. Waking from sleep takes longer than most answers do, so
-/// sleeping would inflate the latencies. At a few dozen requests per second, polling takes about 1 % of a core.
+/// How long the driver busy-polls after sending a datagram. Most replies arrive faster than a thread can wake up, so
+/// sleeping would inflate the measured latencies. At a few dozen requests per second, polling costs about 1 % of a
+/// core.
 const STAY_AWAKE: Duration = Duration::from_micros(300);
-/// The longest sleep of the driver. Other threads cannot wake the driver, so it must poll for their news, such as a
-/// closed output pipe.
+/// The maximum time that the driver sleeps. Other threads cannot wake it, so it must check regularly for events such as
+/// a closed output pipe.
 const LONGEST_SLEEP: Duration = Duration::from_millis(500);
 /// How late a sleeping thread may wake up on an idle machine. To deliver a delayed datagram on time, the driver wakes
 /// up this much earlier and then busy-polls.
 const WAIT_MAY_BE_LATE: Duration = Duration::from_micros(200);
-/// The pause between two requests of a burst. It imitates the course's simulator, which takes 0.1 to 0.4 ms to create a
-/// request.
+/// The pause between two requests of a burst. It imitates the university course's simulator, which takes 0.1 to 0.4 ms
+/// to create a request.
 ///
-/// Without the pause, a leader would batch twice as many puts per append. A run could then have fewer messages than the
-/// course requires.
+/// The course's tests require a minimum number of messages. Without the pause, a leader would batch twice as many puts
+/// per append, and could fall below that minimum.
 const MAKING_A_REQUEST: Duration = Duration::from_micros(200);
 /// Parallel runs take turns to start their replicas. This is the time limit for one turn.
 const LONGEST_START: Duration = Duration::from_secs(2);
-/// A round of the main loop is reported as late if its delay or its duration reaches this threshold.
+/// An iteration of the main loop is reported as slow if it starts at least this late, or takes at least this long.
 const LATE: Duration = Duration::from_millis(5);
 /// The time between two updates of the progress bar.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
@@ -91,8 +92,8 @@ pub struct Order<'o> {
     pub show_output: bool,
     /// The number of other runs that execute in parallel with this one.
     pub others: usize,
-    /// A lock that makes parallel runs take turns to start their replicas. If all started at once, slow replicas would
-    /// miss their peers' first messages and count as dead.
+    /// A lock that lets only one run at a time start its replicas. Starting all runs at once would delay some replicas
+    /// so much that their peers would consider them dead.
     pub starts: &'o Mutex<()>,
 }
 
@@ -116,9 +117,9 @@ impl fmt::Display for RunError {
 
 impl std::error::Error for RunError {}
 
-/// Makes a run. Returns its report, and its recording if that was requested. If the simulator is asked to stop, or its
-/// output is not read any more, this returns early with an incomplete report. All processes of the run are gone when it
-/// returns.
+/// Runs one test. Returns its report and, if requested, its recording. No replica process outlives the call.
+///
+/// If the simulator is interrupted or its output is closed, the run ends early with an incomplete report.
 ///
 /// # Errors
 ///
@@ -241,8 +242,7 @@ struct Driver<'s> {
     sockets: Sockets,
     /// The time at which the last datagram was sent to a replica.
     last_traffic: Option<Duration>,
-    /// Datagrams that the simulated network delays, each with its receiver and its number in the run's journal of
-    /// messages.
+    /// Datagrams that the simulated network is delaying, as (receiver, bytes, message number).
     delayed: Delayed<(usize, Rc<[u8]>, Number)>,
     children: Children<'s>,
     /// Exit events that have not been reported to the simulation yet, each with the replica's index.
@@ -373,8 +373,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Reports process exits to the simulation. An exit is held back if `may_tell(has_unread_datagrams)` is false for
-    /// its replica.
+    /// Reports replicas' exits to the simulation. For each exit, `may_tell` is told whether datagrams from that replica
+    /// are still unread. It can return `false` to postpone the report.
     fn tell_endings(&mut self, may_tell: impl Fn(bool) -> bool) {
         let endings = std::mem::take(&mut self.endings);
         for (replica, ending) in endings {

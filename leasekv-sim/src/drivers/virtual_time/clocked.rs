@@ -1,4 +1,5 @@
-//! A core (an embedded replica) with its own clock, which starts at any value and may be too fast or too slow.
+//! A *core*: a replica that runs inside the simulator's process. It has its own clock, which starts at a random value
+//! and may drift.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use leasekv::machine::clock::{Clock, TRUE_RATE_PPB};
 use leasekv::machine::disk::Disk;
 use leasekv::replica::{Input, Options, Replica, Restored};
 
-/// An embedded replica with its own clock and, if the run has disks, its own disk.
+/// A replica that runs inside the simulator's process, with its own clock and an optional simulated disk.
 pub(super) struct Core {
     pub(super) replica: Replica,
     pub(super) alive: bool,
@@ -21,20 +22,20 @@ pub(super) struct Core {
     pub(super) disk: Option<Disk<Command>>,
     /// The seed of the replica's first start.
     seed: u64,
-    /// The number of the replica's starts.
+    /// The number of times that the replica has been started.
     lives: u64,
-    /// Whether the disk was emptied at some time. The other replicas then ignore this replica.
+    /// Whether this replica's disk was ever wiped. If so, the other replicas ignore it.
     pub(super) is_wiped: bool,
     pub(super) clock: Clock,
     /// The datagrams that wait for the replica while it is paused.
     pub(super) paused: Option<VecDeque<Input>>,
-    /// The time at which the replica was paused; set only with the injected bug `ClockReadTooEarly`. The first step
-    /// after the pause then sees this stale time.
+    /// A stale clock reading for the injected bug `ClockReadTooEarly`. It is taken when the replica is paused, and used
+    /// in the first step after the pause.
     pub(super) clock_read_at: Option<Duration>,
     /// The time, on the run's clock, at which the replica must be called next.
     pub(super) deadline: Duration,
-    /// The arrival time of the last undelayed datagram to this replica. It is used to keep such datagrams in order, as
-    /// local sockets do.
+    /// The arrival time of the last datagram to this replica. Later datagrams must not arrive earlier, because local
+    /// sockets preserve order. Datagrams with an injected delay are exempt.
     pub(super) last_in: Duration,
 }
 

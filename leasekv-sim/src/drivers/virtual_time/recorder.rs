@@ -19,12 +19,11 @@ const MAX_STATES: usize = 2_000_000;
 pub(super) struct Recorder {
     roster: Roster,
     watches: Vec<StateWatch>,
-    /// For each replica, the sending times of its messages that have not reached the simulator yet. They arrive in the
-    /// order in which they were sent.
+    /// The send times of messages that are still on their way to the simulator: one FIFO queue per sending replica.
     sent: Vec<VecDeque<Duration>>,
     /// For each replica, the messages that wait while it is paused.
     waiting: Vec<VecDeque<Number>>,
-    /// The messages that the replica receives in the next step.
+    /// The incoming messages that trigger the next recorded step.
     causes: Vec<Number>,
     states: Vec<State>,
 }
@@ -75,7 +74,7 @@ impl Recorder {
         }
     }
 
-    /// Notes that a replica that was paused receives the first `count` waiting messages.
+    /// Records that a replica, after a pause, receives the first `count` messages that were queued for it.
     pub(super) fn takes_waiting<P>(
         &mut self,
         (replica, now): (usize, Duration),

@@ -1,5 +1,6 @@
-//! Initial states for model checks with five replicas. An entry is forwarded along a chain of two followers (its
-//! *route*), and the second one answers the client. So a new leader may lack a put that has been answered.
+//! Initial states for model checks with five replicas. The leader sends a put along a chain of two followers (its
+//! *route*), and the second follower answers the client. So a put can be answered before the other two followers have
+//! received it.
 
 use leasekv::id::Id;
 use leasekv::kv::Command;
@@ -22,7 +23,8 @@ pub(crate) fn led(options: &Options) -> State {
     state.begin()
 }
 
-/// How far an append gets along its chain of two followers: to the first or to the last. All later messages are lost.
+/// The leader sends an append to one follower, which forwards it to a second one. This says which of the two the append
+/// reaches before all messages are lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reached {
     First,
@@ -30,7 +32,7 @@ pub(crate) enum Reached {
 }
 
 /// Returns a state in which leader 0 has sent a put along the chain 0 → 1 → 2, and has heard nothing back. `reached`
-/// says how far the put got. Replica 2 is responsible for answering the client, as the last in the chain.
+/// says how far the put got. Replica 2 is last in the chain, so it is the one that must answer the client.
 fn put_on_route(options: &Options, reached: Reached) -> State {
     let state = led(options).put(0).deliver_to(1);
     let state = match reached {
@@ -42,11 +44,11 @@ fn put_on_route(options: &Options, reached: Reached) -> State {
     state.lose_all()
 }
 
-/// Returns a state in which a put is committed, but the replica that should answer the client is down.
+/// Returns a state in which a put is committed, but the follower assigned to answer its client is down.
 ///
-/// After [`put_on_route`], leader 0 fails, and so does replica 2, which should answer. Replica 1 is elected, and
-/// commits the put along with its own first entry. Replicas 3 and 4 know of the commit. Replica 1 is about to append a
-/// `TakeOver` entry, which lets it answer in place of replica 2.
+/// 1. After [`put_on_route`], leader 0 and the assigned follower, 2, both fail.
+/// 2. Replica 1 is elected and commits the put. Replicas 3 and 4 learn of the commit.
+/// 3. Replica 1 is about to append a `TakeOver` entry, which lets it answer in place of replica 2.
 pub(crate) fn answerer_absent(options: &Options, reached: Reached) -> State {
     let state = put_on_route(options, reached);
     let state = state.gone(0).gone(2);
@@ -71,11 +73,13 @@ pub(crate) fn answerer_absent(options: &Options, reached: Reached) -> State {
     state.begin()
 }
 
-/// Returns a state with two puts, where both replicas that should answer the clients are down.
+/// Returns a state with two puts. Each has a follower assigned to answer its client, and both followers are down.
 ///
-/// After [`answerer_absent`], replica 0 returns, and leader 1 sends a second put along the chain 1 → 3 → 4. `second`
-/// says how far that put gets. Then replica 4, which should answer it, fails. Next, the leader can append `TakeOver`
-/// entries, which let it answer both puts itself.
+/// 1. After [`answerer_absent`], replica 0 comes back.
+/// 2. Leader 1 sends a second put along the chain 1 → 3 → 4. `second` says how far the put gets.
+/// 3. Replica 4, which is assigned to that put, fails.
+///
+/// The leader can now append `TakeOver` entries, which let it answer both clients itself.
 pub(crate) fn two_answerers_absent(options: &Options, first: Reached, second: Reached) -> State {
     let state = answerer_absent(options, first);
     let state = state.returned(0).put(1).deliver_to(3);
@@ -86,8 +90,8 @@ pub(crate) fn two_answerers_absent(options: &Options, first: Reached, second: Re
     state.lose_all().gone(4).begin()
 }
 
-/// Returns a state in which leader 1 is replicating a `TakeOver` entry, so that it can answer a put in place of a
-/// failed replica. The entry has reached `hops` followers. Continues from [`answerer_absent`], with replica 0 back up.
+/// Continues from [`answerer_absent`]: replica 0 comes back, and leader 1 appends a `TakeOver` entry, which reaches
+/// `hops` followers. Once committed, the entry lets the leader answer a client in place of a failed follower.
 pub(crate) fn taking_over(options: &Options, reached: Reached, hops: usize) -> State {
     let state = answerer_absent(options, reached).returned(0);
     let mut state = state.wake_at_deadline(1);

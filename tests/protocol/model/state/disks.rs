@@ -42,7 +42,8 @@ impl State {
         }
     }
 
-    /// Crashes a replica, and restarts it from its disk. Only the first `parts` pieces of its pending writes survive.
+    /// Crashes a replica, and restarts it from its disk. `parts` says how many of its unsynced changes survive, oldest
+    /// first.
     ///
     /// # Panics
     ///

@@ -1,4 +1,4 @@
-//! A whole election as one step.
+//! A shortcut for the model checker: runs a whole election as one action, instead of exploring every message order.
 
 use std::sync::Arc;
 
@@ -38,8 +38,8 @@ impl State {
             let is_among = |envelope: &&Arc<Envelope>| {
                 voters.contains(&envelope.from) || voters.contains(&envelope.to)
             };
-            // Finish the pre-vote round before delivering any vote request. Otherwise the new leader could regard a
-            // voter as unreachable.
+            // Deliver all pre-vote messages before any vote request. A new leader regards a voter as unreachable if it
+            // got no response from that voter during the election.
             let order = |envelope: &&Arc<Envelope>| {
                 let stage = match envelope.letter.message.body {
                     Body::PreVote(_) => 0,

@@ -116,7 +116,7 @@ struct Claim<'a> {
     consumer: &'a [u8],
     min_idle_ms: u64,
     now_ms: u64,
-    /// The time that is recorded for the delivery.
+    /// The new last-delivery time of the claimed entries.
     delivered_ms: u64,
     /// The delivery count given with RETRYCOUNT. If `None`, each entry's count goes up by one, except with JUSTID.
     deliveries: Option<i64>,
