@@ -66,17 +66,17 @@ pub struct Letter {
 pub struct Write {
     /// The changes to the Raft state.
     pub consensus: consensus::Write<Command>,
-    /// The log index up to which all puts are known to have been answered. It is stored so that a restarted replica
-    /// does not answer them again. Losing it is safe, because duplicate answers are harmless.
+    /// All puts up to this log index are known to have been answered. Storing the index keeps a restarted replica from
+    /// answering them again. If the index is lost, clients only get harmless duplicate answers.
     pub settled: Index,
 }
 
 /// The stored state that a replica finds at a restart.
 #[derive(Clone, Debug)]
 pub struct Restored {
-    /// The stored state of consensus.
+    /// The Raft state that was read from disk.
     pub consensus: consensus::Restored<Command>,
-    /// The store built from the snapshot in `consensus`.
+    /// The key-value store, rebuilt from the snapshot.
     pub store: Store,
     /// The last stored [`Write::settled`]: all puts up to this log index have been answered.
     pub settled: Index,
@@ -116,7 +116,7 @@ pub enum Output {
         /// The Raft message, plus a note on which puts have been answered.
         letter: Letter,
     },
-    /// Answer a client. A replica answers each transmission of a request at most once.
+    /// Answer a client. A replica answers a request at most once for each time that it receives the request.
     Answer(Answer),
 }
 
@@ -180,16 +180,17 @@ impl Replica {
         })
     }
 
-    /// Returns the changes to store since the last call, if there are any. Call it after each
-    /// [`advance`](Self::advance). The driver can carry out the outputs without waiting for the storage: the replica
-    /// holds back messages that depend on a write until the write is durable.
+    /// Takes the changes that must be written to disk, if any. Call this after each [`advance`](Self::advance).
+    ///
+    /// The driver need not wait for the disk before it sends messages. If a message depends on a write, the replica
+    /// itself holds it back until the write is durable.
     pub fn writes(&mut self) -> Option<Write> {
         let consensus = self.consensus.writes()?;
         let settled = self.service.note().settled;
         Some(Write { consensus, settled })
     }
 
-    /// Returns a snapshot to store in addition to the log; see [`Consensus::snapshot_to_store`].
+    /// Returns a new snapshot to write to disk, if there is one; see [`Consensus::snapshot_to_store`].
     pub fn snapshot_to_store(&mut self) -> Option<Snapshot> {
         self.consensus.snapshot_to_store()
     }
@@ -222,8 +223,8 @@ impl Replica {
         self.routes.follow(&self.consensus);
         self.service.advance(&mut self.consensus, &mut self.routes);
         self.routes.flush(&mut self.consensus, now);
-        // A leader redirects timed-out requests once it suspects that it has lost its quorum. `flush` can raise that
-        // suspicion, so `flush` must come first.
+        // This must come after `flush`, where a leader may notice that it seems to have lost its quorum. Only then does
+        // a leader redirect timed-out requests.
         self.service.pass_on_overdue(&self.consensus, &self.routes);
     }
 
@@ -255,15 +256,15 @@ impl Replica {
     /// identically to the same inputs, given the same options and seed ([`reseed`](Self::reseed)). One exception: while
     /// there is no leader, they may redirect clients to different replicas.
     ///
-    /// `step` is one tick of the driver's clock. The driver may call the replica only on whole ticks. A timestamp is
-    /// hashed as its distance from `now`, in ticks. Ages are capped at the point where they stop affecting behaviour.
+    /// Timestamps are hashed relative to `now`, in units of `step`. So the driver must advance its clock in multiples
+    /// of `step`. Timestamps that are too old to affect behaviour all get the same hash.
     pub fn fingerprint(&self, now: Time, step: Duration, hasher: &mut impl Hasher) {
         let Replica {
             consensus,
             routes,
             service,
         } = self;
-        // Cap the ages of timestamps at the service's longest timeout. Beyond that, the exact age has no effect.
+        // Timestamps older than the service's longest timeout all have the same effect, so hash them as equal.
         let horizon = service.options().timing.answerer_return;
         let measure = Measure::new(now, step, horizon);
         consensus.fingerprint(measure, hasher);
@@ -333,13 +334,13 @@ impl<'a> View<'a> {
         &self.replica.consensus
     }
 
-    /// The time from which this leader suspects that it has lost its quorum. `None` if there is no sign of trouble, or
+    /// The time at which this leader starts to suspect that it has lost its quorum. `None` if it has no reason to, or
     /// if this replica is not the leader.
     pub fn doubts_from(&self) -> Option<Time> {
         self.replica.routes.doubts_from(self.consensus())
     }
 
-    /// The replica's service: its store and clients.
+    /// The replica's key-value service, which holds the store and the waiting client requests.
     pub fn service(&self) -> &'a Service {
         &self.replica.service
     }
@@ -358,7 +359,7 @@ impl<'a> View<'a> {
         self.consensus().members().own()
     }
 
-    /// The current time on the replica's own clock, which the driver has passed in its latest call.
+    /// The replica's current time: the last `now` that the driver passed in.
     pub fn now(&self) -> Time {
         self.consensus().now()
     }

@@ -1,5 +1,5 @@
-//! Tests of the replica as a process: its command line, its reaction to invalid datagrams, and its end. The module
-//! `net` routes datagrams in place of the simulator.
+//! Tests of the replica as a process: its command line, its reaction to invalid datagrams, and its exit. The module
+//! `net` stands in for the simulator and routes the datagrams.
 
 mod net;
 
@@ -189,8 +189,8 @@ fn hostile_datagrams() -> Vec<Vec<u8>> {
     datagrams
 }
 
-/// Corrupts each field of each type of message between replicas, one field at a time. Only a faulty replica sends such
-/// messages. They may corrupt the data, but must not crash the receiver.
+/// Sends corrupted Raft messages of every type, each with one bad field. The receivers must not crash. Their data may
+/// be damaged, which is acceptable because only a faulty replica sends such messages.
 #[test]
 fn absurd_messages_between_replicas_stop_none_of_them() {
     // These options provoke all message types quickly: logs are compacted early, snapshots take several messages, and
@@ -200,8 +200,8 @@ fn absurd_messages_between_replicas_stop_none_of_them() {
     let mut net = Net::start(3, options, None);
     let originals = messages_of_all_types(&mut net);
     let mut altered: Vec<(String, Value)> = originals.iter().flat_map(with_absurd_values).collect();
-    // Send the messages with a corrupted term last. They can depose the leader, and the replicas would then ignore the
-    // remaining messages from that leader.
+    // A corrupted term can depose the leader, after which the replicas would ignore its other messages. So test the
+    // `term` field last.
     altered.sort_by_key(|(place, _)| place == "/term");
     let sent = altered.len();
     let mut read = 0;
@@ -240,12 +240,13 @@ fn messages_of_all_types(net: &mut Net) -> Vec<Value> {
     net.route_until_sent(&["vote", "vote_response", "pre_vote", "pre_vote_response"]);
     net.cut_off = None;
     net.route_until_sent(&["append_response", "snapshot", "snapshot_response"]);
-    // All replicas have caught up. Send one more put, so that the recorded append is one that every follower accepts.
+    // Send one more put now that all replicas have caught up. This captures a sample append that every follower
+    // accepts.
     net.put("k", "v");
     net.longest.values().cloned().collect()
 }
 
-/// Copies of a message, each with one absurd value, and the place of that value as a JSON pointer.
+/// Returns copies of `message`, each with one field set to an absurd value, as (JSON pointer to the field, copy).
 fn with_absurd_values(message: &Value) -> Vec<(String, Value)> {
     let mut copies = Vec::new();
     for place in places_of_values(message) {

@@ -133,8 +133,8 @@ fn read(arguments: Vec<String>) -> Result<(Settings, bool), String> {
     Ok((settings, is_dump))
 }
 
-/// Parses the command line and the config file. Returns the server's options, and a map of extra options such as
-/// `--config`. `own` lists the extra options to accept.
+/// Parses the command line and the config file. `own` lists options that are not server settings, such as `--config`.
+/// Their values are returned separately, in the map.
 fn read_options(
     arguments: Vec<String>,
     own: &'static [Word],
@@ -185,7 +185,7 @@ fn member(arguments: &[String]) -> Result<ExitCode, String> {
     Ok(done.map_or_else(|problem| complain(&problem, 1), |text| print(&text)))
 }
 
-/// Checks a command of `leasekv-server member`, and returns the request for the server.
+/// Validates the arguments of `leasekv-server member`, and turns them into a request for the server.
 fn member_request<'a>(command: &[&'a str]) -> Result<Vec<&'a str>, String> {
     let id = |text| {
         read_id(text).map(|_| text).ok_or(format!(

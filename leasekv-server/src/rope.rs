@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// The maximum number of elements in a leaf, and of children in a branch.
 const MAX_WIDTH: usize = 32;
 
-/// The typical memory overhead per element, in bytes. The payload is extra.
+/// The typical memory overhead per element in bytes, not counting the payload.
 pub const ELEMENT_BYTES: usize = 32;
 
 /// An element of a rope. Cloning it must be cheap.
@@ -26,13 +26,13 @@ pub trait Element: Clone + Send + Sync + 'static {
 #[derive(Clone, Debug)]
 pub struct Rope<T: Element>(Option<Tree<T>>);
 
-/// A node that is not empty, with a summary of its elements.
+/// A non-empty subtree: its root node, plus its cached size and first element.
 #[derive(Clone, Debug)]
 struct Tree<T: Element> {
     node: Arc<Node<T>>,
     len: usize,
     bytes: usize,
-    /// A copy of the first element, so that a search need not read the node.
+    /// A cached copy of the subtree's first element, so that a search need not dereference `node`.
     first: T,
 }
 
@@ -42,14 +42,14 @@ enum Node<T: Element> {
     Branch(Vec<Tree<T>>),
 }
 
-/// Locks the global list of subtrees that were dropped but not freed yet. Each allocation of a node frees a few of
-/// them, which keeps the list from growing without bound.
+/// Locks the global list of subtrees that are waiting to be freed. The list cannot grow without bound, because a few
+/// subtrees are freed whenever a node is allocated.
 fn dropped() -> MutexGuard<'static, Vec<Box<dyn Send>>> {
     static DROPPED: Mutex<Vec<Box<dyn Send>>> = Mutex::new(Vec::new());
     DROPPED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Frees part of the memory of dropped ropes: up to `branches` subtrees, each with at most 1,024 elements.
+/// Dropped ropes are freed incrementally. This call frees up to `branches` subtrees of at most 1,024 elements each.
 pub fn free_some(branches: usize) {
     for _ in 0..branches {
         // Release the lock before `children` is dropped, because their destructors may take it again.
@@ -156,7 +156,7 @@ impl<T: Element> Rope<T> {
         }
     }
 
-    /// Finds an element and its position in a sorted rope. `compare` compares an element with the wanted one.
+    /// Searches a sorted rope, like `slice::binary_search_by`. Returns the element's position and the element.
     ///
     /// # Errors
     ///
@@ -168,7 +168,7 @@ impl<T: Element> Rope<T> {
         }
     }
 
-    /// Inserts an element before the one at a position, or at the end.
+    /// Inserts an element at position `at`, like `Vec::insert`.
     ///
     /// # Panics
     ///

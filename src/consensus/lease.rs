@@ -33,14 +33,15 @@ use super::types::Index;
 /// A leader's lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lease {
-    /// The creation time of the latest committed entry of the leader's term.
+    /// The start of the lease: the time at which this leader created its latest committed entry.
     from: Option<Time>,
     /// Whether the leader has given up its lease for a leadership transfer. Later commits do not bring the lease back.
     is_given_up: bool,
 }
 
 impl Lease {
-    /// Renews the lease because an entry of the leader's term, created at `created_at`, was committed.
+    /// Renews the lease after the leader has committed one of its own entries. `created_at` is that entry's creation
+    /// time.
     pub(super) fn renew(&mut self, created_at: Time) {
         self.from = Some(created_at);
     }
@@ -95,8 +96,8 @@ fn duration_at<C: Command>(core: &Core<C>, index: Index) -> Duration {
 
 /// The earliest time at which a new leader may commit. It must first wait for all earlier leaders' leases to expire.
 ///
-/// The wait counts from when this replica received its last entry. No lease started later than that: a lease runs from
-/// the creation of a committed entry, and a new leader has all committed entries.
+/// A lease starts at the creation of a committed entry, and a new leader has all committed entries. So every old lease
+/// started before this replica received its last entry. The wait is measured from that moment.
 ///
 /// After a leadership transfer to this replica there is no wait, because no lease is left:
 /// - The previous leader has given up its own lease.

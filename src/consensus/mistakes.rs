@@ -1,8 +1,7 @@
-//! Classic mistakes in Raft implementations that tests can switch on, to prove that the checks detect them. Simulated
-//! runs with many seeds must find each mistake. The mistakes can be switched on only in builds with the `mistakes`
-//! feature; in other builds the compiler removes them.
+//! Classic Raft bugs that tests can switch on, to prove that the simulation detects each of them. They are compiled in
+//! only with the `mistakes` feature.
 
-/// A mistake that implementations of Raft or of leases have made.
+/// A known bug from implementations of Raft or of leader leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
     /// Counting replicas to commit an entry of an older term (Raft's Figure 8).
@@ -15,19 +14,19 @@ pub enum Mistake {
     TruncateMatching,
     /// Committing immediately after an election, although the old leader may still have a lease.
     NoDeferral,
-    /// Waiting for the old leader's lease to expire without a margin for clock drift.
+    /// Leaving no margin for clock drift when waiting for the old leader's lease to expire.
     NoDriftMargin,
     /// Measuring the lease from when a quorum acknowledges an entry, instead of from when the leader created the entry.
     LeaseFromAnswer,
-    /// Committing on a follower without a quorum. When an append is relayed from follower to follower, a follower may
-    /// commit it only if the acknowledgements collected on the way prove a quorum.
+    /// Committing on a follower without a quorum. Followers relay appends along a chain, and a follower may commit an
+    /// entry by itself only once the chain has reached a majority.
     RouteIsNoQuorum,
     /// Granting every pre-vote.
     NoPreVoteRefusal,
     /// Losing the arrival times of entries during log compaction. A new leader needs those times to tell when the old
     /// leader's lease expires.
     HeldSinceLost,
-    /// Installing a snapshot over a log that contains more than the snapshot.
+    /// Installing a snapshot although the local log is already ahead of it.
     InstallOverNewer,
     /// Reading the clock before receiving messages instead of after. If the process pauses in between, an expired lease
     /// still looks valid. This mistake is made in the event loop, outside the consensus module.
@@ -40,8 +39,8 @@ pub enum Mistake {
     LeaderCountsUnsynced,
     /// Continuing as the leader after a restart, with a lease.
     LeaseSurvivesRestart,
-    /// Assuming after a restart that the entries on disk arrived long ago. A new leader infers from their age that the
-    /// old leader's lease has expired, and so commits too early.
+    /// Treating the entries on disk as very old after a restart. If the replica then becomes leader, it wrongly
+    /// concludes that the old leader's lease has expired, and commits too early.
     RestoredTooOld,
     /// Counting acknowledgements from learners towards a quorum.
     LearnersCount,
@@ -49,10 +48,9 @@ pub enum Mistake {
     ChangeBeforeOwnCommit,
     /// Changing the configuration before the previous change is committed.
     OverlappingChanges,
-    /// Lengthening the lease too early. The lease duration is changed through a log entry, and an increase must wait
-    /// until that entry is committed.
+    /// Using a longer lease duration before the log entry that sets it is committed.
     LongerLeaseTooEarly,
-    /// Shortening the lease too late. The lease duration is changed through a log entry, and a decrease must apply when
-    /// that entry is appended, not when it is committed.
+    /// Using a shorter lease duration only once the log entry that sets it is committed. The shorter duration must
+    /// apply as soon as the entry is appended.
     ShorterLeaseTooLate,
 }

@@ -1,5 +1,5 @@
-//! Reads the log: decodes the frames of its segments into entries, a hard state, and other values that the caller has
-//! stored. Only one segment at a time is in memory.
+//! Reads the log from disk, and recovers the entries, the hard state and any extra metadata. Only one segment file is
+//! in memory at a time.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,8 +18,7 @@ use super::names;
 pub(super) struct Bounds {
     /// The index of the last entry that the snapshot covers.
     pub(super) through: u64,
-    /// The number of the first log frame from which entries are replayed. The snapshot supersedes the entries in
-    /// earlier frames.
+    /// The number of the frame at which log replay starts. Entries in earlier frames are superseded by the snapshot.
     pub(super) log_from: u64,
 }
 
@@ -30,7 +29,7 @@ pub(super) struct Segment {
     pub(super) number: u64,
     /// The number of the segment's first frame.
     pub(super) first_frame: u64,
-    /// The log's last index when this segment was created. May be an overestimate.
+    /// An upper bound on the log's last index at the time when this segment was created.
     pub(super) last_index: u64,
     /// The length of the segment's intact frames, in bytes.
     pub(super) bytes: u64,
@@ -45,18 +44,18 @@ pub(super) struct Log {
     pub(super) hard_state: Option<HardState>,
     /// The latest value of each metadata slot; see [`Batch::keep`](super::Batch::keep).
     pub(super) kept: BTreeMap<u8, Vec<u8>>,
-    /// The log's last index. May be an overestimate.
+    /// An upper bound on the log's last index.
     pub(super) last_index: u64,
     /// The number of the next frame to be written.
     pub(super) next_frame: u64,
-    /// The last frame of the last segment with its offset, or `None` if that segment is empty.
+    /// The last frame in the newest segment, as (offset, bytes). `None` if that segment is empty.
     pub(super) last_frame: Option<(u64, Vec<u8>)>,
     /// The torn end of the log after the last intact frame, if there is one.
     pub(super) torn: Option<TornTail>,
 }
 
-/// Reads the log segments `numbers`, which must be ascending, and passes their contents to `take`. After an error, the
-/// returned `Log` still describes everything that could be read.
+/// Reads log segments, and passes their contents to the callback `take`. `numbers` lists the segments in ascending
+/// order. After an error, the returned `Log` still describes everything that could be read.
 pub(super) fn read<F: Files>(
     access: &Access<F>,
     numbers: &[u64],
@@ -198,7 +197,7 @@ impl<F: Files> Reader<'_, F> {
         if !fault.is_torn || !may_be_torn {
             return Err(damage);
         }
-        // A torn frame was the last one being written, so no frame can follow it.
+        // A crash can tear only the last frame. If another frame follows, the log is corrupt.
         match frame::later(file, Owner::Segment(number), at, self.log.next_frame) {
             None => Ok(damage),
             Some((offset, frame)) => {

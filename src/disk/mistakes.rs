@@ -10,7 +10,7 @@ pub enum Mistake {
     LogCutBeforeSnapshot,
     /// Repeating a failed sync, and trusting the second result.
     SyncRetried,
-    /// Accepting a frame because of its length, without checking its checksum.
+    /// Accepting any frame that has the right length, without verifying its checksum.
     TornTakenForWhole,
     /// Treating corruption anywhere in the log as a torn final write.
     DamageTakenForEnd,

@@ -10,8 +10,8 @@ use crate::id::Id;
 pub enum Command {
     /// A client's put.
     Put(Arc<Put>),
-    /// Followers normally answer puts. If one seems to have failed, this command makes the leader answer for it. The
-    /// store does not change.
+    /// Makes the leader answer the clients that an unresponsive follower should have answered. (A put is normally
+    /// answered by a follower.) The store does not change.
     TakeOver(TakeOver),
 }
 
@@ -26,21 +26,23 @@ pub struct Put {
     pub client: Id,
     /// The message ID that the client chose for its request. The answer contains the same ID.
     pub mid: String,
-    /// The replica that answers the client when the put is committed. Unlike in standard Raft, it is normally a
-    /// follower.
+    /// The replica that answers the client. Entries travel along a chain of followers, and normally the last one
+    /// answers, because it is the first to know that a quorum has the put.
     pub answerer: Id,
 }
 
-/// A command that makes the leader answer puts for a replica that seems to have failed. Unlike in standard Raft, a put
-/// is normally answered by a follower, which is named in the put's log entry. See `replies/answers.rs`.
+/// A command that reassigns puts to the leader.
+///
+/// Each put names the replica that must answer its client, normally a follower. If that replica seems to have failed,
+/// the leader answers instead. See `replies/answers.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TakeOver {
     /// The replica that was supposed to answer the puts, but seems to have failed.
     pub from: Id,
-    /// The replica that answers the puts from now on: the leader of this entry's term.
+    /// The leader that proposed this command. It answers the clients in place of replica `from`.
     pub by: Id,
-    /// The log index after which the takeover starts. Replica `from` is known to have answered its puts up to here. The
-    /// takeover ends at its own log entry.
+    /// The log index up to which replica `from` is known to have answered its clients. The leader takes over the puts
+    /// between this index and the `TakeOver` entry.
     pub after: Index,
 }
 

@@ -87,7 +87,7 @@ struct Part {
 }
 
 impl Part {
-    /// Appends `item`, or returns `false` if that would exceed `max_bytes`. An empty part accepts an item of any size.
+    /// Appends `item`, or returns `false` if that would exceed `max_bytes`. The first item is always accepted.
     fn add(&mut self, item: &str) -> bool {
         let bytes = escaped_size_bound(item);
         let has_room = self.text.is_empty() || self.bytes + bytes <= self.max_bytes;

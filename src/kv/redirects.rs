@@ -1,5 +1,5 @@
-//! Recent redirects to the leader. If a client soon returns with the same request, it could not reach the leader.
-//! This is the fastest sign that a leader has failed, and it takes no messages.
+//! Tracks which clients were recently redirected to the leader. If a client soon comes back with the same request, it
+//! could not reach the leader. This is the earliest sign of a failed leader, and costs no extra messages.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -10,8 +10,8 @@ use crate::consensus::Time;
 use crate::consensus::fingerprint::Measure;
 use crate::id::Id;
 
-/// Each client's last redirect to the current leader: its time, and a hash of the request. The request itself may be
-/// large, so it is not stored.
+/// Each client's last redirect to the current leader, as (time, hash of the request). Only a hash is stored, because
+/// requests can be large.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Redirects(BTreeMap<Id, (Time, u64)>);
 

@@ -1,6 +1,6 @@
 //! The service: it applies the log to the store, and answers, holds or redirects clients' requests.
 //!
-//! It works on a [`Consensus`], which is passed to each call. It must not depend on the messages of consensus.
+//! Each call receives the [`Consensus`] as an argument. This module must not depend on Raft's messages.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -33,14 +33,14 @@ pub struct Service {
     options: Options,
     store: Store,
     compactor: Compactor<Store>,
-    /// A pending snapshot, as (last applied index, copy of the store).
+    /// A snapshot that has been taken but not yet handed to Raft, as (last applied index, copy of the store).
     next_snapshot: Option<(Index, Arc<dyn State>)>,
     /// The last index that has been applied to the store.
     applied: Index,
     /// Whether the last step hit the limit `MOST_AT_ONCE` and left committed entries unapplied. If so, the next step
     /// must run immediately.
     is_behind: bool,
-    /// The commit index at the last call of `redirect_overwritten`, which does nothing until the index changes.
+    /// The commit index at the last check for overwritten puts. The check is repeated only when the index changes.
     decided: Index,
     replies: Replies,
     /// Requests that have arrived since the last step.
@@ -115,7 +115,7 @@ impl Service {
         service
     }
 
-    /// Handles another replica's report of how far it has applied the log and answered clients' puts.
+    /// Handles a peer's progress report, which says up to which log index puts have been applied and answered.
     pub fn hear(&mut self, from: Id, note: Note) {
         self.replies.hear(from, note);
     }
@@ -173,9 +173,8 @@ impl Service {
 
     /// Takes a snapshot if the log has grown too long, and removes the entries that the latest snapshot covers.
     ///
-    /// A new snapshot is held back until all puts in it are known to have been answered. The reason is that followers
-    /// answer clients too, when they apply a put. A follower that installed the snapshot would skip those puts, and
-    /// their clients would get no answer.
+    /// A follower may be responsible for answering a put, and does so when it applies the put. Installing a snapshot
+    /// would skip that step. So a new snapshot is not used until all its puts are known to have been answered.
     fn compact(&mut self, consensus: &mut Consensus<Command>) {
         let limits = &self.options.limits;
         let share = u64::from(limits.log_percent) * self.store.bytes() as u64 / 100;
@@ -255,8 +254,8 @@ impl Service {
     /// - The next entry is a put, and it is not yet decided who answers the client: a follower or the leader.
     /// - `MOST_AT_ONCE` entries have been applied. The next step then runs immediately, and gets are held until then.
     fn apply(&mut self, consensus: &Consensus<Command>) {
-        // Each put is assigned to one replica, which answers the client when it applies the put. A later entry can
-        // reassign the put. So apply nothing while our commit index is known to lag: we could miss a reassignment.
+        // Apply nothing while our commit index is known to lag. Applying a put can make this replica answer the
+        // client, but a later entry may have moved that duty to the leader.
         if !consensus.is_current() {
             self.is_behind = false;
             return;
@@ -288,8 +287,8 @@ impl Service {
         }
     }
 
-    /// Redirects clients whose puts were lost, so that they retry. A put is lost if this replica appended it as leader,
-    /// but it can no longer be committed.
+    /// Finds puts that this replica appended as leader but that can no longer be committed. Redirects their clients, so
+    /// that they retry.
     fn redirect_overwritten(&mut self, consensus: &Consensus<Command>) {
         let commit = consensus.log().commit();
         if std::mem::replace(&mut self.decided, commit) == commit {
@@ -351,7 +350,7 @@ impl Service {
         }
     }
 
-    /// Adds a request to the waiting ones. If there is no room, answers it with `fail` and returns `false`.
+    /// Queues a request. If the queue is full, answers the request with `fail` and returns `false`.
     fn wait(
         &mut self,
         consensus: &Consensus<Command>,
@@ -423,8 +422,8 @@ impl Service {
         self.wait(consensus, request, None);
     }
 
-    /// Whether a put may enter the log now. Once it is in the log, its client can no longer be redirected. So a leader
-    /// keeps puts out of the log while it suspects that it has lost its quorum.
+    /// Whether the leader may append a put now. A leader that may have lost its quorum holds puts back, because it can
+    /// redirect a client only while the put is not yet in the log.
     fn takes_puts(&self, consensus: &Consensus<Command>, routes: &Routes) -> bool {
         let open = self.replies.count_open();
         !routes.doubts_quorum(consensus) && open < self.options.limits.max_unsettled
@@ -472,8 +471,8 @@ impl Service {
         self.replies.took_in(at, &put);
     }
 
-    /// Each put is assigned to one replica, which answers the client. If that replica seems to have failed, this
-    /// proposes an entry that reassigns its puts to the leader. The leader answers them once the entry is committed.
+    /// Proposes a `TakeOver` entry if a replica that owes answers to clients seems to have failed. Once the entry is
+    /// committed, the leader answers those clients itself.
     fn take_over(&mut self, consensus: &mut Consensus<Command>, routes: &Routes) {
         while let Some(take_over) = self.replies.take_over(consensus, routes, &self.options) {
             consensus
@@ -483,8 +482,8 @@ impl Service {
         }
     }
 
-    /// Redirects clients that have waited too long, because they may be able to reach replicas that this one cannot. A
-    /// leader does so only while it suspects that it has lost its quorum.
+    /// Redirects clients that have waited too long, in case this replica is cut off from the others. A leader redirects
+    /// them only while it suspects that it has lost its quorum.
     pub fn pass_on_overdue(&mut self, consensus: &Consensus<Command>, routes: &Routes) {
         if consensus.leads() && !routes.doubts_quorum(consensus) {
             return;
@@ -496,7 +495,7 @@ impl Service {
         }
     }
 
-    /// The latest time at which the service must be called next; `None` if nothing is scheduled.
+    /// The time by which the service must be called again; `None` if nothing is scheduled.
     pub fn deadline(&self, consensus: &Consensus<Command>, routes: &Routes) -> Option<Time> {
         if self.is_behind {
             return Some(consensus.now());
@@ -573,7 +572,7 @@ impl Service {
         self.waiting.len()
     }
 
-    /// The constants for serving clients, such as waiting times and size limits.
+    /// The settings for serving clients, such as timeouts and size limits.
     pub fn options(&self) -> &Options {
         &self.options
     }

@@ -1,21 +1,20 @@
 //! Shrinks a key's non-linearizable history to a few operations that still prove the violation.
 //!
-//! One rule applies: while a get remains, every put that it could have read must remain too. Under this rule, a valid
-//! order of the whole history would also give a valid order of the subset. So if the subset is not linearizable,
-//! neither is the whole history.
+//! Removing a put could create a false violation, because a get may have read its value. So a put is removed only if no
+//! remaining get could have read it. Any violation that remains is then also one in the whole history.
 
 use std::collections::{HashMap, HashSet};
 
 use super::register::{Decision, INITIAL, RegisterOperation, Search};
 
-/// The maximum number of search states for the whole minimisation, a few seconds of work. At this limit, shrinking
-/// stops even if the result is not minimal yet.
+/// The maximum number of states that all linearizability checks together may explore (a few seconds of work). At this
+/// limit, shrinking stops even if the result is not minimal yet.
 const MAX_STATES: u64 = 10_000_000;
 /// The maximum number of operations examined during the whole minimisation. It bounds the running time.
 const MAX_OPERATIONS: u64 = 50_000_000;
 
-/// Shrinks a non-linearizable `history` to a minimal set of operations that proves the violation. For a readable
-/// report, each get also keeps the put that wrote its value. Returns indices in ascending order.
+/// Shrinks a non-linearizable `history` to a minimal set of operations that proves the violation. Then adds the puts
+/// that the remaining gets have read, to make the report readable. Returns indices in ascending order.
 pub(super) fn minimise(history: &[RegisterOperation], search: &mut Search) -> Vec<usize> {
     let mut minimiser = Minimiser {
         history,
@@ -41,16 +40,16 @@ pub(super) fn minimise(history: &[RegisterOperation], search: &mut Search) -> Ve
 struct Minimiser<'a> {
     history: &'a [RegisterOperation],
     search: &'a mut Search,
-    /// The operations to shrink, as indices into `history`. They form a prefix that contains the violation. Later puts
-    /// began too late for any of these gets to read them.
+    /// The starting point for shrinking: a prefix of `history` that contains the violation, as indices. Puts after the
+    /// prefix can be ignored, because no get in the prefix can have read them.
     start: Vec<usize>,
     states_left: u64,
     operations_left: u64,
 }
 
 impl Minimiser<'_> {
-    /// The shortest prefix of the history that is not linearizable, as indices of operations. Only prefixes that end
-    /// when a get returns are tried.
+    /// Returns the shortest non-linearizable prefix of the history, as indices. The history is cut only at times when a
+    /// get returns.
     fn first_violation(&mut self) -> Vec<usize> {
         let mut instants: Vec<u64> = self
             .history
@@ -135,8 +134,8 @@ impl Minimiser<'_> {
     /// Whether the subset `kept` includes every put that one of its gets could have read.
     fn is_closed(&self, kept: &[usize]) -> bool {
         let kept_operations = || kept.iter().map(|&index| &self.history[index]);
-        // Find out when old values become unreadable. Say a put runs from time 5 to 8. After 8, all puts that ended
-        // before 5 are overwritten. The table records this as `(8, 5)`.
+        // Build a table of when values are certain to be overwritten. A put that runs from time 5 to 8 gives the row
+        // `(8, 5)`: a get that starts after 8 cannot read a put that ended before 5.
         let mut overwritten: Vec<(u64, u64)> = kept_operations()
             .filter(|operation| operation.is_put)
             .filter_map(|put| Some((put.returned_ns?, put.invoked_ns)))
@@ -147,8 +146,7 @@ impl Minimiser<'_> {
             latest = latest.max(*begun);
             *begun = latest;
         }
-        // Give each get a time window: the get can only have read a put that overlaps this window. Group the windows by
-        // the value that was read.
+        // For each get, compute the time window in which its value must have been written. Group the windows by value.
         let mut gets: HashMap<u32, Vec<(u64, u64)>> = HashMap::new();
         for get in kept_operations().filter(|operation| !operation.is_put) {
             let ended = overwritten.partition_point(|&(ended, _)| ended < get.invoked_ns);
@@ -171,8 +169,8 @@ impl Minimiser<'_> {
         })
     }
 
-    /// Adds context for the reader of the report: if no put in `kept` explains a get's value, adds the put that
-    /// probably wrote it. The violation holds without these puts.
+    /// Makes the report easier to read: for each get in `kept`, adds the put that probably wrote its value, unless such
+    /// a put is already there. These puts are not needed to prove the violation.
     fn add_origins(&self, kept: &mut Vec<usize>) {
         let (puts, gets): (Vec<usize>, Vec<usize>) =
             kept.iter().partition(|&&index| self.history[index].is_put);

@@ -9,15 +9,14 @@ use super::operation::{Kind, Operation, Violation};
 
 /// The maximum length of a line, in columns.
 const WIDTH: usize = 100;
-/// The maximum number of characters shown of a value.
+/// Values are truncated to this many characters.
 const VALUE_CHARACTERS: usize = 12;
-/// The maximum number of characters shown of a key.
+/// Keys are truncated to this many characters.
 const KEY_CHARACTERS: usize = 80;
 /// The maximum number of operations drawn. A minimal violation has only a few.
 const MAX_LANES: usize = 60;
 
-/// Short names for values. Different values have different names, which consist of printable ASCII characters and
-/// `…`.
+/// A short, unique label for each value in the drawing. Labels contain only printable ASCII and `…`.
 pub(super) struct Names {
     names: HashMap<Box<str>, String>,
 }
@@ -68,7 +67,7 @@ impl Names {
     }
 }
 
-/// The first characters of a text, at most `characters`, escaped as printable ASCII. A longer text ends with `…`.
+/// Escapes `text` as printable ASCII, and truncates it to the length `characters`. Truncated text ends with `…`.
 fn shorten(text: &str, characters: usize) -> String {
     let mut escaped = text.escape_default();
     let mut short: String = escaped.by_ref().take(characters).collect();

@@ -33,7 +33,7 @@ struct Alone {
 }
 
 impl Alone {
-    /// Runs the replica and completes its disk writes until none are left. Returns the replica's answers to clients.
+    /// Runs the replica until it has nothing more to write to disk. Returns its answers to clients.
     fn call(&mut self) -> Vec<Answer> {
         let mut answers = Machine::advance(&mut self.replica, self.now).answers;
         while let Some(write) = Machine::writes(&mut self.replica) {

@@ -1,5 +1,5 @@
-//! Compares a single leasekv-server with a single Redis that writes a log, both with millions of keys: throughput,
-//! memory, latency while a snapshot is written, and the duration of a start.
+//! Benchmarks one leasekv-server against one Redis with its append-only file enabled. Both hold millions of keys.
+//! Measures throughput, memory, latency during snapshots, and startup time.
 //!
 //! This takes some minutes and gigabytes, so it only runs if it is requested by name.
 
@@ -13,15 +13,15 @@ use crate::table::Table;
 use crate::{compare, figures};
 
 const MILLION: u64 = 1_000_000;
-/// The number of stored keys when the startup time is measured.
+/// The number of keys for the startup benchmark.
 const AT_START: u64 = 3 * MILLION;
-/// The number of keys with which memory, throughput and latency are measured.
+/// The number of keys for the memory, throughput and latency benchmarks.
 const MOST: u64 = 10 * MILLION;
 /// A pause in which the servers finish their work in the background.
 const REST: Duration = Duration::from_secs(5);
-/// The number of one-second latency samples wanted for each case: during a snapshot, and with no snapshot running.
+/// The number of latency samples to take during snapshots, and again between snapshots. A sample lasts one second.
 const SLICES: usize = 20;
-/// The measurement gives up after this many one-second latency samples in total.
+/// The maximum number of latency samples to take before the benchmark gives up.
 const MAX_SLICES: usize = 240;
 
 pub(crate) fn measure(systems: &mut [System], seconds: Duration, table: &mut Table) {
@@ -90,7 +90,7 @@ fn puts(keys: u64, until: Until) -> Load {
 /// would slow down the other server's startup.
 fn settle() {
     thread::sleep(REST);
-    // If the program `sync` is missing, the measurement is only less exact.
+    // Ignore errors. The benchmark also works without `sync`, just less precisely.
     let _ = Command::new("sync").status();
 }
 

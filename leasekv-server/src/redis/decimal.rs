@@ -12,7 +12,7 @@ const SIGNIFICANT_BITS: i64 = 64;
 const DECIMALS: usize = 17;
 /// The magnitude of a number must be below `2^MAX_BITS`, as for an `f64`.
 const MAX_BITS: u64 = 1024;
-/// The maximum length of a number in a request or a value, in bytes. All results are shorter.
+/// The maximum length of an operand's text, in bytes. A formatted sum is always shorter.
 const MAX_TEXT_BYTES: usize = 400;
 /// Exponents in requests are clamped to this magnitude. Beyond it, a number is too large anyway, or so small that it is
 /// rounded to zero.
@@ -111,7 +111,7 @@ impl Fraction {
     }
 }
 
-/// The integer nearest to a fraction. If two are equally near, it is the even one.
+/// Rounds a fraction to the nearest integer, with ties to even.
 fn nearest(numerator: &BigUint, denominator: &BigUint) -> BigUint {
     let whole = numerator / denominator;
     let twice_rest = (numerator - &whole * denominator) * 2_u8;

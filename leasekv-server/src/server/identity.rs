@@ -20,10 +20,10 @@ pub struct Identity {
     pub id: Id,
     /// The cluster's ID.
     pub cluster: u128,
-    /// The seed for the hashes of keys. It is a hash of the founding members' IDs.
+    /// The seed for hashing keys, derived from the founding members' IDs.
     pub seed: u64,
-    /// The founding members and their addresses, taken from the options. They are used until the log has a
-    /// configuration. Empty if the options do not list exactly the members that founded the cluster.
+    /// The cluster's initial members and their addresses, used until the log has a configuration entry. They come from
+    /// the server's options. Empty if the options list a different set of members.
     pub founders: BTreeMap<Id, String>,
 }
 

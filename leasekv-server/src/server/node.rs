@@ -1,4 +1,4 @@
-//! Runs a member with the machine's clocks and its data directory.
+//! Connects a Raft member to the real clocks and to its data directory.
 
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -23,8 +23,8 @@ use leasekv::stored::jobs;
 
 /// After this long without a leader, new requests fail immediately instead of waiting.
 const HELD_FOR: Duration = Duration::from_secs(5);
-/// `CLUSTER INFO` reports the cluster as failed only after this long without a leader. The delay hides most elections,
-/// which matters because some clients refuse to connect to a failed cluster.
+/// `CLUSTER INFO` reports a failure only after this long without a leader. A normal election should not show as a
+/// failure, because some clients would refuse to connect.
 const UNNOTICED_FOR: Duration = Duration::from_secs(1);
 
 /// A member with its data directory and clocks.
@@ -43,23 +43,25 @@ pub struct Node {
     /// The member that is reported to clients as the Redis master: the last known leader. Before any leader is known,
     /// it is this member.
     last_leader: Id,
-    /// Whether clients may still believe that this member is the leader. The belief can date from before a restart. The
-    /// flag is cleared once another leader is known.
+    /// Whether this member may have been the last leader, possibly before a restart. If so, clients may still treat it
+    /// as the leader. Cleared once another leader is known.
     has_led: bool,
     /// The last time that this member knew of a working leader, one that could reach a majority.
     led_at: Option<Time>,
-    /// The last logged reason why this member cannot serve up-to-date keys. `None` if it can.
+    /// The reason why this member is not ready to serve clients, as last logged. `None` if it is ready.
     problem: Option<Problem>,
     /// The Raft state last submitted to the disk thread, as (term, vote, last log entry).
     written: (Term, Option<Id>, LogId),
-    /// The ticket of the disk write that is saving `peers`; `None` if no such write is in progress.
+    /// The ID of the pending disk write that saves `peers`, if there is one.
     storing_peers: Option<Ticket>,
 }
 
 impl Node {
-    /// Opens the data directory, and starts the member from the recovered state. Each start must be recorded on disk
-    /// before any peer is contacted, so this blocks until the record is durable. The disk thread calls `wake` when data
-    /// has become durable or the disk has failed.
+    /// Opens the data directory, and starts the member from the recovered state.
+    ///
+    /// Blocks until this startup has been recorded on disk, which must happen before any peer is contacted.
+    ///
+    /// The disk thread calls `wake` when data has become durable or the disk has failed.
     ///
     /// # Errors
     ///
@@ -70,7 +72,7 @@ impl Node {
         let (id, path) = (identity.id, &settings.data);
         let (woken, wakes) = sync_channel(1);
         let (mut directory, memory) = Directory::open(path, &identity, move || {
-            // Only `start` listens on this channel. After it has returned, sending fails, which is harmless.
+            // Ignore errors. The receiver is needed only during startup, and is dropped afterwards.
             let _ = woken.try_send(());
             wake();
         })?;
@@ -122,7 +124,7 @@ impl Node {
         node.store();
         let ticket = node.storing_peers.expect("a start is to be kept");
         while !node.directory.is_durable(ticket) {
-            // The disk thread also calls `wake` if it fails, so this does not wait forever.
+            // A disk failure also wakes this thread, so it cannot wait forever.
             let _ = wakes.recv();
             node.step().map_err(failed)?;
             node.store();
@@ -204,7 +206,7 @@ impl Node {
         }
     }
 
-    /// Processes a frame from another member, which has arrived at `now` or before.
+    /// Processes a frame from another member. `now` must not be earlier than the frame's arrival.
     pub fn hear(&mut self, now: Time, from: Id, frame: Frame) {
         match frame {
             Frame::Notice(notice) => self.peers.hear(now, from, notice),
@@ -222,8 +224,8 @@ impl Node {
     /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
     pub fn speak(&mut self, links: &mut Links) {
         let now = self.now();
-        // Send the status update before any vote. The update tells the peers that this member has restarted, so they
-        // will reject older backups of its directory. Restoring such a backup would erase the vote.
+        // Restoring an old backup could erase a vote. So announce a restart before sending any vote: the peers will
+        // then reject this member if it comes back with a backup from before the restart.
         if let Some(notice) = self.peers.notice(now) {
             links.tell(&notice);
         }
@@ -235,7 +237,7 @@ impl Node {
         }
     }
 
-    /// Whether messages can be sent to a member. Always `true` for this member.
+    /// Whether this server can send messages to `member`. A server can always reach itself.
     pub fn is_reachable(&self, member: Id) -> bool {
         self.member.consensus().members().own() == member || self.peers.is_reachable(member)
     }
@@ -269,10 +271,10 @@ impl Node {
         matches!(self.problem, None | Some(Problem::Behind))
     }
 
-    /// Whether client requests fail immediately instead of waiting for a leader. They do if there is no working leader,
-    /// and one of these holds:
+    /// Whether client requests should fail immediately instead of waiting for a leader. Without a working leader, they
+    /// fail in two cases:
     /// - The outage has lasted too long.
-    /// - A peer rejects this member. This member may have lost its data, and must not pose as an empty server.
+    /// - A peer has rejected this member's handshake. The member may have lost data, and must not serve an empty store.
     pub fn is_down(&self, now: Time) -> bool {
         !self.is_led()
             && (now.since(self.led_at.unwrap_or(Time::ZERO)) >= HELD_FOR

@@ -11,13 +11,12 @@ use log::{info, warn};
 
 use leasekv::disk::Failure;
 
-/// The interval between checks of the free disk space. A shortage can go unnoticed for this long. Meanwhile, writes use
-/// the space that is kept in reserve.
+/// The interval between checks of the free disk space. If space runs low between two checks, writes use the reserve.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// The disk space that must stay free by default, in bytes. [`RESERVE_PER_DISK`] lowers it for small disks.
+/// The default reserve: the disk space to keep free, in bytes.
 const RESERVE_BYTES: u64 = 128 << 20;
-/// By default, at most `disk size / RESERVE_PER_DISK` bytes are kept free.
+/// On a small disk, the default reserve is reduced to `disk size / RESERVE_PER_DISK`.
 const RESERVE_PER_DISK: u64 = 8;
 
 /// The free space on the disk that contains the data directory.
@@ -88,8 +87,7 @@ impl Room {
         let free = self.seen.free_bytes.load(Ordering::Relaxed);
         let mut needed = self.reserve_bytes.saturating_add(snapshot_bytes as u64);
         if self.was_short {
-            // Hysteresis: a shortage ends only when an extra eighth of the reserve is free, so that the state does not
-            // flap.
+            // Hysteresis: after a shortage, require a little extra space, so that the result does not flap.
             needed = needed.saturating_add(self.reserve_bytes / 8);
         }
         let is_short = free < needed;
@@ -120,8 +118,7 @@ fn watch(directory: &Path, told: &Weak<Seen>) {
     }
 }
 
-/// Returns the free space and the size of a directory's file system in bytes. Both are `u64::MAX` if the system does
-/// not report them.
+/// Returns (free bytes, total bytes) for the file system that holds `directory`. Both are `u64::MAX` if unknown.
 fn bytes(directory: &Path) -> (u64, u64) {
     let system = match rustix::fs::statvfs(directory) {
         Ok(system) if system.f_blocks > 0 => system,
@@ -135,8 +132,9 @@ fn bytes(directory: &Path) -> (u64, u64) {
     let snapshots = files.filter(|(name, _)| name.starts_with("snapshot-"));
     let (unfinished, mut whole): (Vec<_>, Vec<_>) =
         snapshots.partition(|(name, _)| name.ends_with(".tmp"));
-    // Count old snapshots as free space, because they will soon be removed. Count an unfinished snapshot as free, too,
-    // because `is_short` already requires room for a whole new one.
+    // Two kinds of files count as free space:
+    // - Old snapshots, because they will soon be removed.
+    // - Unfinished snapshots, because `is_short` already budgets for their full size.
     whole.sort_unstable();
     whole.pop();
     let passing = unfinished.iter().chain(&whole).map(|(_, bytes)| bytes);

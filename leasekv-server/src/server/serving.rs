@@ -13,21 +13,21 @@ use crate::redis::transaction::WATCH_WRITE;
 use crate::redis::{self, Command, Error, Kind, Limits, Spec, pack};
 use leasekv::consensus::Time;
 
-/// The maximum number of requests in flight per client. At the limit, the server pauses reading from the client, so
-/// that one client cannot fill a whole log entry.
+/// The maximum number of requests in flight per client. At the limit, the server pauses reading from the client.
+/// Requests are batched into log entries, and one client should not fill a whole batch.
 const MAX_WAITING: usize = 8_192;
 /// The server pauses reading from a client when the estimated size of its outstanding replies reaches this many bytes.
 const MAX_EXPECTED_BYTES: usize = 16 << 20;
-/// How long a client with full reply buffers may read nothing before its requests get errors.
+/// If a client's reply buffer is full and the client stalls for this long, the server refuses its further requests.
 ///
-/// This breaks a deadlock. Some clients send a whole pipeline before they read any reply, but the server stops reading
-/// requests when the reply buffers are full.
+/// This breaks a deadlock: the server waits for the client to read replies, while the client wants to finish sending
+/// its pipeline first.
 const REFUSED_AFTER: Duration = Duration::from_secs(1);
 /// If all of a client's requests have been redirected for this long, the server disconnects it. This helps clients
 /// without cluster support: they ignore `MOVED`, but look up the leader again when they reconnect.
 const REDIRECTED_FOR: Duration = Duration::from_secs(1);
 
-/// What the server does with a client's next request.
+/// The server's decision on a client's next request: run, delay or refuse it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
     /// The request is run.
@@ -40,12 +40,12 @@ pub enum Turn {
 
 /// Decides whether to run, delay or refuse a client's next request.
 ///
-/// - `own_bytes`: the size of this client's unread replies.
-/// - `others_bytes`: the size of all other clients' unread replies.
+/// - `own_bytes`: the size of the replies buffered for this client.
+/// - `others_bytes`: the size of the replies buffered for all other clients.
 /// - `stuck_since`: see [`Connection::stuck_since`].
 ///
-/// One client may use all reply memory, because many clients send a whole pipeline before they read. Once the memory is
-/// full, only clients that use less than an equal share of it are served.
+/// All reply buffers share one memory limit. A single client may use all of it, because clients often send a whole
+/// pipeline before they read. At the limit, the server serves only clients that are below their fair share.
 fn turn(
     client: &Client,
     own_bytes: usize,
@@ -75,7 +75,7 @@ fn turn(
     }
 }
 
-/// The server has [paused](Connection::is_stopped) reading from this client. Returns whether it must stay paused.
+/// Whether a [paused](Connection::is_stopped) client connection must stay paused.
 pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
     let (own_bytes, stuck_since) = (connection.counted.replies, connection.stuck_since);
     let others_bytes = shared.connections.held.replies - own_bytes;
@@ -103,7 +103,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     else {
         panic!("only clients make requests");
     };
-    // Take the parser out of `client`: the arguments borrow from the parser, while `client` is modified.
+    // Move the parser out of `client`, so that `client` can be modified while parsed arguments borrow the parser.
     let mut parser = std::mem::take(&mut client.parser);
     let mut at = 0;
     let mut is_ending = false;
@@ -145,8 +145,8 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
         }
     }
     client.parser = parser;
-    // Disconnect a client that has been redirected for too long. This comes after the loop, so that the client first
-    // gets the redirections for its whole pipeline.
+    // Disconnect a client that keeps ignoring `MOVED`. Do so after the loop, so that every request in its pipeline
+    // still gets a reply.
     let since = client.redirected_since;
     is_ending |= since.is_some_and(|since| now.since(since) >= REDIRECTED_FOR);
     connection.is_ending |= is_ending;
@@ -350,8 +350,8 @@ fn ask(
     Ok(())
 }
 
-/// Whether a read from this client would be answered immediately. If not, the caller must estimate the size of the
-/// reply, so that it counts towards the memory limit in the meantime.
+/// Whether a read from this client would be answered immediately. For a delayed read, the caller must count the
+/// estimated reply size against the memory limit.
 fn reads_at_once(client: &Client, member: &Member) -> bool {
     let consensus = member.consensus();
     client.longest_write() == 0

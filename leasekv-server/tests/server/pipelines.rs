@@ -30,8 +30,8 @@ fn a_pipeline_is_answered_though_nothing_is_read_before_its_end() {
     }
 }
 
-/// The replies to the pings are held until the write before them is on the disk. They must take little memory until
-/// then.
+/// A client pipelines one write and many PINGs. The server holds the PONGs until the write is durable, so it must store
+/// them compactly.
 #[test]
 fn a_million_pings_behind_a_write_are_answered() {
     let cluster = Cluster::start(1, &["--max-buffers", "20000000"]);
@@ -43,8 +43,8 @@ fn a_million_pings_behind_a_write_are_answered() {
     assert_eq!(others, BTreeSet::from(["PONG".to_owned()]));
 }
 
-/// If a client's unread replies would take too much memory, its further requests are refused. Each of those gets an
-/// error reply, so that the client can tell which requests were run.
+/// A client sends requests without reading the replies. Once the reply buffer is full, the server must answer each
+/// further request with an error, so that the client can tell which ones ran.
 #[test]
 fn requests_whose_replies_find_no_room_are_refused() {
     const COUNT: usize = 3_000;
@@ -72,8 +72,8 @@ fn requests_whose_replies_find_no_room_are_refused() {
     assert_eq!(cluster.client(0).ask(&["GET", "n"]), last);
 }
 
-/// Reads that are pipelined behind a write all become ready when the write is applied. Their replies must still stay
-/// within the memory limit.
+/// A client pipelines a SET and many GETs of a large value. After the SET, the server must not run all the GETs at
+/// once, because their replies would exceed the memory limit.
 #[test]
 fn long_values_that_are_read_behind_a_write_are_not_all_fetched_at_once() {
     const COUNT: usize = 300;
@@ -104,8 +104,8 @@ fn a_pipeline_to_a_follower_is_sent_to_the_leader() {
     assert_eq!(others.count(), 0);
 }
 
-/// Without a leader, a request waits a few seconds and then fails. A long pipeline must wait only once, although the
-/// server reads it in many chunks.
+/// Without a leader, a request fails after a timeout. The server reads a long pipeline in many chunks, and must not
+/// restart the timeout for each chunk.
 #[test]
 fn without_a_leader_a_long_pipeline_is_refused() {
     const COUNT: usize = 100_000;
@@ -119,7 +119,7 @@ fn without_a_leader_a_long_pipeline_is_refused() {
     let down = replies
         .iter()
         .filter(|reply| reply.text().starts_with("CLUSTERDOWN"));
-    // Until the follower has noticed the leader's failure, it redirects requests to the leader.
+    // The first replies may be redirects, because the follower takes a while to notice that the leader is dead.
     assert!(down.count() > COUNT / 2);
     let state = client.ask(&["CLUSTER", "INFO"]).text();
     assert!(state.contains("cluster_state:fail"), "{state}");

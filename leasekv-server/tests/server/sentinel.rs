@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
 
-/// Returns a field of a member's state. In RESP2, the state is a list of names and values.
+/// Looks up the field `name` in a `SENTINEL` reply, which is a flat list of names and values.
 fn field(state: &Value, name: &str) -> String {
     let Value::List(words) = state else {
         panic!("{state:?}: expected a list");
@@ -125,8 +125,8 @@ fn subscribed_clients_get_no_message_when_a_started_member_hears_of_the_leader()
 
 #[test]
 fn subscribed_clients_get_the_address_of_a_new_leader() {
-    // Give all members data first. An empty member would not vote in the failover below: for all it knows, it may have
-    // lost its disk.
+    // The failover below needs members that have data. A member without data refuses to vote, because its disk may have
+    // been wiped.
     let mut cluster = Cluster::with_data(3, &[]);
     let old = cluster.leader();
     let [mut plain, mut newer] = [(); 2].map(|()| cluster.client((old + 1) % 3));

@@ -95,7 +95,7 @@ fn write(path: &Path) -> u64 {
     let (directory, _) = opened.expect("an empty directory");
     let (woken, wakes) = std::sync::mpsc::channel();
     let wake = move || {
-        // Ignore an error: at the end of the measurement, the receiver is gone.
+        // Ignore errors: the channel's receiver is dropped when `write` returns.
         let _ = woken.send(());
     };
     let mut writer = Writer::start(directory, wake);

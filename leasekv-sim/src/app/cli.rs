@@ -71,7 +71,7 @@ pub fn main() -> ExitCode {
             // If the program cannot be run, write the reason into the file for Gradescope, so that the student sees it.
             let grades = options.gradescope.as_deref();
             if let Some(path) = grades.filter(|path| !input::is_standard(path)) {
-                // Ignore a failed write. The error printed above may already say that this file is not writable.
+                // Ignore a failed write: an error has already been printed, possibly about this very file.
                 let _ = std::fs::write(path, gradescope::refusal(&said));
             }
             ExitCode::from(UNUSABLE)

@@ -22,8 +22,8 @@ use crate::trace::compile::Circumstances;
 use leasekv::course::arguments::OPTIONS_VARIABLE;
 use leasekv::replica::Options;
 
-/// A planned run, and its output files. With in-process replicas, one `Task` stands for all runs of a config, one per
-/// seed.
+/// A planned run, and its output files. If the replicas run inside the simulator, one `Task` covers all seeds of a
+/// config.
 #[derive(Debug)]
 pub struct Task {
     /// The test in the university course's suite that this task runs. `None` outside the suite.
@@ -91,8 +91,8 @@ impl Task {
 
     /// Returns the shell command that repeats the run. The caller must append `--seed`.
     pub fn command(&self, replicas: &Replicas) -> String {
-        // A student's program in the current directory is the default replica. If there is one, the built-in replica
-        // has to be selected explicitly on the command line.
+        // By default, the simulator runs the student's program in the current directory. If such a program exists, the
+        // command must select the built-in replica explicitly.
         let own = program::chosen(None).map(|_| OWN_REPLICA);
         match replicas {
             Replicas::Embedded(options) => {
@@ -123,7 +123,7 @@ impl Task {
 /// All runs to be made, and the settings that they share.
 #[derive(Debug)]
 pub struct Plan {
-    /// The planned runs, in order. With in-process replicas, there is one task per config rather than one per seed.
+    /// The planned runs, in order. If the replicas run inside the simulator, one task covers all seeds of a config.
     pub tasks: Vec<Task>,
     /// Whether to show the runs as a suite, with one line for each test and a table at the end.
     pub is_suite: bool,
@@ -139,7 +139,7 @@ pub struct Plan {
     pub directories: Option<PathBuf>,
     /// The directory for the traces of the worst failed runs.
     pub keep: PathBuf,
-    /// The output files that cover all runs, and the baseline to compare the results with.
+    /// The output files that summarize all runs, and the baseline for comparing results.
     pub ends: Ends,
 }
 
@@ -155,7 +155,7 @@ impl Plan {
 /// The output files that summarize all runs, and the baseline to compare the results with.
 #[derive(Debug, Default)]
 pub struct Ends {
-    /// The file for the results as JSON lines.
+    /// The output file for the results, in JSON Lines format.
     pub json: Option<Target>,
     /// The file for the HTML page about all runs.
     pub report: Option<Target>,
@@ -168,25 +168,25 @@ pub struct Ends {
 /// The files for Gradescope and for JUnit XML, if they are requested.
 #[derive(Debug, Default)]
 pub struct Grades {
-    /// The file for Gradescope, and the points of each test.
+    /// The output file for Gradescope, and how many points each test is worth.
     pub gradescope: Option<(Target, Points)>,
-    /// The file for the results as JUnit XML, which systems for continuous integration read.
+    /// The output file for JUnit XML, which CI systems read.
     pub junit: Option<Target>,
 }
 
 /// The program of a run's replicas, and whether it runs in real or in virtual time.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Replicas {
-    /// Each replica is a process of the given executable, and runs in real time.
+    /// Each replica runs the given executable in its own process, in real time.
     Processes(PathBuf),
     /// The replicas run inside the simulator's process, in virtual time, with the given options.
     Embedded(Box<Options>),
-    /// Each replica is a process of the given Python program, and runs in virtual time.
+    /// Each replica runs the given Python program in its own process, in virtual time.
     Python(PathBuf, Machine),
 }
 
 impl Replicas {
-    /// The replicas' description in the first line of output.
+    /// Describes the replica program, for the heading of the simulator's output.
     pub fn shown(&self) -> String {
         let built_in = format!("the built-in replica {OWN_REPLICA}");
         match self {

@@ -1,4 +1,5 @@
-//! Drivers: they report to the simulation in `world` what happened, and carry out its actions.
+//! A driver connects replicas to the simulation in `world`. It feeds events to the simulation, and carries out the
+//! actions that the simulation returns.
 //!
 //! | module | drives | must not depend on |
 //! | --- | --- | --- |

@@ -1,4 +1,4 @@
-//! JUnit XML, which most systems for continuous integration read.
+//! Formats test results as JUnit XML, for CI systems.
 
 use std::fmt::Write as _;
 use std::time::Duration;

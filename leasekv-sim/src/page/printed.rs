@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::trace::record::Output as Line;
 use leasekv::id::Id;
 
-/// The longest line of output that a page contains, in bytes.
+/// The HTML report truncates each line of output to this many bytes.
 const MAX_LINE_BYTES: usize = 1_000;
 /// The replicas' output in columns: line `i` consists of `time[i]`, `replica[i]`, `stderr[i]` and `text[i]`.
 #[derive(Default, Serialize)]
@@ -18,7 +18,7 @@ pub(super) struct Output<'a> {
     left_out: Vec<usize>,
 }
 
-/// Selects the first and the last lines of each replica. `room` is the limit in bytes for all replicas together.
+/// Trims each replica's output to its first and last lines, so that the total fits into `room` bytes.
 pub(super) fn of<'a>(lines: &'a [Line], replicas: &[Id], room: usize) -> Output<'a> {
     let mut columns = Output {
         left_out: vec![0; replicas.len()],

@@ -7,7 +7,7 @@ use leasekv::id::Id;
 /// The default number of clients.
 pub const CLIENTS: usize = 8;
 
-/// The gap between replica IDs and client IDs. With 5 replicas, the first client is number 21.
+/// The gap between replica IDs and client IDs. With 5 replicas, the first client has the ID 5 + 16 = 21.
 const CLIENT_ID_OFFSET: usize = 16;
 
 /// The IDs of a run's replicas and clients. Replica IDs start at `0000`. Client IDs follow after a gap of 16.
@@ -31,8 +31,8 @@ pub enum Party {
 }
 
 impl Roster {
-    /// An ID that belongs to no participant. Unusual spellings such as `000a` are parsed as this ID. The course's
-    /// simulator compares IDs as strings, so `000a` does not match `000A`.
+    /// A placeholder ID that belongs to no participant. Misspelled IDs, such as `000a` for `000A`, are parsed as this
+    /// one. That mimics the university course's simulator, which compares IDs as strings.
     pub const STRANGER: Id = Id(0xFFFE);
 
     /// Creates the participants of a run with this many replicas (3 to 21 in a valid config) and the default number of

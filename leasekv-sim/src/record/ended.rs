@@ -20,13 +20,13 @@ pub struct Ended {
     pub seed: u64,
     /// The run's duration.
     pub lasted: Duration,
-    /// Whether the run ended by itself, even if early. `false` if it was interrupted.
+    /// `false` if the run was interrupted from outside. A run that stops early by itself counts as complete.
     pub complete: bool,
     /// The leader that the simulator knew at the end, or [`Id::UNKNOWN`].
     pub leader: Id,
     /// Counts and latencies.
     pub counters: Counters,
-    /// Further inputs to the verdict, such as unanswered requests and dead replicas.
+    /// Facts that the verdict needs, such as unanswered requests and dead replicas.
     pub evidence: Evidence,
     /// Observations that help to explain the result.
     pub observed: Observed,
@@ -40,12 +40,12 @@ pub struct Ended {
     pub timeline: Timeline,
 }
 
-/// Facts about a run, such as unanswered requests and dead replicas. The verdict is based on these and on the counters.
+/// Facts that a run's verdict needs besides the counters, such as unanswered requests and dead replicas.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Evidence {
-    /// The number of gets that were not completed because the client's last attempt was never answered.
+    /// The number of gets whose last attempt was never answered.
     pub unanswered_get: u64,
-    /// The number of puts that were not completed because the client's last attempt was never answered.
+    /// The number of puts whose last attempt was never answered.
     pub unanswered_put: u64,
     /// The number of requests that had no chance of an answer: the simulator delivered them to a replica, and killed
     /// that replica in the same loop iteration.

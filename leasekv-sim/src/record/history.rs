@@ -1,6 +1,6 @@
 //! The history of a run as its clients saw it, for external checkers.
 //!
-//! It contains the events of all attempts in the order of time. Duplicate and unexpected answers are not recorded. An
+//! It contains the events of all attempts in chronological order. Duplicate and unexpected answers are not recorded. An
 //! attempt without a final event was never answered.
 
 use std::io::{self, Write};
@@ -31,8 +31,9 @@ pub struct HistoryEvent {
     /// The key.
     #[serde(serialize_with = "text")]
     pub key: Arc<str>,
-    /// The value that was written or read. Only a put's `invoke` event and a get's `ok` event have one. `Some(None)`,
-    /// written as `null`, means that the value in the get's answer was missing or not a string.
+    /// The value that a put wrote (in its `invoke` event) or a get read (in its `ok` event). `None` in other events.
+    ///
+    /// `Some(None)` means that a get was answered without a string value. It is serialized as `null`.
     #[serde(
         skip_serializing_if = "Option::is_none",
         serialize_with = "perhaps_text"

@@ -27,6 +27,6 @@ pub mod summary;
 pub mod table;
 pub mod terminal;
 
-/// A sample report for the tests of all output formats. No two of its numbers are equal, so mix-ups show.
+/// A test fixture: a sample report. All its numbers differ, so that tests notice swapped fields.
 #[cfg(test)]
 pub(crate) mod golden;

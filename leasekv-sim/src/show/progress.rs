@@ -4,7 +4,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::record::status::Status;
 
-/// The largest number of updates of the bar per second.
+/// The progress bar's maximum refresh rate.
 const DRAWN_PER_SECOND: u8 = 10;
 
 /// The contents of a progress bar.

@@ -21,7 +21,7 @@ pub struct Circumstances {
     pub is_virtual: bool,
     /// The replicas' program, or just a label if the replicas run inside the simulator.
     pub program: String,
-    /// The replicas' settings, such as timeouts, if the replicas run inside the simulator in virtual time.
+    /// The replicas' settings, such as timeouts. Known only for replicas that run inside the simulator.
     pub constants: Value,
     /// The command that repeats the run.
     pub command: String,
@@ -81,8 +81,7 @@ pub fn compile(
     }
 }
 
-/// Returns a run's violations in chronological order. If a built-in replica broke a consensus invariant, pass that as
-/// `broken`.
+/// Returns a run's violations in chronological order. `broken` is the consensus invariant that the run broke, if any.
 pub fn violations(report: &Report, broken: Option<&violation::Violation>) -> Vec<Violation> {
     let mut found = Vec::new();
     if let Some(broken) = broken {

@@ -20,15 +20,15 @@ pub const VERSION: u32 = 1;
 pub struct Trace {
     /// The run's settings.
     pub start: Start,
-    /// The messages, in the order of time.
+    /// The messages, in chronological order.
     pub messages: Vec<Message>,
-    /// The state changes that replicas reported, in the order of time.
+    /// The state changes that replicas reported, in chronological order.
     pub states: Vec<State>,
-    /// The lines that replicas printed, in the order of time.
+    /// The lines that replicas printed, in chronological order.
     pub output: Vec<Output>,
-    /// The changes of leader, as the simulator observed them, in order of time.
+    /// The changes of leader, as the simulator observed them, in chronological order.
     pub leaders: Vec<Leader>,
-    /// The faults, in the order of time.
+    /// The faults, in chronological order.
     pub faults: Vec<Fault>,
     /// The simulator's messages to the user.
     pub notes: Vec<Note>,
@@ -109,8 +109,8 @@ pub struct State {
     pub time_ns: u64,
     /// The replica.
     pub replica: Id,
-    /// The numbers of the messages that caused this state change. Empty if a timer caused it; `None` if the cause is
-    /// unknown.
+    /// The messages that caused this state change, by their number in the trace. Empty if a timer caused the change;
+    /// `None` if the cause is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub causes: Option<Vec<usize>>,
     /// The new state.
@@ -119,8 +119,7 @@ pub struct State {
 }
 
 impl State {
-    /// Returns the state of a replica directly after a restart, before it has reported anything. Everything is reset
-    /// except the term.
+    /// Returns the trace record for a replica's restart. The record resets the replica's state, except for the term.
     pub fn of_new_life(replica: Id, time_ns: u64) -> State {
         State {
             time_ns,

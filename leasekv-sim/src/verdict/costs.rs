@@ -91,7 +91,7 @@ fn failures(report: &Report) -> Vec<String> {
     lines
 }
 
-/// Describes where an unanswered request ended up, such as "last seen at … when 0001 got it".
+/// Describes what happened to an unanswered request, for example that the network lost it.
 pub fn last_seen(attempt: &Unanswered) -> String {
     let at = seconds(attempt.time);
     let why = match (attempt.fate, attempt.to) {

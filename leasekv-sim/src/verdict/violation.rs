@@ -10,11 +10,11 @@ use super::report::Report;
 /// A consensus invariant that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The name of the broken invariant, as in the Raft paper where possible.
+    /// The name of the broken invariant. Invariants from the Raft paper keep the paper's names.
     pub promise: &'static str,
     /// The time since the start of the run.
     pub time: Duration,
-    /// What went wrong, including the replicas and log positions involved.
+    /// A description of the violation, including the replicas and log positions involved.
     pub what: String,
 }
 

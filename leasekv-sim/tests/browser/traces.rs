@@ -78,17 +78,17 @@ impl Played {
         to
     }
 
-    /// Returns the trace lines with this kind of event.
+    /// Returns the trace lines whose event type is `event`.
     pub(crate) fn of(&self, event: &str) -> impl Iterator<Item = &Value> {
         self.lines.iter().filter(move |line| line["event"] == event)
     }
 
-    /// Returns the first trace line with this kind of event.
+    /// Returns the first trace line whose event type is `event`.
     pub(crate) fn one(&self, event: &str) -> &Value {
         self.of(event).next().expect("the event is in the trace")
     }
 
-    /// Returns the value of `field` that `replica` had most recently reported as of `time_ns`.
+    /// Returns one field of a replica's state at `time_ns`, according to the trace.
     pub(crate) fn told(&self, replica: &str, time_ns: u64, field: &str) -> Value {
         let told = self.of("state").filter(|line| {
             line["replica"] == replica

@@ -10,12 +10,12 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-/// A test case: `(name of the mistake, expected kind of diagnosis, expected substrings)`. Only the bench's first
-/// diagnosis is checked.
+/// A test case: (name of the mistake, expected kind of diagnosis, substrings that the diagnosis must contain). If the
+/// simulator reports several diagnoses, only the first is checked.
 type Mistake = (&'static str, &'static str, &'static [&'static str]);
 
-/// Runs the replica with a mistake for a few seconds of virtual time, and returns the results. `changes` contains
-/// config keys that are added or replaced.
+/// Simulates faulty replicas for a few seconds of virtual time, and returns the results. `mistake` selects the bug, and
+/// `changes` overrides keys of the config.
 fn play(mistake: &str, changes: &Value) -> Value {
     let folder = tempfile::tempdir().unwrap();
     let mut config = json!({

@@ -1,4 +1,5 @@
-//! Tests of faults that the simulator of the university course does not have, with real processes in real time.
+//! Tests of the fault types that this simulator adds to those of the university course. The replicas are real
+//! processes, in real time.
 
 use std::fs;
 use std::process::Command;
@@ -12,7 +13,7 @@ fn run(changes: &Value) -> (Value, String) {
         "purpose": "shows real faults", "start_wait": 2, "lifetime": 5, "end_wait": 2,
         "replicas": 5, "requests": 200, "mix": 0.5, "shared_keys": 2,
         "tests": {
-            // The speed of this machine must not affect the verdict.
+            // The thresholds are generous, so that the test also passes on a slow machine.
             "benchmarks": {
                 "total_msgs": [20000, 20000, 20000], "failures": [1000, 1000, 1000],
                 "duplicates": [1000, 1000, 1000], "median_latency": [2, 2, 2]

@@ -96,7 +96,7 @@ fn a_stand_in_without_replication_fails_and_every_file_is_well_formed() {
     ] {
         assert!(text.contains(part), "{part:?} in {text}");
     }
-    // The echo replica does not report its state. The trace still contains everything that the simulator saw.
+    // The replicas are stubs that do not report their state. The trace must still have the simulator's own events.
     let trace = fs::read_to_string(bench.path("trace.jsonl")).unwrap();
     let lines: Vec<Value> = trace
         .lines()
@@ -125,8 +125,8 @@ fn a_stand_in_without_replication_fails_and_every_file_is_well_formed() {
         assert!(result["request_latency_ms"][quantile].as_f64().unwrap() > 0.0);
     }
     assert_eq!(result["unanswered"], result["doomed"]);
-    // 100 requests and their answers make 200 messages. Only `doomed` requests lack an answer: the leader was killed
-    // just as it received them.
+    // Expect 200 messages: 100 requests and 100 answers. `doomed` counts the answers that are missing because the
+    // leader was killed just as the request arrived.
     let (messages, doomed) = (of("message") as u64, result["doomed"].as_u64().unwrap());
     assert!(messages + doomed >= 200, "{messages} {doomed}");
 
@@ -152,8 +152,8 @@ fn a_history_that_cannot_be_explained_is_a_finding_beside_the_courses_verdict() 
             }
         }
     }));
-    // Each client only uses the echo replica that answered it first, so two clients can read different values of the
-    // same key.
+    // The stub replicas share no data, and each client sticks to one replica. So two clients can read different values
+    // of the same key.
     let output = bench.run(&echo(), &["--json", "out.jsonl", "--seed", "1"]);
     assert_eq!(output.status.code(), Some(1));
     let text = stdout(&output);
@@ -196,8 +196,8 @@ fn a_broken_promise_in_virtual_time_is_told_and_fails() {
     assert_eq!(output.status.code(), Some(1), "{}", stdout(&output));
 }
 
-/// Checks that a history is consistent, and that exactly `doomed` attempts have no answer: those that a leader received
-/// just before it was killed.
+/// Checks that a history is well-formed. `doomed` is the expected number of unanswered requests: a request gets no
+/// answer if the leader is killed just as it arrives.
 fn check_history(text: &str, doomed: u64) {
     let events: Vec<Value> = text
         .lines()
@@ -363,7 +363,7 @@ fn what_cannot_be_written_costs_no_result() {
 #[test]
 fn what_a_replica_sent_before_its_death_is_heard_first() {
     let bench = Bench::new(json!({"start_wait": 3}));
-    // The replica pauses the simulator, sends its hello, and dies. Only then does the simulator continue.
+    // The replica suspends the simulator, sends `hello`, and dies. On resuming, the simulator sees both events at once.
     let script = r#"[ "$2" = 0004 ] || exec "$ECHO" "$@"
 kill -STOP $PPID
 "$ECHO" "$@" &

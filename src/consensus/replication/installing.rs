@@ -1,6 +1,6 @@
-//! Receiving a snapshot: what a follower does if it needs entries that the leader has removed (Raft §7).
+//! Receives a snapshot from the leader (Raft §7). A follower needs one if its missing entries have been compacted.
 //!
-//! A snapshot must never replace a log that contains the snapshot's last entry or has committed that far.
+//! The follower must keep its log if it already has the snapshot's last entry, or has committed up to that index.
 //!
 //! If this follower later becomes leader, it uses the arrival times of its entries to tell when the old leader's lease
 //! expires. A snapshot has no such times. To be safe, its entries count as having arrived when it was installed.
@@ -37,7 +37,7 @@ pub(crate) fn take_part<C: Command>(core: &mut Core<C>, leader: Id, part: &Snaps
         .incoming
         .get_or_insert_with(|| Incoming::begin(term, last));
     if incoming.last() != last {
-        // The part belongs to an older snapshot that has been replaced.
+        // Ignore this chunk: a newer snapshot is already being received.
         return;
     }
     if let Err(problem) = incoming.take(term, part) {
@@ -53,14 +53,14 @@ pub(crate) fn take_part<C: Command>(core: &mut Core<C>, leader: Id, part: &Snaps
     }
 }
 
-/// Whether this replica's log lacks any entry up to `last`, the snapshot's last entry.
+/// Whether this replica needs a snapshot that ends at `last`, because its log lacks some of those entries.
 fn is_needed<C: Command>(core: &Core<C>, last: LogId) -> bool {
     let is_new = last.index > core.log.commit() && !core.log.holds(last);
     is_new || core.options.makes(Mistake::InstallOverNewer)
 }
 
-/// Replaces the log by a completely received snapshot. `state` is the state decoded from its parts. Returns `false`
-/// without replacing anything if the log has caught up with the snapshot in the meantime.
+/// Replaces the log with the received snapshot, whose decoded contents are `state`. Keeps the log and returns `false`
+/// if the snapshot is no longer needed.
 pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn State>) -> bool {
     let Some(incoming) = core.incoming.take() else {
         return false;
@@ -86,7 +86,7 @@ pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn State>) -> 
         }
         core.snapshot = Some(snapshot);
         core.follow_configuration();
-        // The next log write includes this snapshot, so it need not be saved to disk separately.
+        // The snapshot needs no separate disk write, because the next log write includes it.
         core.is_snapshot_new = false;
     }
     if let Some(leader) = core.leader

@@ -64,9 +64,9 @@ impl Follower {
         Follower::waiting(core, false, election_at)
     }
 
-    /// Creates the follower state for a pre-candidate that gives way to a rival. To give the rival time to win, the
-    /// follower waits two to four times `campaign_timeout` before it campaigns again. `suspected` tells whether the
-    /// leader is suspected to have failed.
+    /// Creates the follower state for a replica that abandons its pre-vote in favour of another candidate. It delays
+    /// its next campaign, to give that candidate time to win. `suspected` tells whether the old leader seems to have
+    /// failed.
     pub(crate) fn yielding<C: Command>(core: &mut Core<C>, suspected: bool) -> Follower {
         let patience = 2 * core.options.timing.campaign_timeout;
         let election_at = core.now + core.random_duration(patience, 2 * patience);
@@ -105,8 +105,8 @@ impl Follower {
         self.suspected
     }
 
-    /// Records a heartbeat or append from the leader. Not called if the message says that the leader may have lost its
-    /// quorum.
+    /// Records a heartbeat or append from the leader, and restarts the election timeout. Not called if the leader
+    /// reports that it may have lost its quorum, because an election may then be needed.
     pub(crate) fn hear_leader<C: Command>(&mut self, core: &mut Core<C>) {
         self.heard_at = Some(core.now);
         self.suspected = false;
@@ -121,7 +121,7 @@ impl Follower {
     }
 
     /// Marks the leader as probably failed. This follower will campaign once the leader has been silent for
-    /// `suspicion_patience`. From the second suspicion in a term, it waits four times as long.
+    /// `suspicion_patience`. The wait is four times as long if the leader was already suspected earlier in this term.
     ///
     /// Without the wait, followers would campaign again and again against a leader that is alive but lacks a quorum.
     /// The wait costs little, because a new leader cannot commit until the old lease has expired anyway.
@@ -208,7 +208,7 @@ fn restart_election_timeout<C: Command>(core: &mut Core<C>) {
     core.timers.start(Timer::Election, election_at);
 }
 
-/// A random time at which to start a campaign if no message from a leader arrives before.
+/// Picks a random deadline for the election timer.
 fn election_timeout<C: Command>(core: &mut Core<C>) -> Time {
     let shortest = core.options.timing.election_timeout;
     let longest = core.options.timing.longest_election_timeout();

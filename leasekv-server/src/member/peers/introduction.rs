@@ -1,7 +1,7 @@
-//! The messages in which members describe themselves to each other.
+//! The handshake and status messages between members.
 //!
-//! Members of the old release 3f83848 do not send them. Later releases may add fields at the end, which older ones
-//! ignore.
+//! A new release may append fields to these messages, because older releases ignore extra fields. The release at Git
+//! commit 3f83848 does not send these messages at all.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,8 +12,8 @@ use super::history::{History, Moment};
 pub struct Introduction {
     /// The latest version of the log format that the sender can read. It can also read all earlier versions.
     pub version: u32,
-    /// The sender's record of its own restarts and write counters. The receiver uses it to detect a data directory that
-    /// was restored from an old copy.
+    /// The history of the sender's data directory, with one record per run of the server. The receiver uses it to
+    /// detect a directory that was restored from an old backup.
     pub history: History,
     /// The sender's present state.
     pub state: State,
@@ -25,7 +25,7 @@ pub struct Introduction {
     pub address: Option<String>,
 }
 
-/// The end of a log.
+/// A member's current term and last log index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEnd {
     /// The latest term that the member has seen.
@@ -37,7 +37,7 @@ pub struct LogEnd {
 /// Properties of a member that can change while it runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// Whether the member's log has entries, or a snapshot in their place.
+    /// Whether the member has any log entries or a snapshot.
     pub has_log: bool,
     /// Whether the member's disk has too little free space.
     pub lacks_room: bool,
@@ -53,7 +53,7 @@ pub struct Answer {
 /// A reason to refuse a member of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The member's directory is an older copy, which lacks later writes.
+    /// The member's data directory is an outdated copy, such as a restored backup.
     OldCopy,
     /// The member's directory is empty, although the member has had data before.
     Emptied,
@@ -64,8 +64,8 @@ pub enum Refusal {
 /// A status update that a member sends to its peers after the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// The sender's latest restart and write counter. Peers remember them, to notice if the sender comes back with an
-    /// old copy of its data directory. `None` while the sender does not take part in consensus.
+    /// A version stamp for the sender's data directory. Peers remember it, so they notice if the sender later restarts
+    /// from an old backup. `None` while the sender does not take part in consensus.
     pub moment: Option<Moment>,
     /// The sender's present state.
     pub state: State,

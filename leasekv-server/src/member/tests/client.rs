@@ -23,7 +23,7 @@ pub(super) const CLIENTS: usize = 6;
 /// The number of string keys that clients set and read, and also the number of lists that they append to.
 const KEYS: u32 = 3;
 
-/// Two lists to which each transaction appends the same element. So they are always equal.
+/// The keys of two lists that must always be equal. Clients append each element to both lists in one transaction.
 pub(super) const PAIR: (&str, &str) = ("pair0", "pair1");
 
 /// The key of a list that tests `WATCH`. Clients watch the list, read its length, and append that length. So each
@@ -64,9 +64,9 @@ pub(super) enum Act {
     Look(Look),
     /// Watches the list [`COUNTED`].
     Watch,
-    /// Sends `LLEN` for the list [`COUNTED`]. The field is the `WATCH` request sent just before, saved for the `EXEC`.
+    /// Reads the length of the list [`COUNTED`]. Holds the preceding `WATCH` request, which the `EXEC` will need.
     Count(Request),
-    /// Sends an `EXEC` that pushes the result of the last `LLEN` onto the watched list [`COUNTED`].
+    /// Sends an `EXEC` that appends the previously read length to the list [`COUNTED`].
     PushCount,
     /// Takes a lock.
     Take,
@@ -232,7 +232,7 @@ impl Clients {
         client.counted = None;
     }
 
-    /// Sends some requests together, unless earlier ones are still unanswered.
+    /// Sends a pipeline of random requests, unless the client is still waiting for replies.
     pub(super) fn send_requests(&mut self, cluster: &mut Cluster, client: usize) {
         // In runs that test locks, clients pause longer between requests, so that some locks expire while held.
         let longest = if self.has_locks { 200_000 } else { 40_000 };
@@ -275,8 +275,9 @@ impl Clients {
         cluster.after(delay, asked);
     }
 
-    /// Returns the next requests of a transaction that pushes a list's length onto that list. Calls alternate: one
-    /// returns `WATCH` and `LLEN`, the next returns the `EXEC`. Runs without faults skip this transaction.
+    /// Returns the next requests for testing `WATCH`. Runs without faults skip this test. Calls alternate:
+    /// 1. Watch a list, and read its length.
+    /// 2. Append that length to the list, in a transaction.
     fn count(&mut self, cluster: &mut Cluster, client: usize) -> Vec<Request> {
         let is_readonly = self.all[client].is_readonly;
         if !cluster.has_faults || is_readonly || !has_second_version(cluster, client) {
@@ -303,7 +304,7 @@ impl Clients {
         {
             return request;
         }
-        // To keep lock tests fast, their ordinary requests are only gets and sets of small values.
+        // Keep lock tests fast: apart from locking, clients only get and set small values.
         let kinds = if self.has_locks { 2 } else { 5 };
         let key = cluster.rng.random_range(0..KEYS);
         let kind = cluster.rng.random_range(0..kinds);
@@ -443,7 +444,8 @@ impl Clients {
             Act::Release => it.locker.note_release(),
             Act::Push { .. } | Act::Watch | Act::PushCount => {}
         }
-        // A script that appends to a list returns 0 if its client has lost the lock.
+        // In lock tests, clients append through a script. A reply of 0 means that the lock was lost, so nothing was
+        // appended.
         let fate = match reply == b":0\r\n" {
             true => Fate::NotDone,
             false => Fate::Done,

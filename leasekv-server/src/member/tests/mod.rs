@@ -89,7 +89,7 @@ fn play_all(members: usize, seeds: Range<u64>) {
     assert_kept(seeds, &plan);
 }
 
-/// Asserts that none of these seeds has a violation.
+/// Runs the simulation with each seed, and asserts that no run has a violation.
 fn assert_kept(seeds: Range<u64>, plan: &Plan) {
     let members = plan.members;
     let broken = find(seeds, usize::MAX, plan).into_iter();
@@ -202,8 +202,8 @@ fn rare_mistakes_are_found() {
     }
 }
 
-/// Injects each consensus bug that the other tests leave out. Prints the bugs that go undetected, which may just need
-/// more seeds.
+/// Injects the consensus bugs that no other test covers, and prints those that go undetected. Detecting them may just
+/// take more seeds.
 #[test]
 #[ignore = "takes many minutes; for a person who changes what breaks by chance"]
 fn search_for_the_rarest_mistakes() {
@@ -222,8 +222,8 @@ fn search_for_the_rarest_mistakes() {
     }
 }
 
-/// Asserts that an injected consensus bug causes a violation within the first `seeds` seeds, and that the same run
-/// passes without the bug. The lease is longer than usual, to give the bug more time to show.
+/// Asserts that the simulation detects the injected bug `mistake`, in at most `seeds` runs. The same seed must pass
+/// without the bug. A long lease makes the bug more likely to show.
 fn assert_found(mistake: Mistake, seeds: u64) {
     let plan = Plan {
         lease: Some(Duration::from_millis(1_500)),

@@ -17,12 +17,12 @@ use leasekv::consensus::mistakes::Mistake;
 pub(super) struct Plan {
     pub(super) members: usize,
     pub(super) mistake: Option<Mistake>,
-    /// A fixed lease; `None` if it adapts to the time that commits take.
+    /// A fixed lease duration. With `None`, the duration adapts to the commit latency.
     pub(super) lease: Option<Duration>,
     /// Whether there are random faults.
     pub(super) has_faults: bool,
-    /// Whether the cluster always starts with a log format that supports membership changes. If `has_faults` is also
-    /// set, simulated operators change the membership at random.
+    /// Whether the run tests membership changes. If so, the cluster starts with a log format that supports them. Random
+    /// changes are made only if `has_faults` is also set.
     pub(super) has_changes: bool,
     /// Whether reads on `READONLY` connections are checked.
     pub(super) judges_followers: bool,

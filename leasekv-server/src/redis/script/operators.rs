@@ -1,8 +1,8 @@
-//! Rewrites some operators in a script's source, so that our own functions evaluate them.
+//! Rewrites three Lua operators in a script, so that the server can limit the script's work and keep it deterministic.
 //!
-//! - `a .. b` can build a huge string in one instruction. It becomes `a ..joint.. b`. `joint` is a helper value with a
-//!   metamethod that counts the bytes. The result still uses `..`, so precedence and associativity do not change.
-//! - `a ^ b` can round differently on different processors. It becomes `a ^joint^ b`, which also calls a metamethod.
+//! - `a .. b` can build a huge string in one instruction. It becomes `a .. joint .. b`, where `joint` is a helper
+//!   object whose metamethod counts the bytes. Precedence and associativity stay the same.
+//! - `a ^ b` can round differently on different processors. It becomes `a ^ joint ^ b`, so a metamethod computes it.
 //! - `...` can copy any number of values in one instruction. It becomes the call `values(...)`, which counts them.
 //!
 //! Line numbers do not change.
@@ -14,7 +14,7 @@ const RESERVED: &[u8] = b"__script_";
 /// The name of a Lua helper object that intercepts `..` and `^`. It is inserted as an extra operand, so that Lua calls
 /// its metamethod: `a .. b` becomes `a .. __script_joint .. b`.
 pub(super) const JOINT: &str = "__script_joint";
-/// The Lua function that is wrapped around `...` to count how many values it expands to.
+/// The name of a Lua helper function that counts varargs: `...` is rewritten to `__script_values(...)`.
 pub(super) const VALUES: &str = "__script_values";
 
 /// Whether a token is inside a function's parameter list, where `...` must not be rewritten.
@@ -34,8 +34,8 @@ pub(super) fn rewrite(text: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     let mut new = Vec::new();
     let (mut at, mut copied) = (0, 0);
     let mut place = Place::Outside;
-    // Whether the previous token was a `...` that has become `values(...)`. If the next statement begins with `(`, it
-    // needs a semicolon before it. Otherwise Lua would read a chained call: `values(...)(x)`.
+    // Whether we have just rewritten `...` to `values(...)`. If the next statement starts with `(`, we must insert a
+    // semicolon, or Lua would parse both as one call: `values(...)(x)`.
     let mut follows_values = false;
     while at < text.len() {
         let rest = &text[at..];

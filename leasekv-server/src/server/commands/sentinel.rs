@@ -15,11 +15,11 @@ use leasekv::id::Id;
 /// The name by which Sentinel clients ask for the master. Redis and most clients use this name in their documentation.
 const NAME: &str = "mymaster";
 
-/// Checks the name of the master in a request.
+/// Checks that a Sentinel request asks for the master `mymaster`.
 ///
 /// # Errors
 ///
-/// The error to reply with, if it is another name.
+/// If the request names any other master.
 pub(super) fn check_name(name: &[u8]) -> Result<(), Error> {
     match name == NAME.as_bytes() {
         true => Ok(()),
@@ -91,7 +91,7 @@ pub(super) fn messages(before: Id, shared: &Shared) -> [(&'static str, String); 
     ]
 }
 
-/// Writes the state of a member: the fields that all members have, and `more`.
+/// Describes a member in a `SENTINEL` reply. `more` holds extra fields as (name, value).
 fn state(name: &str, member: &Seen, flags: &str, more: &[(&str, &str)], reply: &mut Reply<'_>) {
     let port = member.port.to_string();
     let common = [

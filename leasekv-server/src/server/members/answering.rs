@@ -83,8 +83,8 @@ fn run(words: &[&str], shared: &mut Shared) -> Result<String, Unreached> {
     })
 }
 
-/// Finds the ID of the new member at `address`. A former member with the same address may still be in the
-/// configuration. So the search skips unreachable voters, and also `old`, the member being replaced.
+/// Finds the ID of the new member at `address`. A previous server at that address may still be in the configuration, so
+/// two kinds of match are skipped: unreachable voters, and `old` (the member being replaced).
 fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, Unreached> {
     let seats = node
         .member

@@ -19,7 +19,7 @@ const fn span(shortest_us: u64, longest_us: u64) -> Span {
     ]
 }
 
-/// The speed of a machine.
+/// The load on the simulated machine, which determines how fast replicas run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Machine {
     /// An ordinary computer that has nothing else to do.
@@ -43,7 +43,7 @@ impl Pace {
         }
     }
 
-    /// The time from the start of a process to the first line of the program.
+    /// Draws a random startup time for the Python interpreter.
     pub(super) fn start(&mut self) -> Duration {
         // The times for an idle machine were measured with Python 3.11.
         self.draw(span(25_000, 60_000), span(150_000, 1_500_000))

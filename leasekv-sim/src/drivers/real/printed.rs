@@ -12,7 +12,7 @@ use crate::show::terminal::Lines;
 use crate::trace::Output;
 use leasekv::id::Id;
 
-/// The largest amount of a replica's output that the terminal shows in a run.
+/// The limit on how much of each replica's output the terminal shows, per run.
 const MAX_SHOWN: Printed = Printed {
     lines: 2_000,
     bytes: 500_000,
@@ -74,7 +74,7 @@ impl Outputs {
         self.replicas[replica].clone()
     }
 
-    /// Returns the amount of output of each replica.
+    /// Returns how many lines and bytes each replica has printed.
     pub(in crate::drivers) fn printed(&self) -> Vec<Printed> {
         let all = self.replicas.iter();
         all.map(|replica| replica.so_far().all).collect()
@@ -97,7 +97,7 @@ impl Outputs {
         all.collect()
     }
 
-    /// Returns the kept output in the order of time, and the number of lines that were not kept.
+    /// Returns the lines saved for the trace, oldest first, and the number of lines dropped because of the size limit.
     pub(in crate::drivers) fn into_kept(self) -> (Vec<Output>, u64) {
         let mut kept = Vec::new();
         let mut left_out = 0;

@@ -13,8 +13,8 @@ use std::time::Duration;
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 use signal_hook::{flag, low_level::pipe};
 
-/// Stop signals within this time of the first one count as one signal. A later one forces an immediate exit. The grace
-/// period is needed because the `timeout` command sends its signal twice: to the process and to its group.
+/// A second stop signal forces an immediate exit, unless it arrives within this time of the first. The grace period is
+/// needed because the `timeout` command always signals twice: the process, and then its group.
 const IMPATIENT_AFTER: Duration = Duration::from_millis(300);
 
 /// The signals that request a stop.
@@ -23,17 +23,18 @@ const REQUESTS: [i32; 3] = [SIGINT, SIGTERM, SIGHUP];
 /// Access to the simulator's signal handlers. After [`Signals::install`], they stay active until the process exits.
 #[derive(Debug)]
 pub struct Signals {
-    /// A socket that becomes readable after any of the signals.
+    /// A socket that becomes readable on SIGCHLD or a stop signal.
     wake: UnixStream,
     stop: Arc<AtomicUsize>,
-    /// Whether an error, rather than a signal, requires all runs to stop.
+    /// Whether all runs must stop because of an error.
     abandoned: Arc<AtomicBool>,
 }
 
 impl Signals {
-    /// Begins to handle requests to stop (SIGINT, SIGTERM, SIGHUP) and deaths of child processes. A signal that the
-    /// process already ignores, for example because of `nohup`, stays ignored. A second request ends the process
-    /// immediately, with status 128 + signal.
+    /// Installs handlers for SIGCHLD and for the stop signals: SIGINT, SIGTERM and SIGHUP. A second stop signal ends
+    /// the process immediately, with status 128 + signal.
+    ///
+    /// If the process already ignores a stop signal, as under `nohup`, that signal gets no handler.
     ///
     /// # Errors
     ///
@@ -76,7 +77,7 @@ impl Signals {
         })
     }
 
-    /// Asks all threads to stop, as a signal would. It does not wake them: they notice it at their next check.
+    /// Sets a flag that asks all threads to stop. Unlike a signal, this does not wake sleeping threads.
     pub fn abandon(&self) {
         self.abandoned.store(true, Ordering::Relaxed);
     }
@@ -105,7 +106,7 @@ impl Signals {
     }
 }
 
-/// Returns a socket that becomes readable on SIGCHLD or a stop signal. Ignored stop signals stay ignored.
+/// Returns a socket that becomes readable on SIGCHLD, and on any stop signal that the process does not ignore.
 fn woken_by_signals() -> io::Result<UnixStream> {
     let (wake, woken) = UnixStream::pair()?;
     wake.set_nonblocking(true)?;

@@ -1,5 +1,5 @@
-//! What all rules for diagnosing a failed run share: their input (`Seen`), their output (`Cause`), and helpers for
-//! formatting text.
+//! Shared code for the rules that diagnose a failed run: their input (`Seen`), their output (`Cause`), and text
+//! helpers.
 
 use std::time::Duration;
 
@@ -13,19 +13,19 @@ use crate::verdict::history_check::Linearizability;
 use crate::verdict::scoring::{Verdict, least_msgs};
 use leasekv::id::Id;
 
-/// The largest number of pieces of evidence that a cause contains.
+/// The maximum length of `Cause::evidence`.
 const MAX_EVIDENCE: usize = 50;
 
 /// A reason why something is wrong with a run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Cause {
-    /// The cause's name for programs, such as `crash_at_start`.
+    /// A machine-readable name, such as `crash_at_start`.
     pub kind: &'static str,
     /// A description in one sentence, without a full stop.
     pub text: String,
     /// Whether the cause is only likely, not certain.
     pub hint: bool,
-    /// The pieces of evidence, in the order of time.
+    /// The pieces of evidence, in chronological order.
     pub evidence: Vec<Evidence>,
     /// The number of pieces of evidence that were left out because there are too many.
     pub left_out: u64,
@@ -40,10 +40,10 @@ pub struct Evidence {
     /// The time in nanoseconds since the start of the run, if the evidence belongs to a point in time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time_ns: Option<u64>,
-    /// The replica that the evidence is about, if there is one.
+    /// The replica involved, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replica: Option<Id>,
-    /// The number of the request that the evidence is about, if there is one.
+    /// The sequence number of the client request involved, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<u32>,
     /// A description in one sentence.
@@ -155,12 +155,12 @@ impl Seen<'_> {
     }
 }
 
-/// Formats a point in time for people.
+/// Formats a time in seconds, such as `1.250 s`.
 pub(crate) fn seconds(time: Duration) -> String {
     format!("{:.3} s", time.as_secs_f64())
 }
 
-/// Formats a short duration for people.
+/// Formats a duration in milliseconds, such as `12.5 ms`.
 pub(crate) fn milliseconds(time: Duration) -> String {
     format!("{:.1} ms", time.as_secs_f64() * 1e3)
 }
@@ -173,7 +173,7 @@ pub(crate) fn plural(count: u64, thing: &str) -> String {
     }
 }
 
-/// Joins items: `a`, `a and b`, `a, b and c`.
+/// Joins items into an English list, such as "a, b and c".
 pub(crate) fn list(items: &[String]) -> String {
     match items {
         [] => String::new(),
@@ -182,7 +182,7 @@ pub(crate) fn list(items: &[String]) -> String {
     }
 }
 
-/// Names replicas: `replica 0001`, or `replicas 0001 and 0002`.
+/// Formats IDs as "replica 0001" or "replicas 0001 and 0002".
 pub(super) fn replicas(ids: &[Id]) -> String {
     let names: Vec<String> = ids.iter().map(Id::to_string).collect();
     match ids {

@@ -35,8 +35,8 @@ pub(super) fn crash_at_start(seen: &Seen<'_>) -> Option<Cause> {
     Some(told("crash_at_start", text, &crashed))
 }
 
-/// Finds replicas that ended after their hello message, either by themselves, or because the simulator killed them for
-/// an unreadable datagram.
+/// Finds replicas that died after sending `hello`. This includes replicas that the simulator killed because they had
+/// sent a malformed datagram.
 pub(super) fn crash(seen: &Seen<'_>) -> Option<Cause> {
     let crashed = dead(seen, |replica| replica.hello.is_some());
     let (first, death) = crashed.first()?;
@@ -64,7 +64,7 @@ pub(super) fn crash(seen: &Seen<'_>) -> Option<Cause> {
     Some(told("crash", text, &crashed))
 }
 
-/// Finds replicas that are alive but never send a hello message. The simulator sends them no messages.
+/// Finds replicas that are alive but never send `hello`. Without a `hello`, the simulator delivers nothing to them.
 pub(super) fn no_hello(seen: &Seen<'_>) -> Option<Cause> {
     let silent = |replica: &&SeenReplica| {
         replica.hello.is_none() && replica.death.is_none() && !is_back(replica)
@@ -149,11 +149,11 @@ fn is_back(replica: &SeenReplica) -> bool {
     !replica.started.is_zero()
 }
 
-/// Finds replicas that were sent a message before they had said `hello`. As in the course's simulator, they count as
-/// dead.
+/// Finds replicas that said `hello` too late: a message had already been sent to them. The university course's rules
+/// count such a replica as dead.
 ///
-/// Normally the diagnosis is a slow start. But if the replica started quickly and the message came from a peer, the
-/// diagnosis is that the peer sent too early.
+/// The diagnosis normally blames the late replica. But if it started quickly and another replica sent the message, the
+/// sender is blamed.
 pub(super) fn late_hello(seen: &Seen<'_>) -> Option<Cause> {
     let late = seen.observed.replicas.iter().filter_map(|replica| {
         let (early, by) = replica.too_early?;
@@ -207,8 +207,8 @@ fn dead<'a>(
     dead
 }
 
-/// Picks the line of stderr that best explains a replica's death. Usually the last line does, as it names the
-/// exception. But if a script's interpreter is missing, the error is in the first line, and the rest is advice.
+/// Picks the line of stderr that best explains a replica's death. That is usually the last line, which names the
+/// exception. If a script's interpreter is missing, it is the first line, because the rest is only advice.
 fn telling_line(death: &Death) -> String {
     let words = death.last_words.iter().map(|line| line.trim());
     let mut said = words.filter(|it| !it.is_empty());
@@ -219,7 +219,7 @@ fn telling_line(death: &Death) -> String {
     told.unwrap_or("nothing on stderr").to_owned()
 }
 
-/// Builds the diagnosis for crashed replicas. It lists each crash, and quotes the stderr of the first.
+/// Builds the diagnosis for crashed replicas. It lists each crash, and quotes the first crashed replica's stderr.
 fn told(kind: &'static str, text: String, crashed: &[(&SeenReplica, &Death)]) -> Cause {
     let evidence = crashed.iter().map(|(replica, death)| {
         let said = match death.last_words.len() {

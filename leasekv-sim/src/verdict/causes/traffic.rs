@@ -1,4 +1,4 @@
-//! Rules that explain failed runs by the messages between replicas, or by printed output.
+//! Diagnoses failed runs by looking at the replicas' network traffic and printed output.
 
 use super::cause::{Cause, Evidence, Seen, list, milliseconds, plural, seconds};
 use crate::record::observed::SeenType;
@@ -6,17 +6,16 @@ use leasekv::text::printable;
 
 /// A leader counts as silent once it has sent nothing for this many milliseconds.
 const SILENT_MS: u128 = 50;
-/// How often two leaders must overlap before that is reported. In a lossy network, this is also how often a leader must
-/// fall silent before that is reported.
+/// The number of times that a symptom must occur before it is reported. This applies to two symptoms: overlapping
+/// leaders, and a silent leader in a lossy network.
 const OFTEN: usize = 3;
 /// A replica that prints at least this many bytes is reported for excessive output.
 const MUCH_PRINTED_BYTES: u64 = 5_000_000;
-/// The minimum number of messages in one second for a message storm.
+/// A traffic spike is reported only if the busiest second has at least this many messages.
 const STORM_MESSAGES: u64 = 2_000;
-/// The minimum number of messages per client request for a message storm. Messages are counted in the busiest second,
-/// and requests in an average second.
+/// A traffic spike is reported only if the peak message rate is at least this many times the average request rate.
 const STORM_MESSAGES_PER_REQUEST: f64 = 20.0;
-/// The largest number of message types that the description of a storm names.
+/// The report of a message storm lists at most this many message types.
 const SHOWN_TYPES: usize = 3;
 
 /// Reports a run that ended because the replicas had sent more messages than the config allows.
@@ -37,8 +36,8 @@ pub(super) fn storm(seen: &Seen<'_>) -> Option<Cause> {
     })
 }
 
-/// Reports a traffic spike: one second with far more messages than the client load justifies. If the run hit the
-/// message limit, `storm` reports it instead.
+/// Reports a traffic spike: one second with far more messages than the client load justifies. Skips runs that hit the
+/// message limit, because `storm` reports those.
 pub(super) fn many_messages(seen: &Seen<'_>) -> Option<Cause> {
     if storm(seen).is_some() {
         return None;
@@ -57,7 +56,7 @@ pub(super) fn many_messages(seen: &Seen<'_>) -> Option<Cause> {
     Some(shown(Cause::hint("message_storm", text), seen))
 }
 
-/// Returns the second with the most messages, and their number.
+/// Returns the run's busiest second, as (seconds since the start, message count).
 fn busiest(seen: &Seen<'_>) -> Option<(usize, u64)> {
     let seconds = seen.observed.per_second.iter().copied().enumerate();
     seconds.max_by_key(|(_, count)| *count)
@@ -67,7 +66,7 @@ fn busiest(seen: &Seen<'_>) -> Option<(usize, u64)> {
 fn made_of(seen: &Seen<'_>) -> String {
     let total = seen.counters.total_msgs;
     let types = by_count(&seen.observed.types);
-    // A type with less than 1 % of all messages explains nothing.
+    // Skip message types that make up less than 1 % of the traffic.
     let types = types.iter().filter(|it| 100 * it.count() >= total);
     let types = types.take(SHOWN_TYPES).map(|it| {
         let share = it.count() as f64 / total.max(1) as f64 * 100.0;
@@ -112,7 +111,7 @@ pub(crate) fn by_count(types: &[SeenType]) -> Vec<&SeenType> {
 pub(super) fn two_leaders(seen: &Seen<'_>) -> Option<Cause> {
     let two = &seen.observed.two_leaders;
     let first = two.first.first()?;
-    // An election can make two leaders overlap once or twice.
+    // Tolerate one or two overlaps between leaders, because a normal election can cause them.
     if two.first.len() < OFTEN {
         return None;
     }
@@ -140,7 +139,7 @@ pub(super) fn silent_leader(seen: &Seen<'_>) -> Option<Cause> {
     let silent = silent.filter(|it| it.silence.as_millis() >= SILENT_MS);
     let silent: Vec<_> = silent.collect();
     let first = silent.first()?;
-    // Do not report silences that slow disks or lost messages can explain.
+    // Do not blame the leader if slow disks or lost messages could explain its silence.
     if seen.config.has_disks() || seen.config.drops > 0.0 && silent.len() < OFTEN {
         return None;
     }
@@ -161,7 +160,7 @@ pub(super) fn silent_leader(seen: &Seen<'_>) -> Option<Cause> {
     Some(Cause::hint("silent_leader", text).shown_by(evidence, silent.len() as u64))
 }
 
-/// Finds replicas that may be slowed down by printing too much. This is reported as a mere hint, unless the run failed
+/// Finds replicas that may be slowed down by printing too much. The diagnosis counts as certain only if the run failed
 /// and such a replica left requests unanswered.
 pub(super) fn prints_without_end(seen: &Seen<'_>) -> Option<Cause> {
     let loud = seen.observed.replicas.iter();
@@ -192,7 +191,7 @@ pub(super) fn prints_without_end(seen: &Seen<'_>) -> Option<Cause> {
     })
 }
 
-/// Formats a number of occurrences.
+/// Formats a count as "once", "2 times", and so on.
 fn times(count: u64) -> String {
     match count {
         1 => "once".to_owned(),

@@ -96,10 +96,11 @@ impl<'a> Reading<'a> {
         self.keys.iter().zip(self.ids).map(start).collect()
     }
 
-    /// Returns how many blocked clients the available entries can serve, assuming that all of them sent this request.
+    /// Returns how many clients the streams' new entries could unblock, if every client had sent this request.
     ///
-    /// A blocked XREADGROUP fails if its stream or group is gone. A blocked XREAD fails if a key has the wrong type,
-    /// but only once at least one of its keys holds a stream.
+    /// Returns an error if a blocked request must now fail:
+    /// - XREADGROUP: a stream or the group no longer exists.
+    /// - XREAD: one key holds a stream, and another key has the wrong type.
     pub(crate) fn supply(&self, items: &Items) -> Result<usize, Error> {
         let Ok(starts) = self.starts(items) else {
             let is_stream = |key: &&[u8]| matches!(items.find::<Stream>(key), Ok(Some(_)));
