@@ -1,8 +1,8 @@
-//! Measures Redis' commands without a server: `cargo bench --bench keyspace [-- KEYS]`.
+//! Benchmarks the Redis commands without a server: `cargo bench --bench keyspace [-- KEYS]`.
 //!
-//! Sets KEYS keys (default 1,000,000) of 16 bytes to values of 256 bytes, like redis-benchmark. Then sets all of them
-//! again, and reads each one. After that, takes a snapshot, sets all keys once more, and builds another keyspace from
-//! the snapshot.
+//! KEYS is the number of keys (default 1,000,000). Keys have 16 bytes, as in redis-benchmark, and values have 256. The
+//! benchmark sets every key twice, and reads it once. Then it takes a snapshot, sets every key again, and builds
+//! another keyspace from the snapshot.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 const PYTHON: &str = "#!/usr/bin/env python3";
 
-/// An installed program, and a user's folder.
+/// A test fixture with two temporary directories: the simulator is installed in `programs`, and run in `folder`.
 struct Installed {
     programs: TempDir,
     folder: TempDir,

@@ -309,7 +309,8 @@ fn replace(page: &Path, sample: &Sample, output: &str) {
     fs::write(page, text).expect("the page can be written");
 }
 
-/// Returns the lines of an output that `shown` selects, with `...` in the place of all others.
+/// Shortens a command's output for the documentation. `shown` says which lines to keep, for example `"Leader:" to end`.
+/// Omitted lines become `...`.
 fn excerpt(output: &str, shown: Option<&str>) -> Result<String, String> {
     let Some(shown) = shown else {
         return Ok(output.to_owned());

@@ -6,18 +6,18 @@ use crate::replica::Replica;
 
 /// The storage of a replica's state.
 pub trait Memory {
-    /// The number of the last durable write, if it has changed since the last call.
+    /// Returns the sequence number of the latest durable write, or `None` if it is unchanged since the last call.
     ///
     /// # Errors
     ///
-    /// If a write failed. No further writes can become durable then, so the replica has to end.
+    /// If a write failed. No further writes can become durable then, so the replica must exit.
     fn durable(&mut self) -> io::Result<Option<u64>>;
 
-    /// Starts to store the replica's new writes. It is called after each step of the replica.
+    /// Starts persisting the replica's latest state changes. The event loop calls this after each step of the replica.
     fn store(&mut self, replica: &mut Replica);
 }
 
-/// Storage for a replica that keeps its state only in memory: nothing is stored.
+/// A storage that does nothing, for a replica that keeps its state only in memory.
 #[derive(Debug)]
 pub struct InProcess;
 

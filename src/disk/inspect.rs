@@ -1,5 +1,5 @@
-//! Describes the contents of a replica's directory for people. Inspecting a directory only reads files and needs no
-//! lock. If a replica is writing at the same time, the end of its log looks torn.
+//! Produces a human-readable description of a replica's data directory. This only reads files, and needs no lock. If
+//! the replica is running, a write in progress looks like a torn write.
 
 use std::fmt;
 use std::path::Path;
@@ -29,7 +29,7 @@ pub struct Contents {
     pub format: Option<u32>,
     /// The last hard state, if there is one.
     pub hard_state: Option<HardState>,
-    /// The valid entries after the newest snapshot.
+    /// A summary of the valid log entries after the newest snapshot.
     pub entries: Option<EntriesFound>,
     /// The segments of the log, as far as they can be read.
     pub segments: Vec<SegmentFound>,

@@ -21,7 +21,7 @@ const HALF: usize = MOST / 2;
 /// The number of chunks freed in one step, so that a step stays short.
 const DISMANTLED_AT_ONCE: usize = 4;
 
-/// The approximate memory that a put takes besides its key and value, in bytes.
+/// The approximate memory overhead per put, in bytes, on top of its key and value.
 const FRAME: usize = 160;
 
 /// A put, chunk or group, with the key hash by which it is sorted. Chunks and groups use the hash of their first key.
@@ -31,7 +31,7 @@ struct Keyed<T> {
     it: T,
 }
 
-/// Puts sorted by the hash of their key, and by the key itself where hashes are equal. There is at least one.
+/// A non-empty list of puts, sorted by key hash and then by key.
 type Chunk = Vec<Keyed<Arc<Put>>>;
 
 /// A map from each key to its latest put.
@@ -43,7 +43,7 @@ pub(super) struct Chunks {
     bytes: usize,
 }
 
-/// Chunks in the order of their keys' hashes. There is at least one.
+/// A non-empty list of chunks, sorted by key hash.
 #[derive(Clone, Debug, Default)]
 struct Group {
     chunks: Vec<Keyed<Arc<Chunk>>>,
@@ -72,7 +72,7 @@ impl Chunks {
         self.bytes
     }
 
-    /// The puts from position `start` on, in the order of their keys' hashes.
+    /// Iterates over the puts in order of key hash, beginning at index `start`.
     pub(super) fn from(&self, mut start: usize) -> impl Iterator<Item = &Arc<Put>> {
         let mut is_before = |len: usize| {
             let is_before = len <= start;

@@ -15,7 +15,7 @@ pub struct Options {
     pub mistake: Option<Mistake>,
 }
 
-/// Durations.
+/// The timeouts of the key-value service.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Timing {
     /// The minimum time that a replica holds a request while it waits for a leader. Afterwards it redirects the client.
@@ -24,21 +24,21 @@ pub struct Timing {
     /// The maximum time that a replica holds a request while it waits for a leader. A replica in contact with a quorum
     /// always waits up to this limit, because an election should succeed soon.
     pub client_hold_max: Duration,
-    /// If a client was redirected to the leader and returns with the same request within this time, the replica
-    /// suspects that the leader has failed.
+    /// A replica suspects that the leader has failed if a redirected client comes back with the same request within
+    /// this time.
     pub suspicion_window: Duration,
-    /// Each put is answered by a follower, its *answerer*. If the answerer is silent for this long, the leader answers
-    /// the client instead.
+    /// The leader delegates the answer to each put to a follower, the *answerer*. If the leader hears nothing from the
+    /// answerer for this long, it answers the client itself.
     ///
-    /// This timeout applies when few messages are lost. Silence then suggests a crash, so the client is unlikely to get
-    /// two answers.
+    /// This timeout applies when few messages are lost. A silent answerer has then probably crashed, so the client is
+    /// unlikely to get two answers.
     pub answerer_patience: Duration,
-    /// How long the leader waits for a silent follower to answer a put when many messages are lost. The follower may
-    /// have answered unnoticed, and the client should not get a second answer. So this timeout is long enough to
-    /// outlast many partitions. Meanwhile, gets of the put's key wait too.
+    /// On a lossy network, how long the leader waits before it answers a put on behalf of a silent follower. The
+    /// follower may have answered already. To avoid a duplicate answer, the timeout is long enough to outlast many
+    /// partitions. Reads of that key wait, too.
     pub answerer_doubt: Duration,
-    /// How long the leader waits for a silent follower to answer a put from an earlier term. The follower has probably
-    /// answered already, so the timeout is long, to avoid a second answer.
+    /// How long the leader waits before it answers a put from an earlier term on behalf of a silent follower. The
+    /// follower has probably answered already, so a short timeout would cause duplicate answers.
     pub answerer_return: Duration,
 }
 
@@ -52,7 +52,7 @@ pub struct Limits {
     pub max_held_bytes: usize,
     /// The maximum number of clients in the table of recent redirects. A full table is cleared.
     pub max_remembered_clients: usize,
-    /// The number of latest puts that are remembered, to detect puts that the network delivers twice.
+    /// How many recent puts a replica remembers, to detect those that the network delivers twice.
     pub max_remembered_puts: usize,
     /// The maximum number of puts that are in the log but not yet known to be answered. Further puts wait in a queue.
     pub max_unsettled: usize,
@@ -62,8 +62,8 @@ pub struct Limits {
     /// The size in bytes below which the log is never compacted. The default costs little memory, and is high enough
     /// that the university course's tests never cause a compaction.
     pub log_floor: usize,
-    /// The log is compacted when it exceeds both `log_floor` and this percentage of the store's size. So a large store,
-    /// whose snapshots are expensive, takes them less often.
+    /// The log is compacted when it exceeds both `log_floor` and this percentage of the store's size. So snapshots
+    /// become rarer as they become more expensive.
     pub log_percent: u32,
 }
 
@@ -96,7 +96,7 @@ impl Default for Limits {
 }
 
 impl Options {
-    /// Whether this mistake is switched on, which only tests can do.
+    /// Whether the injected bug `mistake` is enabled. Only tests can enable one.
     pub fn makes(&self, mistake: Mistake) -> bool {
         cfg!(feature = "mistakes") && self.mistake == Some(mistake)
     }

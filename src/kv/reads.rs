@@ -16,10 +16,11 @@ use crate::consensus::{Consensus, Index};
 /// The conditions under which a get can be answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct ReadPoint {
-    /// The index of the last pending put to the get's key, or zero. The get waits until this index is applied.
+    /// The log index of the latest pending write to the requested key; zero if there is no such write. The get waits
+    /// until this index is applied.
     through: Index,
-    /// The next free log index when the get arrived. Without a lease, the get waits until this index is applied, which
-    /// proves that this replica was still the leader.
+    /// The index of the first entry appended after the get arrived. Without a lease, the get waits until that entry is
+    /// applied. Its commit proves that this replica was still the leader.
     barrier: Index,
 }
 
@@ -37,8 +38,8 @@ impl ReadPoint {
         }
     }
 
-    /// Whether the get can be answered now that the log is applied through `applied`. If the same client has a pending
-    /// put to the key, that put must be answered first.
+    /// Whether the get can be answered now. `applied` is the last applied log index. A get also waits until its
+    /// client's own puts to that key are answered.
     pub(super) fn is_reached(
         self,
         get: &Request,
@@ -53,8 +54,8 @@ impl ReadPoint {
     }
 }
 
-/// Returns the key that a get reads; `None` for other requests. The injected bug `GetOverlooksLimbo` also gives `None`,
-/// so that the get does not wait for pending puts.
+/// Returns the key of a get, or `None` for other requests. With the injected bug `GetOverlooksLimbo`, always returns
+/// `None`, so that gets ignore pending puts.
 fn key<'r>(get: &'r Request, options: &Options) -> Option<&'r str> {
     match &get.operation {
         Operation::Get { key } if !options.makes(Mistake::GetOverlooksLimbo) => Some(key),

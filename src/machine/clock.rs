@@ -1,4 +1,4 @@
-//! Simulated clocks of a machine in virtual time. They start at any value and may be wrong.
+//! Simulated clocks for virtual time. They can start at any value, drift or jump.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! Encodes the state of consensus as bytes, in postcard, a compact binary format for serde.
+//! Serialises the Raft state for the disk with `postcard`, a compact binary serde format.
 //!
-//! The types here are separate from those of the network protocol, so a change of the protocol does not change the
-//! disk's format.
+//! The types here are separate from those of the network protocol, so a protocol change does not affect the disk
+//! format.
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ pub trait Recorded: Command {
     fn read(bytes: &[u8]) -> Result<Self, String>;
 }
 
-/// Extra persistent state for coping with replicas that have lost their data. It is stored beside `disk::HardState`.
+/// The hard state fields that `disk::HardState` lacks. They protect the cluster from replicas that have lost their
+/// data.
 #[derive(Debug, Serialize, Deserialize)]
 struct Others {
     is_newcomer: bool,
@@ -114,7 +115,7 @@ pub fn read_payload<C: Recorded>(bytes: &[u8]) -> Result<Payload<C>, String> {
     }
 }
 
-/// Encodes two fields of the hard state, `is_newcomer` and `known`. `disk::HardState` has its own fields for the rest.
+/// Encodes `state.is_newcomer` and `state.known`. The other fields are stored separately, in `disk::HardState`.
 pub fn write_others(state: &HardState) -> Vec<u8> {
     let known = state.known.iter();
     let mut bytes = Vec::new();

@@ -78,14 +78,14 @@ impl Recorded for Command {
 
 impl Rebuilt<Command> for Store {
     fn are_whole(_: &[u8]) -> bool {
-        // A snapshot chunk of this store never ends in the middle of an item. Old releases split only large items, and
-        // a put is under 64 KiB.
+        // Old releases could split a large item across snapshot chunks. That never happened in this store, because a
+        // put is under 64 KiB.
         true
     }
 
     fn committed(_: &[u8]) -> Result<Option<Index>, String> {
-        // With a commit index, recovery could apply entries and drop them from the log. Report none, because the
-        // replica may still need those entries to answer clients.
+        // Report no commit index. Otherwise recovery could apply committed entries and drop them from the log, although
+        // the replica may still need them to answer clients.
         Ok(None)
     }
 

@@ -241,8 +241,7 @@ impl Chaos {
         let client = Id(0x100 + self.rng.random_range(0..CLIENTS));
         self.requests += 1;
         let key = self.rng.random_range(0..CLIENTS).to_string();
-        // A client puts to a key only when its earlier put to that key has been answered. Otherwise it could not know
-        // which of the two took effect last.
+        // Allow each client only one outstanding put per key. With two, it could not know which took effect last.
         let is_open = self.attempts.values().any(|attempt| {
             let is_put =
                 matches!(&attempt.operation, Operation::Put { key: other, .. } if *other == key);

@@ -23,9 +23,8 @@ const FRAME_BYTES: usize = 32;
 /// The content of one log entry: write requests and a timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Batch {
-    /// The entry's timestamp in milliseconds. Applying the entry advances the expiry clock to this time, so keys expire
-    /// at the same entry on all members. The clock never goes back. In version 1 of the log format, the timestamp is
-    /// the leader's Unix time.
+    /// The entry's timestamp in milliseconds. Applying the entry advances the expiry clock to this time (never
+    /// backwards). So all members expire a key at the same log index. In log format 1, this is the leader's Unix time.
     pub at_ms: u64,
     /// The [packed](crate::redis::pack) write requests, preceded by any [`Record`]s. May be empty: the leader appends
     /// empty batches to make keys expire, or to renew its lease.
@@ -58,8 +57,8 @@ impl Record {
     /// Reads the first record. Returns the record and the remaining bytes, or `None` if the bytes do not begin with a
     /// record.
     fn unpack(bytes: &[u8]) -> Result<Option<(Record, &[u8])>, String> {
-        // Usually the number of words and the length of the name take one byte each, so the name begins at the third
-        // byte. This check rules out most requests without unpacking them.
+        // A record's name starts with `#` and follows two length bytes. So a look at the third byte rules out most
+        // ordinary requests without unpacking them.
         if bytes.get(2) != Some(&b'#') {
             return Ok(None);
         }
@@ -225,8 +224,8 @@ mod tests {
 
     #[test]
     fn a_request_of_many_words_is_taken_for_no_record() {
-        // Build a request that looks like a metadata record, because its third byte is `#` (ASCII 35). The first two
-        // bytes encode the number of words, 200. The third is the length of the first word, 35.
+        // In a metadata record, the third byte is `#` (ASCII 35). Build an ordinary request with that third byte: the
+        // word count, 200, takes two bytes, and next comes the first word's length, 35.
         let name = [b'x'; 35];
         let mut words = vec![&name[..]];
         words.resize(200, b"");

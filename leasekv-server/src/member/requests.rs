@@ -34,7 +34,7 @@ pub struct Request {
     pub connection: Connection,
     /// The protocol version for the reply.
     pub protocol: Protocol,
-    /// Whether the client accepts slightly outdated keys from a follower: it has sent `READONLY`.
+    /// Whether the client has sent `READONLY`, and so accepts stale reads from a follower.
     pub is_readonly: bool,
     /// The command's entry in the command table. It is always a command that reads or writes keys.
     pub spec: &'static Spec,
@@ -57,11 +57,11 @@ pub(super) struct Group {
     pub writes: Vec<u8>,
     /// The arguments of all read requests, encoded one after the other.
     reads: Vec<u8>,
-    /// The extra memory that this group's writes may need because SETRANGE pads values with zeros: see [`gap_bytes`].
+    /// The bytes of padding that this group's SETRANGE commands may add to values: see [`gap_bytes`].
     gap_bytes: usize,
-    /// Whether to propose a log entry even if there are no writes. There are two uses for such an entry:
-    /// - It advances the expiry clock, for a read of a key that has just expired.
-    /// - Its acknowledgements show which followers are alive, for a membership change.
+    /// Whether to propose a log entry even if there are no writes. An empty entry is needed in two cases:
+    /// - A read finds a key that is due to expire. Keys expire only when an entry is applied.
+    /// - A membership change needs to know which followers are alive. Their acknowledgements show that.
     pub needs_entry: bool,
 }
 
@@ -124,7 +124,7 @@ fn packed(request: Request, args: &[&[u8]]) -> Packed {
 pub(super) struct Requests {
     /// Requests for the next log entry.
     pub gathered: Group,
-    /// This member's proposals in the current term that are not applied yet. Each is paired with its waiting requests.
+    /// The unapplied entries that this member has proposed in the current term, each with its waiting requests.
     proposed: VecDeque<(LogId, Group)>,
     /// Requests that wait until a leader is available, the oldest first.
     held: VecDeque<Packed>,
@@ -136,20 +136,20 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// Whether requests of this connection are waiting. Later requests must not be answered before them.
+    /// Whether this connection has waiting requests. If so, its next request must wait too, to keep replies in order.
     pub(super) fn has_any_of(&self, connection: Connection) -> bool {
         self.waiting.contains_key(&connection)
     }
 
-    /// The memory used by the buffered replies, plus the requests queued for the next log entry, in bytes.
+    /// The memory usage in bytes. Counts the buffered replies and the requests queued for the next log entry.
     pub(super) fn bytes(&self) -> usize {
         let gathered = &self.gathered;
         let requests = gathered.writes.len() + gathered.reads.len() + gathered.gap_bytes;
         requests + self.replies.bytes()
     }
 
-    /// SETRANGE pads a value with zeros if it writes beyond the end. Returns how many bytes of padding all queued and
-    /// proposed writes may add.
+    /// Returns how many bytes of padding the queued and proposed writes may add. (SETRANGE pads a value with zeros if
+    /// the offset is past the value's end.)
     pub(super) fn gap_bytes(&self) -> usize {
         let proposed = self.proposed.iter().map(|(_, group)| group.gap_bytes);
         proposed.sum::<usize>() + self.gathered.gap_bytes
@@ -185,8 +185,8 @@ impl Requests {
         group
     }
 
-    /// Blocks a request such as `BLPOP` if it has run and found no data. Its null reply is then removed from the reply
-    /// buffer, where it begins at offset `start`.
+    /// Parks a blocking request, such as `BLPOP`, if it has found no data. In that case, also removes the request's
+    /// null reply from the reply buffer. `start` is the offset of that reply.
     pub(super) fn block_if_empty(
         &mut self,
         request: &Request,
@@ -217,9 +217,9 @@ impl Requests {
 
     /// Makes queued writes fail if they need a newer log format than `version`.
     ///
-    /// Older releases reject a whole log entry if it contains an unknown command. So each such write is wrapped in the
-    /// command `ONCE`, which all releases know. When `ONCE` is applied, it refuses the inner command with an error, and
-    /// changes nothing.
+    /// Such a write cannot enter the log as it is: older releases would not know the command, and would reject the
+    /// whole entry. So the write is wrapped in `ONCE`, which all releases know. `ONCE` then replies with an error
+    /// instead of running the write.
     pub(super) fn refuse_later_writes(&mut self, version: u32) {
         let is_later = |request: &Request, args: &[&[u8]]| {
             request.writes() && request.spec.version_for(args) > version
@@ -239,7 +239,7 @@ impl Requests {
             let mut request = *request;
             match is_later(&request, &args) {
                 true => {
-                    // `ONCE` refuses a transaction whatever its commands are. Omit them to keep the log entry short.
+                    // A transaction wrapped in `ONCE` always fails. So drop its commands, to keep the log entry short.
                     let args = match request.spec.command {
                         Command::Exec => &args[..1],
                         _ => &args,
@@ -284,9 +284,8 @@ impl Requests {
 
     /// After a leader change, removes and returns all requests that can safely be retried, in order.
     ///
-    /// `is_deposed` means that this member has lost the leadership, so its pending entries may never commit. Reads that
-    /// wait for those entries can be retried. Writes in them cannot, because they may still take effect. Their
-    /// connections are closed instead.
+    /// If this member has lost the leadership (`is_deposed`), its pending entries may or may not commit. Retrying their
+    /// writes could apply them twice, so those clients are disconnected instead. Reads are safe to retry.
     pub(super) fn take_all(&mut self, is_deposed: bool) -> Vec<Packed> {
         let mut all = Vec::new();
         if is_deposed {
@@ -308,7 +307,7 @@ impl Requests {
         all
     }
 
-    /// Notes that a client has disconnected. Its requests may still take effect.
+    /// Records that a client has disconnected. Its requests may still take effect.
     pub(super) fn note_gone(&mut self, connection: Connection) {
         self.blocked.cancel(connection);
         self.waiting.remove(&connection);
@@ -316,8 +315,8 @@ impl Requests {
 
     /// Times out requests that have waited too long.
     ///
-    /// Proposed requests are handled before the requests that wait for a leader. When a proposed request times out, its
-    /// connection is closed, so that connection's later requests need no reply.
+    /// Requests that wait for a commit are checked first. Their timeout closes the connection, which also drops any
+    /// later requests on it.
     pub(super) fn give_up(&mut self, now: Time, options: &Options) {
         while let Some(request) = self.blocked.take_late(now) {
             self.time_out(request);
@@ -438,7 +437,7 @@ mod tests {
         requests.gather(request(connection, line), &args(line));
     }
 
-    /// Takes the replies: for each, the number of its connection and its text.
+    /// Drains the reply buffer into `(connection number, reply text)` pairs.
     fn replies(requests: &mut Requests) -> Vec<(u64, String)> {
         let mut replies = Vec::new();
         requests.replies.take(|connection, answer| {

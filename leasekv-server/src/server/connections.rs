@@ -7,11 +7,11 @@ use super::stream::{Output, Stream};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
-/// The width of a slot index. The index is stored in the low bits of `Connection::number`.
+/// The number of low bits in `Connection::number` that hold the connection's slot index.
 const INDEX_BITS: u32 = 20;
 
-/// The capacity that the output buffer of an idle connection keeps. It is small, because thousands of connections may
-/// be idle.
+/// An idle connection's output buffer shrinks to this capacity. It is small, because thousands of connections may be
+/// idle.
 const KEPT_BYTES: usize = 4 << 10;
 
 /// An incoming connection, from a client or another member.
@@ -37,11 +37,12 @@ pub struct Connection {
     pub is_half_closed: bool,
     /// Whether the connection is in the event loop's list of connections to read from.
     pub is_ready: bool,
-    /// Whether the connection is in the event loop's list of connections that may have to be written to or closed.
+    /// Whether the connection is on the event loop's dirty list, because it may need flushing or closing.
     pub is_dirty: bool,
     /// Whether the server has paused reading from this connection, because too many requests or replies are pending.
     pub is_stopped: bool,
-    /// The time since which output has been waiting, with no bytes sent or received. `None` if no output is waiting.
+    /// The time at which the connection stalled with unsent output. Sending or receiving any bytes resets it. `None` if
+    /// all output is sent.
     pub stuck_since: Option<Time>,
     /// The memory that the connection used when it was last measured.
     pub counted: Held,
@@ -53,7 +54,7 @@ pub struct Held {
     /// The memory for unprocessed input, a transaction's queued commands, subscriptions and the like; see
     /// [`Client::queued_bytes`].
     pub requests: usize,
-    /// The memory for unsent replies. It includes each unanswered request's bookkeeping and estimated reply size.
+    /// The memory for unsent replies, plus an estimate for each request that has no reply yet.
     pub replies: usize,
 }
 
@@ -82,7 +83,7 @@ pub enum Remote {
 }
 
 impl Connection {
-    /// The state of the client, or `None` if the other side is no Redis client.
+    /// The client's state, or `None` if this connection is not from a Redis client.
     pub fn client(&self) -> Option<&Client> {
         match &self.remote {
             Remote::Client(client) => Some(client),
@@ -112,8 +113,8 @@ impl Connection {
         }
     }
 
-    /// Writes error replies for requests that were refused for lack of memory. Does so only once all earlier replies
-    /// are sent. Returns whether there is output to send.
+    /// If requests were refused for lack of memory, adds their error replies to `output`. Does nothing while earlier
+    /// replies are unsent. Returns whether there is output to send.
     pub fn write_refusals(&mut self) -> bool {
         if let Remote::Client(client) = &mut self.remote {
             client.write_refusals(&mut self.output);
@@ -237,8 +238,7 @@ impl Connections {
     }
 }
 
-/// Adds a connection to `dirty`, the list of connections that may have to be written to or closed, unless it is already
-/// there.
+/// Adds a connection to the `dirty` list, at most once. The event loop flushes or closes the connections on that list.
 pub fn mark_dirty(connection: &mut Connection, dirty: &mut Vec<usize>) {
     if !std::mem::replace(&mut connection.is_dirty, true) {
         dirty.push(Connections::index_of(connection.number));

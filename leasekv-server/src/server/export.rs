@@ -85,8 +85,8 @@ fn begin(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
     export.ok_or(Error::constant("ERR too many dumps are under way"))
 }
 
-/// Starts a thread that sends the export that the client has requested. Does nothing if the client has requested none.
-/// The caller must have removed the connection from [`Connections`](super::connections::Connections).
+/// If the client has requested an export, starts a thread that sends it. The caller must have removed the connection
+/// from [`Connections`](super::connections::Connections).
 pub fn send(connection: Connection, registry: &Registry) {
     let Connection {
         remote: Remote::Client(client),
@@ -124,7 +124,7 @@ fn copy(export: &Export, mut stream: Stream) -> io::Result<()> {
     to.get_mut().end()
 }
 
-/// A [`Write`] that sends the bytes of each call as a bulk string.
+/// A [`Write`] adapter: each `write` call sends one RESP bulk string.
 struct Bulks(Stream);
 
 impl Bulks {

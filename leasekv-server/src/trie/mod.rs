@@ -33,12 +33,11 @@ pub trait Item: Clone + Default {
     fn touch(&self) -> u64;
 }
 
-/// The first [`WIDE_LEVELS`] levels of the trie consume this many hash bits each. The wide fan-out keeps searches
-/// short.
+/// The number of hash bits per level, for the top [`WIDE_LEVELS`] levels. A wide fan-out keeps the trie shallow.
 const WIDE_BITS: u32 = 7;
 const WIDE_LEVELS: u32 = 2;
-/// The levels below the first [`WIDE_LEVELS`] consume this many hash bits each. The narrow fan-out avoids nearly empty
-/// leaves after a split.
+/// The number of hash bits per level, below the top [`WIDE_LEVELS`] levels. It is small, so that splitting a leaf does
+/// not create many nearly empty leaves.
 const BITS: u32 = 2;
 /// The maximum depth of the trie. At this depth, all 64 hash bits are used up.
 const MAX_LEVELS: u32 = WIDE_LEVELS + (u64::BITS - WIDE_LEVELS * WIDE_BITS) / BITS;
@@ -57,7 +56,7 @@ pub struct Trie<T> {
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
     hash: u64,
-    /// The position in the leaf: `Ok` if the key exists, `Err` if it would be inserted there.
+    /// The index in the leaf, as from `binary_search`: `Ok` for an existing key, `Err` for the insertion point.
     at: Result<usize, usize>,
 }
 
@@ -225,15 +224,15 @@ impl<T: Item> Trie<T> {
         self.at_leaf(hash, start)
     }
 
-    /// Iterates over `(hash, item)` pairs, from the leaf for `hash` to the end of the trie. Omits the first `skipped`
-    /// items.
+    /// Iterates over `(hash, item)` pairs to the end of the trie. Starts in the leaf that covers `hash`, at index
+    /// `skipped`.
     fn at_leaf(&self, hash: u64, skipped: usize) -> impl Iterator<Item = (u64, &T)> {
         let mut next = Some(hash);
         let leaves = std::iter::from_fn(move || {
             let hash = next?;
             let Found { leaf, level } = self.leaf(hash);
-            // All hashes in this leaf share their highest bits. Setting all other bits gives the leaf's highest
-            // possible hash.
+            // A leaf covers all hashes with a certain prefix. Fill the remaining bits with ones to get the end of that
+            // range. The next leaf starts right after it.
             let last = hash | u64::MAX.checked_shr(used_bits(level)).unwrap_or(0);
             next = last.checked_add(1);
             Some(leaf.entries())
@@ -242,8 +241,8 @@ impl<T: Item> Trie<T> {
         entries.map(|entry| (entry.hash, &entry.item))
     }
 
-    /// Frees a part of the trie, and returns whether anything is left. `leaves` is the maximum number of leaves to
-    /// free. This avoids the long pause of dropping millions of items at once. After the first call, use no other
+    /// Frees the trie incrementally, because dropping millions of items at once would cause a long pause. `leaves`
+    /// limits how many leaves one call frees. Returns whether anything is left. After the first call, use no other
     /// method.
     pub fn dismantle(&mut self, leaves: usize) -> bool {
         (0..leaves).all(|_| self.root.dismantle())
@@ -349,7 +348,7 @@ impl<T> Default for Node<T> {
 }
 
 impl<T: Item> Branch<T> {
-    /// Returns mutable access to the nodes below. If they are shared with a copy of the trie, they are copied first.
+    /// Returns mutable access to the child nodes. Copies them first if another trie shares them.
     fn nodes_mut(&mut self) -> &mut [Node<T>] {
         if Arc::strong_count(&self.nodes) > 1 {
             let read = self.nodes.iter().map(Node::touch);

@@ -10,8 +10,8 @@ use crate::server::Redis;
 
 const SEQUENCES: u64 = 2000;
 const SCRIPTS: usize = 10;
-/// The beginning of each script. Its function `show` hides the addresses of tables and functions, which differ each
-/// time.
+/// The prelude of each test script. It defines `show`, a `tostring` that omits memory addresses, because they vary
+/// between runs.
 const START: &str = "math.randomseed(7) local a,b,c=1,'x',{} \
     local function show(v) local t=type(v) return (t=='table' or t=='function' or t=='userdata') and t or tostring(v) end\n";
 /// The maximum number of differences that a failed test shows.
@@ -167,7 +167,7 @@ const STATEMENTS: &[&str] = &[
 
 /// Handwritten scripts for cases that the random scripts do not cover.
 const CHOSEN: &[&str] = &[
-    // Scripts may not use the option BLOCK. But a group, a consumer or a stream may be named "block".
+    // The BLOCK option is forbidden in scripts. But "block" is a valid name for a group, a consumer or a stream.
     "return redis.pcall('xRead', 'count', 1, 'BLOCK', 0, 'streams', 's', '$')",
     "return redis.call('xreadgroup', 'group', 'g', 'c', 'noack', 'block', 0, 'streams', 's', '>')",
     "return redis.pcall('xreadgroup', 'group', 'block', 'block', 'streams', 'block', '>')",
@@ -451,7 +451,7 @@ pub(crate) fn compare(protocol: Protocol) {
                     String::from_utf8_lossy(&ours),
                     String::from_utf8_lossy(&theirs),
                 ));
-                // The script may have left different data on the two sides, so later replies cannot be compared.
+                // Our data may now differ from Redis' data, so later replies cannot be compared.
                 break;
             }
         }

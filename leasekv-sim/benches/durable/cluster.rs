@@ -17,8 +17,8 @@ use rustix::time::{ClockId, clock_gettime};
 /// The total length of a put's key and value, in bytes.
 pub(crate) const PUT_BYTES: usize = 256;
 
-/// The time by which the replicas' clock advances when there is nothing to do. The clock is simulated, so that a busy
-/// machine does not cause elections.
+/// The simulated clock advances by this much whenever the replicas are idle. With a real clock, a busy machine could
+/// cause elections.
 const TICK: Duration = Duration::from_micros(100);
 
 /// Replicas and their clients.
@@ -109,7 +109,8 @@ impl Cluster {
         commit(usize::from(id.0)) < commit(self.leader().expect("a leader"))
     }
 
-    /// Sends `puts` puts, spread over `keys` keys, and waits for the answers. Each client has one put in flight.
+    /// Sends the given number of puts, and waits for the answers. `keys` is the number of distinct keys. Each client
+    /// has one put in flight.
     pub(crate) fn serve(&mut self, clients: u64, puts: u64, keys: u64) {
         let end = self.asked + puts;
         while self.answered < end {

@@ -7,7 +7,7 @@ use rayon::prelude::*;
 /// The maximum number of seeds that the user may select.
 pub const MAX_SEEDS: u64 = 10_000_000;
 
-/// Distinct seeds, as ranges in the order in which the user has written them.
+/// The seeds that the user has selected, as non-overlapping ranges in command-line order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seeds(Vec<Range<u64>>);
 
@@ -54,7 +54,7 @@ impl Seeds {
         self.0.iter().cloned().flatten()
     }
 
-    /// All seeds, in the order in which the user has written them, as an iterator for several threads.
+    /// Like `iter`, but returns a parallel iterator.
     pub fn par_iter(&self) -> impl ParallelIterator<Item = u64> {
         self.0.par_iter().cloned().flatten()
     }

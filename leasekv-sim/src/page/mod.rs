@@ -49,16 +49,15 @@ const SWEEP_SCRIPTS: [&str; 2] = [
     include_str!("assets/sweep.js"),
 ];
 
-/// Creates the HTML page for one run. `term_key` names the JSON field that holds the Raft term in the replicas'
-/// messages. The field may be absent.
+/// Creates the HTML page for one run. Each message's Raft term is read from the JSON field `term_key`, if present.
 pub fn of_run(trace: &Trace, term_key: &str) -> String {
     let name = trace.start.config["name"].as_str().unwrap_or("a run");
     let title = format!("{name}, seed {}", trace.start.seed);
     assemble(&title, &data::of(trace, term_key), &RUN_SCRIPTS)
 }
 
-/// Creates the HTML page that summarises many runs. `sweeps` has fewer than `planned` runs if the user interrupted the
-/// simulator.
+/// Creates the HTML page that summarises many runs. `planned` is the intended number of runs. If the user interrupted
+/// the simulator, `sweeps` contains fewer.
 pub fn of_sweeps(sweeps: &[Sweep], planned: u64) -> String {
     let title = match sweeps {
         [one] => format!("{}, {} runs", one.config, one.samples.len()),

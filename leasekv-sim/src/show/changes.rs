@@ -10,8 +10,8 @@ use crate::verdict::comparison::{CHANCE, Comparison};
 /// A list of config names is cut off after this many, and ends with "and N more".
 const MAX_NAMED: usize = 5;
 
-/// Returns a table with one row for each change, and a sentence about the whole comparison. `baseline` is the name of
-/// the file with the earlier runs.
+/// Formats a comparison with earlier runs: a table of the changed metrics, and a summary sentence. `baseline` is the
+/// name of the file with the earlier runs.
 pub fn text(comparison: &Comparison, baseline: &str) -> String {
     let mut text = String::new();
     let worse = comparison.changes.iter().filter(|it| it.is_worse()).count();

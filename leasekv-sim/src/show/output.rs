@@ -21,7 +21,7 @@ use crate::verdict::history_check::Linearizability;
 use crate::verdict::report::Report;
 use leasekv::text::printable;
 
-/// Formats a time in milliseconds, or as `-` if there is none.
+/// Formats a duration like `1.250 ms`. `None` gives `-`.
 pub fn milliseconds(time: Option<Duration>) -> String {
     time.map_or_else(
         || "-".to_owned(),
@@ -165,8 +165,7 @@ fn write_violation(text: &mut String, report: &Report, paint: Paint) -> std::fmt
     writeln!(text, "\n{title}:\n{how}")
 }
 
-/// Writes how many requests were unanswerable because their replica was killed on receiving them. Writes nothing if
-/// there were none.
+/// Writes the number of "doomed" requests, unless it is zero. These reached a replica just as it was killed.
 fn write_doomed(text: &mut String, report: &Report) -> std::fmt::Result {
     let doomed = report.evidence.doomed;
     if doomed == 0 {
@@ -265,8 +264,7 @@ pub fn outages(report: &Report) -> String {
     }
 }
 
-/// Formats a histogram of requests per main-loop iteration. `5 with 2` means that five iterations sent two requests
-/// each.
+/// Formats how many requests the simulator sent at once. For example, `5 with 2` means five bursts of two requests.
 fn bursts(counters: &Counters) -> String {
     let texts: Vec<String> = (counters.bursts.iter())
         .map(|(requests, turns)| format!("{turns} with {requests}"))
@@ -277,7 +275,7 @@ fn bursts(counters: &Counters) -> String {
     }
 }
 
-/// Describes the delays that the machine caused, if there were any.
+/// Describes how an overloaded host delayed the run. Returns `None` if it did not.
 fn late(lateness: &Lateness) -> Option<String> {
     let mut texts = Vec::new();
     let plural = |count: u64, thing: &str| match count {
@@ -392,7 +390,7 @@ pub fn why(report: &Report, found: Option<&Violation>, command: &str, paint: Pai
                 Some(fault) => {
                     let ago = (time_ns - nanoseconds(fault.time)) as f64 / 1e9;
                     let who = match fault.kind {
-                        // This text already names who acted: the replica that died.
+                        // For a death, `fault.text` already has a subject: the replica.
                         FaultKind::Died { .. } => "",
                         _ => "the simulator ",
                     };
@@ -410,7 +408,7 @@ pub fn why(report: &Report, found: Option<&Violation>, command: &str, paint: Pai
     )
 }
 
-/// Returns the line for an interrupted run among several runs.
+/// Formats the result line for an interrupted run in a series.
 pub fn interrupted_line(report: &Report) -> String {
     let (name, seed, after) = (&report.config.name, report.seed, report.lasted);
     let after = after.as_secs_f64();

@@ -15,11 +15,11 @@ use crate::verdict::report::Report;
 const MAX_EVIDENCE: usize = 3;
 /// The largest number of causes that are shown.
 const MAX_CAUSES: usize = 4;
-/// The longest text that is shown, in characters.
+/// Longer texts are truncated to this many characters for display.
 const MAX_CHARACTERS: usize = 600;
 
-/// Writes the causes of a failure with their evidence, the root cause first. If `quote` is set, also writes a dead
-/// replica's last output. Pass `false` if the replicas' output was already shown.
+/// Writes the causes of a failure with their evidence, the root cause first. If `quote` is set, also quotes the last
+/// lines that a dead replica printed. Pass `false` if the user has already seen them.
 pub(super) fn write_causes(
     text: &mut String,
     report: &Report,
@@ -54,7 +54,7 @@ pub(super) fn write_hints(
     paint: Paint,
 ) -> std::fmt::Result {
     if leads(report) {
-        // The hints were already written with the causes.
+        // In this case, `write_causes` has already printed the hints.
         return Ok(());
     }
     for cause in report.causes.iter().filter(|cause| cause.hint) {
@@ -68,7 +68,7 @@ pub(super) fn write_hints(
     Ok(())
 }
 
-/// Whether the best explanation for the run's failure is only a guess.
+/// Whether the list of failure causes begins with a mere guess, because no definite cause is known.
 fn leads(report: &Report) -> bool {
     report.why().is_some_and(|cause| cause.hint)
 }

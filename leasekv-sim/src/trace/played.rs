@@ -80,7 +80,7 @@ pub struct Played {
 }
 
 impl Played {
-    /// Reads another file.
+    /// Reads a results file, and adds its runs.
     ///
     /// # Errors
     ///
@@ -167,8 +167,8 @@ fn sample(line: Line) -> Result<Sample, String> {
     };
     let tiers = by_name.map(|metric| tier(line.tiers.get(metric.name())));
     let best = by_name.map(|metric| line.reachable.get(metric.name()));
-    // A tier is a grade, and `reachable` is the best grade that was possible. It cannot be worse than the actual grade,
-    // so fall back to the actual grade if the file's value is worse or missing.
+    // The best possible grade (`reachable`) must be at least as good as the actual grade (`tiers`). If the file says
+    // otherwise, or has no value, use the actual grade.
     let reachable = std::array::from_fn(|place| tiers[place].min(tier(best[place])));
     let latency = &line.request_latency_ms;
     let latency = match (latency.p50, latency.p99, latency.max) {
@@ -226,8 +226,8 @@ mod tests {
         };
         let expected = Sample {
             violation: Some("it broke".to_owned()),
-            // In the example report, the actual grade (`tiers`) is better than the best possible one (`reachable`). The
-            // parser corrects `reachable`, so expect the corrected value.
+            // The test's report is inconsistent: its actual grade (`tiers`) beats the best possible one (`reachable`).
+            // Expect the parser to correct `reachable`.
             reachable: std::array::from_fn(|at| {
                 report.verdict.reachable[at].min(report.verdict.tiers[at])
             }),

@@ -123,8 +123,8 @@ pub fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdi
     }
 }
 
-/// Returns the best possible grades for this run. They assume ideal replicas: no duplicates, the fewest messages
-/// allowed, and no avoidable failures. If the random workload makes passing impossible, all grades are `Tier::None`.
+/// Returns the grades that ideal replicas would have earned in this run: no duplicates, the fewest messages allowed,
+/// and no avoidable failures. If even they would have failed, all grades are `Tier::None`.
 fn reachable(config: &Config, counters: &Counters, evidence: &Evidence) -> [Tier; 4] {
     let least = least_msgs(config).ceil();
     let best = Counters {
@@ -202,9 +202,9 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         config.maximum_put_fail_fraction,
         "puts drawn",
     );
-    // A client with no key to read yet sends a put instead of a get, and the course limits how often that may happen.
-    // But the replicas are to blame only if they failed to answer a put that they could have answered. Otherwise the
-    // cause is the random workload, so the limit is not applied.
+    // A client that has not stored a key yet sends a put instead of a get. The course limits how often that may happen.
+    // But it also happens by chance. So apply the limit only if the replicas are to blame, because they left an
+    // answerable put unanswered.
     let unanswered = evidence.unanswered_get + evidence.unanswered_put;
     let all_answered = evidence.unanswered_put == 0 || unanswered <= evidence.doomed;
     let without_key = match evidence.stored && !all_answered {

@@ -20,7 +20,8 @@ use crate::record::observed::Origin;
 use crate::record::stats::Counters;
 use leasekv::id::Id;
 
-/// The number of errors after which wrong values are no longer traced to their origin. Tracing is slow.
+/// When a get returns a wrong value, the simulator searches for the value's origin. The search is slow, so it is
+/// skipped once a run has this many errors.
 const MAX_EXPLAINED: u64 = 10;
 /// Error messages quote at most this many characters of a wrong value.
 const QUOTED_CHARACTERS: usize = 40;
@@ -53,7 +54,7 @@ pub enum Reaction {
 }
 
 impl Reaction {
-    /// Returns the effect of the answer, as the journal records it.
+    /// Converts the reaction to an `Effect`, a summary for the run's trace.
     pub fn effect(&self) -> Effect {
         match self {
             Reaction::Completed(_) => Effect::Completed,
@@ -72,7 +73,7 @@ pub struct WrongGet {
     pub request: u32,
     /// The source of the wrong value, such as a refused put or a put to another key.
     pub origin: Origin,
-    /// The number of the put whose value the get should have returned.
+    /// The request number of the put that wrote the expected value.
     pub current: u32,
 }
 
@@ -83,8 +84,8 @@ pub struct Workload {
     pub mix: f64,
     /// The number of keys that all clients share. If it is 0, each client has keys of its own.
     pub shared_keys: usize,
-    /// Whether a client can expect each get to return the value that it last put successfully. It cannot if clients
-    /// share keys, or if a put's acknowledgement can be lost.
+    /// Whether a get must return the value of the same client's latest acknowledged put. `false` if clients share keys,
+    /// or if acknowledgements can be lost.
     pub own_values_are_current: bool,
 }
 
@@ -352,7 +353,7 @@ impl Clients {
         }
     }
 
-    /// Notes that this attempt cannot be answered any more, because the replica that received it was killed.
+    /// Records that this attempt cannot be answered any more, because the replica that received it was killed.
     pub fn doom(&mut self, mid: Mid) {
         if let Some(attempt) = self.attempts.get_mut(&mid) {
             attempt.doomed = true;

@@ -72,8 +72,8 @@ impl Network {
         self.split_into(&[others.collect()]);
     }
 
-    /// Partitions the network into these sides, which must not overlap. A replica on none of the sides is separated
-    /// from all others. An earlier partition ends.
+    /// Partitions the network into `sides`, replacing any earlier partition. The sides must not overlap. Each unlisted
+    /// replica is isolated.
     pub fn split_into(&mut self, sides: &[Vec<usize>]) {
         let replicas = self.roster.replicas();
         let side_of = |replica: usize| {
@@ -146,7 +146,7 @@ impl Network {
         }
     }
 
-    /// Decides whether one message from `src` to a replica is lost, blocked or under way.
+    /// Decides whether a message from `src` to replica `to` gets through, is lost at random, or is blocked.
     pub fn fate(&mut self, src: Id, to: usize) -> Fate {
         if self.stands_between(src, to) {
             return Fate::Cut;
@@ -159,7 +159,7 @@ impl Network {
 
     fn stands_between(&self, src: Id, to: usize) -> bool {
         let Some(from) = self.roster.replica_index(src) else {
-            // The sender is not a known replica. During a partition, it can reach every side except the majority.
+            // `src` is not a replica, so it belongs to no side of a partition. Block it only from the majority side.
             return self
                 .partition
                 .as_ref()

@@ -26,10 +26,9 @@ const MAX_TYPE_BYTES: usize = 160;
 const OTHER: &str = "(other)";
 /// A change of leader within this time after a fault is expected, and is not reported.
 const SETTLING: Duration = Duration::from_secs(2);
-/// The time window for detecting two leaders at once. They are reported if A claims to lead, then B, then A again, all
-/// within this window.
+/// The observer reports two simultaneous leaders if their claims to lead alternate (A, B, A) within this time.
 const IN_TURNS: Duration = Duration::from_secs(1);
-/// Messages are counted per second, for up to this many seconds. All later messages share one counter.
+/// The messages-per-second histogram covers this many seconds. All later messages share one extra bucket.
 const MAX_SECONDS: usize = 10_000;
 
 /// Collects the observations of a run.
@@ -64,7 +63,7 @@ struct Asked {
     answered: Option<(Duration, Id)>,
 }
 
-/// The state of the cluster while a message is sent.
+/// The state of the cluster at the moment when a message is sent.
 #[derive(Clone, Copy, Debug)]
 pub struct Circumstance {
     /// Whether the network is partitioned, or a link is cut.
@@ -94,22 +93,22 @@ impl Observer {
         }
     }
 
-    /// Notes a fault.
+    /// Records the time of a fault.
     pub fn disturb(&mut self, now: Duration) {
         self.disturbed = now;
     }
 
-    /// Notes that a replica is paused or continues.
+    /// Records that a replica was paused (`still` is `true`) or resumed.
     pub fn stands_still(&mut self, replica: usize, still: bool) {
         self.still[replica] = still;
     }
 
-    /// Notes a replica's hello.
+    /// Records that a replica has announced itself with `hello`.
     pub fn greet(&mut self, replica: usize, now: Duration) {
         self.seen.replicas[replica].hello.get_or_insert(now);
     }
 
-    /// Notes that a replica sends a message before it has sent its `hello`. `why` describes the message.
+    /// Records that a replica sends a message before it has sent its `hello`. `why` describes the message.
     pub fn no_greeting(&mut self, replica: usize, why: String) {
         let seen = &mut self.seen.replicas[replica];
         seen.no_greeting.get_or_insert(why);
@@ -127,31 +126,31 @@ impl Observer {
         }
     }
 
-    /// Notes that `by` sent a message to `replica` before that replica had announced itself with `hello`.
+    /// Records that `by` sent a message to `replica` before that replica had announced itself with `hello`.
     pub fn too_early(&mut self, replica: usize, by: Id, now: Duration) {
         let first = &mut self.seen.replicas[replica].too_early;
         first.get_or_insert((now, by));
     }
 
-    /// Notes that a planned event killed a replica.
+    /// Records that a planned event killed a replica.
     pub fn killed(&mut self, replica: usize, now: Duration) {
         self.seen.replicas[replica].killed.get_or_insert(now);
     }
 
-    /// Notes that a replica restarts after a planned kill. The replica must send `hello` again.
+    /// Records that a replica restarts after a planned kill. The replica must send `hello` again.
     pub fn started(&mut self, replica: usize, now: Duration) {
         let seen = &mut self.seen.replicas[replica];
         (seen.started, seen.hello, seen.killed) = (now, None, None);
     }
 
-    /// Notes that a replica had to be killed because it did not exit when asked to.
+    /// Records that a replica had to be killed because it did not exit when asked to.
     pub fn had_to_be_killed(&mut self, replica: usize, now: Duration) {
         let stubborn = &mut self.seen.replicas[replica].stubborn;
         stubborn.get_or_insert(now);
     }
 
-    /// Notes the unplanned death of a replica. `closed` is `true` if the simulator killed it for sending an unreadable
-    /// datagram, and `false` if it died by itself.
+    /// Records the unplanned death of a replica. `closed` is `true` if the simulator killed it for sending an
+    /// unreadable datagram, and `false` if it died by itself.
     pub fn died(&mut self, replica: usize, how: &str, closed: bool, now: Duration) {
         self.seen.replicas[replica].death.get_or_insert(Death {
             time: now,
@@ -161,14 +160,14 @@ impl Observer {
         });
     }
 
-    /// Notes the last lines of a dead replica's stderr.
+    /// Records the last lines of a dead replica's stderr.
     pub fn last_words(&mut self, replica: usize, words: &[String]) {
         if let Some(death) = &mut self.seen.replicas[replica].death {
             death.last_words = words.to_vec();
         }
     }
 
-    /// Notes that replica `from` sends `count` messages of type `kind` to other replicas.
+    /// Records that replica `from` sends `count` messages of type `kind` to other replicas.
     pub fn sent(
         &mut self,
         (from, leader): (usize, Id),
@@ -251,12 +250,12 @@ impl Observer {
         self.seen.replicas[from].last_led = Some(now);
     }
 
-    /// Notes that a replica receives a message from another one.
+    /// Records that a replica receives a message from another one.
     pub fn passed_on(&mut self, from: usize, to: usize) {
         self.puts.pass_on(from, to);
     }
 
-    /// Notes that a client sends or resends a request. `fate` says what became of the message.
+    /// Records that a client sends or resends a request. `fate` says what became of the message.
     pub fn asks(
         &mut self,
         (mid, request, op): (Mid, u32, Op),
@@ -282,7 +281,7 @@ impl Observer {
         self.asked.insert(mid, asked);
     }
 
-    /// Notes that a replica answers with `ok`.
+    /// Records that a replica answers with `ok`.
     pub fn completes(&mut self, by: usize, mid: &str, now: Duration) {
         self.answers(by, now);
         let id = self.roster.replica(by);
@@ -310,8 +309,8 @@ impl Observer {
         }
     }
 
-    /// Notes that a replica answers a get with a wrong value. `named` is the answer's `leader` field. `is_first` is set
-    /// for the first error of the run.
+    /// Records that a replica answers a get with a wrong value. `named` is the answer's `leader` field. `is_first` is
+    /// set for the first error of the run.
     pub fn wrong_value(
         &mut self,
         (by, named): (usize, Id),
@@ -341,7 +340,7 @@ impl Observer {
         });
     }
 
-    /// Notes a duplicate answer.
+    /// Records a duplicate answer.
     pub fn duplicates(&mut self, by: usize, mid: &str, now: Duration) {
         self.answers(by, now);
         let known = Mid::read(mid).and_then(|mid| Some((mid, self.asked.get(&mid)?)));
@@ -360,7 +359,7 @@ impl Observer {
         }
     }
 
-    /// Notes that a replica answers a client with `redirect` or `fail`. `to` is the target of a redirect.
+    /// Records that a replica answers a client with `redirect` or `fail`. `to` is the target of a redirect.
     pub fn sends_away(&mut self, by: usize, mid: &str, to: Option<Id>, now: Duration) {
         self.answers(by, now);
         let asked = Mid::read(mid).and_then(|mid| self.asked.remove(&mid));
@@ -406,12 +405,12 @@ impl Observer {
         seen.last_answer = Some(now);
     }
 
-    /// Notes that a replica is cut off from the majority at the end of the run.
+    /// Records that a replica is cut off from the majority at the end of the run.
     pub fn ends_cut_off(&mut self, replica: usize) {
         self.seen.replicas[replica].cut_off = true;
     }
 
-    /// Returns all observations. `unended` lists the leader kills from which the cluster never recovered.
+    /// Returns all observations. `unended` lists the outages that never ended, as `(start time, killed leader)`.
     pub fn into_observed(mut self, unended: Vec<(Duration, Id)>) -> Observed {
         let open = self.asked.iter().filter(|(_, it)| it.answered.is_none());
         let mut open: Vec<Unanswered> = open

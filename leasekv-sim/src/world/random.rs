@@ -15,7 +15,7 @@ pub type StreamRng = Xoshiro256PlusPlus;
 /// An independent stream of random numbers. Each kind of random decision has its own stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stream {
-    /// Generates one client request of the workload. Holds the request's number.
+    /// Generates the client request with this sequence number.
     Workload(u32),
     /// Generates the message IDs (MIDs) of the clients' requests.
     Mids,

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use crate::config::Config;
 
-/// The Unix time at which every run is assumed to start, in seconds. It only determines how times are rounded in an
-/// `f64`. Any date from 2004 to 2038 would give the same rounding.
+/// The assumed Unix time at the start of every run, in seconds. Only its magnitude matters, which determines the `f64`
+/// rounding errors. Any value between 2^30 and 2^31 (the years 2004 to 2038) would do.
 const START: f64 = 1.8e9;
 
 /// An item of the schedule: a request, an event, or the end of the run.
@@ -34,7 +34,7 @@ pub struct Schedule {
     times: Times,
     requests: u32,
     next_request: u32,
-    /// The cached result of [`Schedule::next`], which is called much more often than it changes.
+    /// The cached result of [`Schedule::next`]. It is read often, and changes rarely.
     next: (Duration, Due),
     events: Vec<Duration>,
     next_event: usize,
@@ -181,8 +181,7 @@ mod tests {
         }))
     }
 
-    /// The test's config schedules both request 2 and event 0 at 3 s. (The event has `"time": 2`, which is added to a
-    /// `start_wait` of 1 s.)
+    /// Request 2 and event 0 are both due at 3 s. For the event, that is `start_wait` (1 s) plus its `time` (2 s).
     #[test]
     fn of_what_coincides_the_request_comes_first_and_in_a_punctual_run_the_event() {
         let first = [(3, Due::Request(2)), (3, Due::Event(0))];

@@ -1,4 +1,4 @@
-//! A test of the page about a run with very many messages and very much output.
+//! Tests that the HTML page copes with a huge number of messages and output lines.
 
 use std::time::Duration;
 

@@ -15,8 +15,8 @@ fn config(changes: &Value) -> Value {
         "requests": 200,
         "mix": 0.5,
         "tests": {
-            // The limits are generous, so that a slow machine still passes. The last setting lets clients replace any
-            // number of gets with puts, which they do while they have no key to read.
+            // The limits are generous, so that a slow machine still passes. Clients that have no key to read yet send
+            // puts instead of gets. The fraction of 1.0 below allows any number of those.
             "benchmarks": {
                 "total_msgs": [5000, 10000, 20000],
                 "failures": [1, 3, 10],
@@ -81,7 +81,7 @@ fn check_trace(trace: &[Value], result: &Value, history: &[Value]) {
     for replica in ["0000", "0001", "0002", "0003", "0004"] {
         let of = |line: &&Value| line["event"] == "state" && line["replica"] == replica;
         let told: Vec<&Value> = trace.iter().filter(of).collect();
-        // A replica that was killed early has reported only a few states.
+        // Require only a few state reports, because the replica may have been killed early.
         assert!(told.len() > 3, "{replica}: {}", told.len());
         assert!(told.is_sorted_by_key(|line| line["time_ns"].as_u64()));
         let commit = told.iter().filter_map(|line| line["commit"].as_u64());
@@ -120,8 +120,8 @@ fn a_killed_leader_is_replaced() {
     let (result, history) = run(&json!({"events": [{"type": "kill_leader", "time": 2}]}));
     let outages = result["outages_ms"].as_array().expect("a list");
     assert_eq!(outages.len(), 1, "{result:#}");
-    // Requests that reach the leader just as it is killed get no answer. The simulator counts them as `doomed`, and a
-    // slow machine can have many. Allow 2 more of the 200 to be lost while in flight between replicas.
+    // Not all 200 requests have to succeed. The `doomed` ones reached the leader just as it was killed, and a slow
+    // machine can have many. Allow 2 further losses, for requests that were in flight between replicas.
     let doomed = result["doomed"].as_u64().expect("a number") as usize;
     assert!(count_ok(&history) + doomed >= 198, "{result:#}");
 }
@@ -131,9 +131,9 @@ fn killed_followers_are_not_missed() {
     let events = json!([
         {"type": "kill_non_leader", "time": 1}, {"type": "kill_non_leader", "time": 3}
     ]);
-    // Followers answer puts here. If one is killed, the leader answers for it after a timeout (`answerer_doubt`), so
-    // `end_wait` must be long. The long `start_wait` lets every follower receive a heartbeat first, despite message
-    // loss.
+    // `end_wait` is long because a killed follower may still owe clients answers to their puts. The leader sends those
+    // only after a timeout (`answerer_doubt`). `start_wait` is long so that every follower receives a heartbeat before
+    // the first request, despite message loss.
     let changes = json!({"events": events, "drops": 0.05, "start_wait": 6, "end_wait": 6});
     let (result, history) = run(&changes);
     assert_eq!(result["unanswered"], 0);

@@ -1,8 +1,8 @@
-//! Tracks which puts may still need an answer, and which replica must send it. The table saves searching the log. A put
-//! is *settled* once it is known to have been answered.
+//! A table of the puts that may still need an answer, and of the replica that must answer each. It avoids searches of
+//! the log. A put is *settled* once it is known to have been answered.
 //!
-//! The table covers the whole log, including entries that are not committed. Which replica has to answer a put must
-//! follow from the log alone, so that all replicas agree.
+//! The table covers the whole log, including uncommitted entries. The log alone must determine who answers a put, so
+//! that all replicas agree.
 
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
@@ -15,8 +15,8 @@ use crate::id::Id;
 use crate::kv::command::{Command, Put, TakeOver};
 use crate::kv::hash::{ByHash, hash};
 
-/// The duty of replica `whose` to answer a put's client. The log entry at index `since` assigns it: either the put
-/// itself or a [`TakeOver`]. The replica sends the answer when it applies that entry.
+/// A replica's duty to answer a put. The field `since` is the index of the entry that assigned the duty: the put
+/// itself, or a later [`TakeOver`]. The replica sends the answer when it applies that entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Duty {
     pub whose: Id,
@@ -67,8 +67,8 @@ pub(super) struct Ledger {
     keys: VecDeque<u64>,
     /// For each replica, the number of puts that it may still have to answer. Uncommitted entries count, too.
     holders: Vec<(Id, usize)>,
-    /// The number of possibly unanswered puts for each (client, key) pair, by the pair's hash. A get must wait while
-    /// its client has such a put to the same key. Many gets may be waiting, so this lookup must be fast.
+    /// Maps the hash of `(client, key)` to the number of puts that may be unanswered. A get must wait until the count
+    /// for its client and key is zero. Many gets may be waiting, so this lookup must be fast.
     own_open: ByHash<usize>,
 }
 
@@ -120,7 +120,7 @@ impl Ledger {
         self.holders.iter().map(|(id, _)| *id)
     }
 
-    /// The table's puts to `key`, in log order.
+    /// Iterates over the puts that write `key`, in log order.
     pub(super) fn of_key(&self, key: &str) -> impl DoubleEndedIterator<Item = (Index, &Item)> {
         let wanted = hash(0, key);
         let places = self.keys.iter().enumerate();
@@ -130,7 +130,7 @@ impl Ledger {
             .filter(move |(_, item)| item.put.key == key)
     }
 
-    /// Whether `client` may still be waiting for the answer to a put to `key`.
+    /// Whether `client` has sent a put for `key` that may still be unanswered.
     pub(super) fn has_open(&self, client: Id, key: &str) -> bool {
         self.own_open.contains_key(&own(client, hash(0, key)))
     }
@@ -153,8 +153,8 @@ impl Ledger {
         }
     }
 
-    /// Marks a put as answered. It stays in the table until all earlier puts are answered, too. The reason: an earlier
-    /// put to the same key must no longer be answered, and only this record shows that.
+    /// Marks a put as answered, but keeps it in the table until all earlier puts are answered, too. Its record prevents
+    /// a late `ok` for an earlier put to the same key, which would make the client expect the old value.
     pub(super) fn settle(&mut self, index: Index) {
         if let Some(place) = self.place(index)
             && let (_, item) = &mut self.items[place]

@@ -69,7 +69,7 @@ pub(crate) struct Counts {
     pub(crate) left: Vec<Id>,
 }
 
-/// A replica, with its fingerprint after its last step.
+/// A replica and its disk. `fingerprint` caches the hash of their state.
 #[derive(Clone)]
 struct Node {
     replica: Replica,
@@ -336,7 +336,7 @@ impl State {
         }
     }
 
-    /// Calls a replica once, checks all guarantees, and takes its outputs.
+    /// Passes one input to a replica, checks all invariants, and handles the replica's outputs.
     fn call_once(&mut self, id: Id, now: Time, input: Input) {
         let Node {
             mut replica,
@@ -409,8 +409,8 @@ impl State {
                 self.past.answered(view, answer)?;
             }
         }
-        // Check that no put is wrongly marked as answered. Replicas that have crashed are exempt: they forget which
-        // puts they have answered, so they may leave some unanswered.
+        // Check that every put marked as answered really was answered. Skip puts that a crashed replica had to answer:
+        // after its restart, it cannot know which answers it still owes.
         self.past.settled(view, &self.crashed)
     }
 
@@ -418,10 +418,10 @@ impl State {
         if self.is_away(from) || self.is_away(to) {
             return;
         }
-        // Normalise `sent_at`, so that it does not make otherwise equal states differ. Neither of its uses is affected:
-        // - Followers order appends by `sent_at`. The order matters only if the commit indices differ, so the commit
-        //   index can serve as the timestamp.
-        // - The leader measures round trips with `sent_at`. With the model's options, the result has no effect.
+        // Normalise `sent_at`, so that the model checker has fewer distinct states. This is safe for both of its uses:
+        // - Followers use it to order appends. That matters only if their commit indices differ, so the commit index
+        //   works as a substitute.
+        // - The leader uses it to measure round-trip times. With the model's options, those have no effect.
         match &mut letter.message.body {
             Body::Append(append) => {
                 append.sent_at = Time::ZERO + Duration::from_nanos(append.commit.0)

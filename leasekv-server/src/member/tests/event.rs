@@ -46,9 +46,9 @@ pub(super) enum Event {
     Lost { at: usize, life: u64, peer: usize },
     /// A member's disk completes a sync, or the member restarts after a failure of its disk.
     Disk { at: usize },
-    /// A member is notified that its writes through `number` are durable.
+    /// A member is notified that write `number` and all earlier writes are durable.
     Durable { at: usize, life: u64, number: u64 },
-    /// A member's next step is due. Ignored if the step was rescheduled.
+    /// A member's timer fires. The event is ignored if the timer has been reset in the meantime.
     Due { at: usize, alarm: u64 },
     /// Requests arrive on a client's connection.
     Asked {

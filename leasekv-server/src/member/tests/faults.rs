@@ -35,7 +35,7 @@ pub(super) fn break_something(cluster: &mut Cluster, operators: &mut Operators) 
             let cut = cluster.cut;
             cluster.sides.fill(true);
             cluster.sides[at] = false;
-            // A partition may also separate new members from the founding members.
+            // Members that joined the cluster later may also end up on the cut-off side.
             for new in cluster.founders..cluster.nodes.len() {
                 cluster.sides[new] &= cluster.rng.random_bool(0.7);
             }
@@ -114,8 +114,8 @@ fn replace_directory(
     let members = cluster.members();
     let others = cluster.nodes.iter().enumerate();
     let others = others.filter(|(other, node)| *other != at && node.has_forgotten);
-    // Members with lost data must remain a minority of the voters. During a membership change, the old or the new
-    // configuration may prevail, so use the lowest voter count that any voter sees.
+    // Only a minority of the voters may lose their data. During a membership change, members can disagree on the number
+    // of voters, so use the lowest number.
     let voters = members.voters().iter().map(|id| cluster.node(*id).voters);
     let voters = voters.fold(members.voters().len(), usize::min);
     if 2 * (others.count() + 1) >= voters || !members.is_voter(id(at)) {
@@ -123,13 +123,13 @@ fn replace_directory(
     }
     operators.cancel_goals();
     cluster.crash_for(at, for_a_while);
-    // Restore the backup only if all other members will notice that it is stale. A very recent backup can go unnoticed,
-    // because members save each other's write counters with a delay.
+    // Restore the backup only if all other members will reject it as stale. They detect that from its write counter.
+    // But they record each other's counters with a delay, so a very recent backup can slip through.
     let copy = cluster.nodes[at].copy.take();
     let mut others = members.peers().iter().filter(|other| **other != id(at));
     let copy = copy.filter(|(_, kept)| others.all(|it| cluster.node(*it).refuses(id(at), kept)));
-    // If this member was ever the only voter, its backup may date from that time. Do not restore it: the member would
-    // serve clients on its own, even though the others reject it.
+    // Do not restore the backup if this member was ever the only voter. With a backup from that time, it would form a
+    // quorum by itself, and the others could not stop it from serving clients.
     let copy = copy.filter(|_| !cluster.nodes[at].was_alone);
     let is_empty = copy.is_none();
     cluster.tell(|| format!("{at}'s directory is replaced; by an empty one: {is_empty}"));

@@ -27,7 +27,7 @@ pub(crate) fn rename(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
     Ok(())
 }
 
-/// DEL and UNLINK.
+/// Runs DEL or UNLINK.
 pub(crate) fn del(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let removed = args[1..].iter().filter_map(|key| {
         let place = items.place(key);
@@ -37,7 +37,7 @@ pub(crate) fn del(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
     Ok(())
 }
 
-/// EXISTS and TOUCH.
+/// Runs EXISTS or TOUCH.
 pub(crate) fn exists(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.count(args[1..].iter().filter_map(|key| items.get(key)).count());
     Ok(())
@@ -52,7 +52,7 @@ pub(crate) fn type_of(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outco
     Ok(())
 }
 
-/// MEMORY USAGE. The option SAMPLES is ignored, because each collection tracks its size.
+/// Runs MEMORY USAGE. Ignores the option SAMPLES: each collection tracks its size, so no sampling is needed.
 pub(crate) fn usage(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     match args[3..] {
         [] => {}

@@ -57,8 +57,8 @@ impl Keyspace {
         self.databases.get(database).visits.load(Ordering::Relaxed)
     }
 
-    /// The extra cost to a script of calling an expensive command, such as one that visits all keys or copies a long
-    /// value. The cost is measured in steps, and is charged to the script's execution budget.
+    /// A script may run only a limited number of steps. Returns the extra steps that this command uses up, for example
+    /// by visiting all keys or copying a long value.
     fn steps(&self, database: usize, spec: &Spec, args: &[&[u8]]) -> usize {
         let items = self.databases.get(database);
         match spec.command {
@@ -68,7 +68,8 @@ impl Keyspace {
                 let bytes: usize = values
                     .map(|item| match item.collection() {
                         None => item.bytes(),
-                        // Before log version `TYPES_VERSION`, lists are charged by size, like strings.
+                        // In log formats before `TYPES_VERSION`, a command on a list costs more steps the larger the
+                        // list is.
                         Some(all @ Collection::List(list))
                             if self.clock().version() < TYPES_VERSION =>
                         {

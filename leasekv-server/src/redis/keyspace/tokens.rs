@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The maximum number of stored tokens. The oldest tokens are evicted first.
+/// The maximum number of stored idempotency tokens. The oldest are evicted first.
 const MAX_TOKENS: usize = 65_536;
 /// The memory limit for tokens and replies, in bytes. The newest token is kept even if it exceeds the limit.
 const MAX_BYTES: usize = 16 * 1024 * 1024;

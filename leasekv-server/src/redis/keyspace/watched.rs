@@ -13,8 +13,8 @@ use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::transaction::watches;
 
-/// The maximum number of watches in a database. Beyond it, all watches are dropped, and their transactions abort.
-/// Watches leak when a leader fails and its clients vanish, so this limit also bounds that leak.
+/// The maximum number of watches in a database. If it is exceeded, all watches are dropped, and their transactions
+/// abort. This also cleans up watches left behind by the clients of a failed leader.
 const MAX_WATCHED: usize = 65_536;
 
 /// A database's watches, as (key hash, ID of the `WATCH` request). A watch is removed when its key changes.
@@ -67,7 +67,8 @@ pub(super) fn watch(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     Ok(())
 }
 
-/// Removes the watches listed in the `exec` request `args`. Returns whether all watched keys are unchanged.
+/// Removes a transaction's watches, and returns whether all watched keys are unchanged. `args` is the `EXEC` request,
+/// which lists the watches.
 pub(super) fn end(databases: &mut Databases, args: &[&[u8]]) -> bool {
     let mut all = Vec::new();
     for args in watches(args) {
@@ -75,7 +76,8 @@ pub(super) fn end(databases: &mut Databases, args: &[&[u8]]) -> bool {
         let Some((keys, number)) = keys(args) else {
             return false;
         };
-        // A key that has expired since `WATCH` must count as changed. The lookup below ensures that by deleting it.
+        // A key that has expired since `WATCH` must count as changed. `place` deletes such a key, which invalidates its
+        // watches.
         let items = databases.get_mut(database);
         let hashes = keys.iter().map(|key| items.place(key).hash());
         all.extend(hashes.map(|hash| (database, (hash, number))));

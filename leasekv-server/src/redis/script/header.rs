@@ -13,13 +13,13 @@ const FLAGS: [&str; 5] = [
     "allow-cross-slot-keys",
 ];
 
-/// What a script's `#!` line says about writes.
+/// A script's write permissions, parsed from its `#!` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Flags {
     /// Whether the script is allowed to write. Only the flag `no-writes` forbids it.
     pub(super) writes: bool,
-    /// Whether the script has a `#!lua` line without the flag `no-writes`. Such a line declares that the script may
-    /// write, so `EVAL_RO` refuses to run it.
+    /// Whether the script declares that it may write, by having a `#!lua` line without `no-writes`. `EVAL_RO` refuses
+    /// such a script.
     pub(super) may_write: bool,
 }
 

@@ -18,7 +18,7 @@ impl EntryId {
     pub(crate) const MAX: EntryId = EntryId(u64::MAX, u64::MAX);
     pub(crate) const ALL: RangeInclusive<EntryId> = EntryId::MIN..=EntryId::MAX;
 
-    /// The ID that is `steps` later, if there is one.
+    /// Adds `steps` to the ID, treating it as one 128-bit number. Returns `None` on overflow.
     pub(crate) fn plus(self, steps: i128) -> Option<EntryId> {
         let number = (u128::from(self.0) << 64 | u128::from(self.1)).checked_add_signed(steps)?;
         Some(EntryId((number >> 64) as u64, number as u64))
@@ -34,7 +34,7 @@ impl fmt::Display for EntryId {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub id: EntryId,
-    /// The fields and their values as length-prefixed strings, in the encoding that `pack` uses for requests.
+    /// The entry's field names and values, encoded by `pack` as length-prefixed strings.
     pub packed: Text,
 }
 
@@ -96,8 +96,7 @@ impl Element for Group {
     }
 }
 
-// The size includes the group and consumer names. They are shared in memory, but a snapshot repeats them for every
-// element.
+// Count the names in every element's size. Elements share them in memory, but a snapshot stores a copy for each.
 impl Element for Consumer {
     fn bytes(&self) -> usize {
         self.group.len() + self.name.len()
@@ -142,7 +141,7 @@ fn put<T: Element>(rope: &mut Rope<T>, places: Range<usize>, element: T) {
     }
 }
 
-/// The positions in a sorted rope of the elements with `$low <= $key <= $high`.
+/// Binary-searches a sorted rope. Returns the index range in which `$low <= $key <= $high`.
 macro_rules! places {
     ($rope:expr, |$it:ident| $key:expr, $low:expr, $high:expr) => {
         $rope.partition_point(|$it| $key < $low)..$rope.partition_point(|$it| $key <= $high)
@@ -227,7 +226,7 @@ impl Stream {
         self.entries.push(entry);
     }
 
-    /// The positions of the entries with these IDs.
+    /// Converts a range of IDs to a range of indices in `entries`.
     pub(crate) fn places(&self, ids: RangeInclusive<EntryId>) -> Range<usize> {
         places!(self.entries, |it| it.id, *ids.start(), *ids.end())
     }
@@ -309,7 +308,7 @@ impl Stream {
         name
     }
 
-    /// Removes a consumer, and returns the number of its pending entries.
+    /// Removes a consumer, and returns how many pending entries it had.
     pub(crate) fn remove_consumer(&mut self, group: &[u8], name: &[u8]) -> usize {
         self.consumers
             .remove_range(self.consumer_place(group, name));

@@ -49,7 +49,7 @@ impl Checks {
         self.note(now, checked);
     }
 
-    /// Notes that a replica's disk has made these writes and snapshots durable.
+    /// Records that a replica's disk has made these writes and snapshots durable.
     pub(super) fn synced(&mut self, id: Id, works: &[Work<Command>]) {
         for work in works.iter().filter(|_| self.all_steps) {
             match work {
@@ -87,8 +87,7 @@ impl Checks {
         }
     }
 
-    /// Records that a replica has broken an invariant. Only the first broken invariant is
-    /// kept.
+    /// Records an invariant violation, unless one is already recorded.
     pub(super) fn fail(&mut self, promise: &'static str, time: Duration, what: String) {
         self.violation.get_or_insert(Violation {
             promise,

@@ -1,5 +1,5 @@
-//! A *core*: a replica that runs inside the simulator's process. It has its own clock, which starts at a random value
-//! and may drift.
+//! Defines `Core`, a replica that runs inside the simulator's process. Each has its own clock, which starts at a random
+//! value and may drift.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,17 +24,17 @@ pub(super) struct Core {
     seed: u64,
     /// The number of times that the replica has been started.
     lives: u64,
-    /// Whether this replica's disk was ever wiped. If so, the other replicas ignore it.
+    /// Whether this replica's disk was ever wiped. Peers ignore a replica that has lost its data.
     pub(super) is_wiped: bool,
     pub(super) clock: Clock,
-    /// The datagrams that wait for the replica while it is paused.
+    /// The inputs that have queued up while the replica is paused. `None` if it is not paused.
     pub(super) paused: Option<VecDeque<Input>>,
-    /// A stale clock reading for the injected bug `ClockReadTooEarly`. It is taken when the replica is paused, and used
-    /// in the first step after the pause.
+    /// Set only with the injected bug `ClockReadTooEarly`: the time at which the replica was paused. The replica uses
+    /// this stale time in its first step after the pause.
     pub(super) clock_read_at: Option<Duration>,
     /// The time, on the run's clock, at which the replica must be called next.
     pub(super) deadline: Duration,
-    /// The arrival time of the last datagram to this replica. Later datagrams must not arrive earlier, because local
+    /// The arrival time of the previous datagram for this replica. The next one must not overtake it, because local
     /// sockets preserve order. Datagrams with an injected delay are exempt.
     pub(super) last_in: Duration,
 }

@@ -1,6 +1,7 @@
-//! Models the simulator's wake-up latency. A real process always wakes up slightly late. So the simulator sometimes
-//! finds two requests due at once, although they were scheduled 0.1 s apart. This model reproduces that in virtual
-//! time.
+//! Models the simulator's wake-up latency in virtual time.
+//!
+//! A real process always wakes up slightly late. For example, a wait of 0.1 s lasts a little longer, so two requests
+//! that are scheduled 0.1 s apart can both become due during it.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use rand::RngExt;
 
 use crate::world::random::{Stream, StreamRng, exponential};
 
-/// The minimum wake-up latency. All values here were measured with Python's `select` and a timeout of 0.1 s.
+/// The minimum time by which a sleeping process wakes up late. This and the following constants were measured with
+/// Python's `select` and a timeout of 0.1 s.
 const LEAST: Duration = Duration::from_micros(100);
 /// The mean wake-up latency on an idle machine, on top of `LEAST`.
 const MEAN_AT_REST: Duration = Duration::from_micros(100);

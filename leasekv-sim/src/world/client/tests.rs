@@ -58,7 +58,7 @@ impl Bench {
             .hear(&answer, leader, self.now, alive, &mut self.counters)
     }
 
-    /// Makes and acknowledges puts until every client has written a key that it can read back.
+    /// Runs successful puts until every client has a key to read.
     fn give_keys(&mut self) {
         while self
             .clients
@@ -275,8 +275,8 @@ fn a_get_must_show_the_value_that_is_current_when_its_answer_arrives() {
         assert!(counts, "whatever its value");
         assert_eq!(bench.hear(&get, AnswerKind::Ok, wrong), Reaction::Duplicate);
     }
-    // A put to the same key is acknowledged while a get is in flight. The client then rejects the old value, which is
-    // stricter than linearizability.
+    // The client is stricter than linearizability: once its put is acknowledged, it rejects the old value, even from a
+    // get that was already in flight.
     let get = bench.make().request;
     let client = usize::from(get.client.0) - 21;
     let put = loop {

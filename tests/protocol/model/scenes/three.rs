@@ -28,8 +28,8 @@ pub(crate) fn led(options: &Options, common_clock: bool) -> State {
     state.begin()
 }
 
-/// Replica 0 has just committed its first put, and the commit gave it a lease. One tick of the lease has already passed
-/// while replica 0 waited for replica 1's acknowledgement. Replica 2 does not have the put.
+/// Replica 0 has just committed its first put, and so holds a lease. The lease counts from the entry's creation, one
+/// tick ago. Replica 1 has the put, but replica 2 does not.
 pub(crate) fn just_leased(options: &Options) -> State {
     let state = led(options, true).put(0).deliver_to(1);
     leased_with(state, options)
@@ -52,8 +52,8 @@ fn leased_with(state: State, options: &Options) -> State {
     state.begin()
 }
 
-/// Figure 8 (b) of the Raft paper: two logs conflict at index 2. Replica 0 has a put from term 1 there. Replica 1, the
-/// leader of term 2, has the first entry of its own term. Neither entry has been replicated.
+/// Figure 8 (b) of the Raft paper: two logs conflict at index 2. Replica 0's entry is a put from term 1. Replica 1's
+/// entry is from term 2, which it leads. Neither entry has been replicated.
 pub(crate) fn contested(options: &Options) -> State {
     let state = led(options, false).put(0).lose_all().elect(1, &[2]);
     let terms: Vec<u64> = state.views().map(|view| view.term().0).collect();

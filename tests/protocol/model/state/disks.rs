@@ -42,12 +42,12 @@ impl State {
         }
     }
 
-    /// Crashes a replica, and restarts it from its disk. `parts` says how many of its unsynced changes survive, oldest
-    /// first.
+    /// Crashes a replica, and restarts it from its disk. `parts` is the number of unsynced changes that survive,
+    /// counted from the oldest.
     ///
     /// # Panics
     ///
-    /// If the disk is still empty. No initial state of the model allows that.
+    /// If the disk is still empty. The model's initial states rule that out.
     pub(super) fn crash(&mut self, id: Id, parts: usize) {
         self.counts.crashes += 1;
         if let Err(place) = self.crashed.binary_search(&id) {
