@@ -101,7 +101,8 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// The full duration of a leader's lease. While the duration is being changed, the shorter value applies.
+    /// The configured lease duration. While a change to it is uncommitted, returns the shorter of the old and new
+    /// value.
     pub fn lease(&self) -> Duration {
         super::lease::duration(&self.core)
     }

@@ -25,7 +25,7 @@ use crate::replica::Letter;
 pub enum Unreadable {
     /// The datagram is not UTF-8.
     Text(Utf8Error),
-    /// The datagram is not a JSON object with the expected fields. This is the parser's error.
+    /// The datagram is not a JSON object with the expected fields. Holds the parser's error.
     Json(serde_json::Error),
     /// A required key is missing.
     Missing {

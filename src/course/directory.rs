@@ -12,7 +12,7 @@ use crate::disk::Writer;
 use crate::replica::{Options, Replica, Restored};
 use crate::stored::replicas;
 
-/// The token of the event with which the disk thread wakes the event loop.
+/// The mio token that the disk thread uses to wake the event loop.
 const DISK: Token = Token(1);
 
 /// Opens or creates a replica's directory. Returns the stored state in it; `None` if the replica has not stored

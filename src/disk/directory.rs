@@ -23,10 +23,10 @@ use super::real::RealFiles;
 use super::settings::Settings;
 use super::snapshot::{self, Unfinished};
 
-/// The maximum size of a log that has no data yet, in bytes.
+/// The maximum size of a newly created, empty log, in bytes.
 ///
-/// The header file is written before any data. So if the header is missing, a log up to this size means that the
-/// directory is new. A longer log means that the header was lost.
+/// Used when the directory's header file is missing. If the log is this small, the directory is simply new. If it is
+/// larger, the header was lost, because the header is written before any data.
 const MAX_NEW_LOG_BYTES: usize = 64;
 
 /// The state recovered when a directory is opened. Entries and snapshots are delivered separately, as [`Found`] items.
@@ -34,7 +34,7 @@ const MAX_NEW_LOG_BYTES: usize = 64;
 pub struct Recovered {
     /// The last hard state that was written, if any.
     pub hard_state: Option<HardState>,
-    /// The extra values that the caller stored with [`Batch::keep`]: the latest one for each numeric key.
+    /// The caller's own metadata, stored with [`Batch::keep`]. Holds the latest value for each key.
     pub kept: BTreeMap<u8, Vec<u8>>,
     /// The partly written end of the log, if a crash left one. Recovery has cut it off.
     pub torn: Option<TornTail>,
@@ -60,8 +60,7 @@ pub struct Directory<F: Files> {
     segments: VecDeque<Segment>,
     /// The open file of the last log segment, to which frames are appended.
     file: Handle<F::File>,
-    /// The preallocated length of the last segment's file, in bytes. The real file may be longer. The unused part
-    /// contains zeros.
+    /// A lower bound on the file size of the last log segment, including the zeros preallocated at its end.
     file_bytes: u64,
     hard_state: Option<HardState>,
     kept: BTreeMap<u8, Vec<u8>>,

@@ -59,7 +59,7 @@ impl RealFiles {
     }
 }
 
-/// Creates a directory with its parents, and makes their names durable.
+/// Creates a directory like `mkdir -p`. Syncs the parent of each new directory, so that it survives a crash.
 fn make(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());

@@ -12,8 +12,8 @@ use super::worth::{Offer, Unanswered};
 use crate::consensus::Time;
 use crate::consensus::fingerprint::Measure;
 
-/// The leader's retry state, shared by all entries that were sent but still lack a quorum. It is reset whenever a
-/// quorum acknowledges some of them. It exists only while the leader waits for a response.
+/// The leader's retry state while it waits for a response. One `Attempt` covers all sent entries that lack a quorum. A
+/// new one starts whenever a quorum acknowledges more entries.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attempt {
     /// When the leader began to wait, either for a quorum or for a follower to report the entries as applied.
@@ -28,23 +28,23 @@ pub(crate) struct Attempt {
     pub failures: u32,
     /// The number of extra copies of the entries, each sent to a single follower in case the original was lost.
     pub copies: u32,
-    /// Whether the first transmission is known to have failed.
+    /// Whether the first transmission of the entries is considered lost.
     pub has_failed: bool,
 }
 
-/// What the leader does when an acknowledgement is overdue.
+/// The leader's decision when an acknowledgement is overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     /// Resend all unacknowledged entries.
     Again,
-    /// Send the unacknowledged entries to one more follower, as a backup. The leader then picks its next step at once.
+    /// Send a backup copy of the unacknowledged entries to one more follower. Then decide again, without waiting.
     Copy,
     /// Send nothing yet. So far, a retry is not worth the extra messages.
     Wait,
 }
 
 impl Attempt {
-    /// An attempt that starts now. Its responses are due after `patience`.
+    /// Starts an attempt at `now`. `patience` is the timeout for the followers' responses.
     pub(crate) fn new(now: Time, patience: Duration) -> Attempt {
         Attempt {
             began: now,
@@ -116,8 +116,8 @@ impl Attempt {
         } = self;
         measure.age(*sent_at, patience).hash(hasher);
         (measure.until(*retry_at), delay, failures, copies).hash(hasher);
-        // Hash only what can affect retries. `began` matters only if messages have a price. `has_failed` matters only
-        // if past attempts are remembered.
+        // Skip the fields that cannot affect retries: `began` if the option `message_price` is 0, and `has_failed` if
+        // `remembered_attempts` is 0.
         let is_dear = !options.message_price.is_zero();
         let waited = is_dear.then(|| measure.age(*began, Duration::MAX));
         let has_failed = *has_failed && options.remembered_attempts > 0;

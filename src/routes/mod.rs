@@ -56,12 +56,12 @@ pub struct Routes {
     is_announced: bool,
     attempt: Option<Attempt>,
     delivery: Delivery,
-    /// The send time of the last append that timed out, and the loss estimate from before that timeout. If the response
-    /// arrives after all, the estimate is restored.
+    /// A backup of the message loss estimate: when the last timed-out append was sent, and the estimate before that
+    /// timeout. If the response was merely late, the old estimate is restored.
     taken_for_lost: Option<(Time, Delivery)>,
     gaps: Gaps,
-    /// The follower that must answer the clients of the pending puts, and the log index of the first such put. The
-    /// leader is waiting to hear that the follower has applied that put.
+    /// The follower that is assigned to answer the pending puts, and the first put's log index. The leader waits for
+    /// that follower to report this index as applied.
     awaited: Option<(Id, Index)>,
     /// The number of reads that wait for a lease or a commit.
     reads: usize,
@@ -71,29 +71,29 @@ pub struct Routes {
     silent: Vec<(Id, Time, bool)>,
 }
 
-/// What the leader knows about a follower that may have stopped responding.
+/// Evidence that helps the leader decide whether an unresponsive follower has failed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Silence {
     /// When the leader began to wait for the follower's response; `None` if the leader is not waiting.
     pub since: Option<Time>,
-    /// Whether the silence is too long to be explained by lost messages.
+    /// Whether the follower has left more messages unanswered than message loss can explain.
     pub is_no_chance: bool,
     /// Whether the follower has not responded to the leader at all, not even during the leader's election.
     pub is_missing: bool,
-    /// Whether the network was already lossy before the follower went silent. If so, the follower may have received
-    /// everything, and only its responses were lost. (Later loss estimates are skewed by the silence itself.)
+    /// Whether the network was already lossy before the follower went silent. If so, perhaps only its responses are
+    /// being lost. The current loss estimate cannot show this, because the silence itself inflates it.
     pub may_have_heard: bool,
 }
 
-/// A way of sending entries again.
+/// The leader's options for a retry after a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
-    /// Send the entries along one route, through the followers that are most likely to respond.
+    /// Send the entries along one forwarding chain, made of the followers that are most likely to respond.
     Route,
     /// Send the entries directly to every follower that lacks them.
     Everybody,
-    /// Ask this follower for its applied index, which shows whether it has answered the clients of the pending puts.
-    /// Used when a quorum already holds all entries.
+    /// Only ask this follower for its applied index. A quorum already holds all entries, but the leader still needs to
+    /// know whether this follower has answered the clients.
     Ask(Id),
 }
 
@@ -142,7 +142,7 @@ impl Routes {
             *self = Routes::new(self.options.clone());
             self.term = term;
             self.progress_at = consensus.now();
-            // The last entry in the log is the first one of this term, and has not been sent yet.
+            // A new leader has just appended its term's first entry. Mark only that entry as unsent.
             self.dispatched = Index(consensus.log().last_index().0.saturating_sub(1));
         }
     }
@@ -155,7 +155,7 @@ impl Routes {
             return;
         }
         if let Some(attempt) = &mut self.attempt {
-            // The response shows that a follower can be reached, so count one failure less.
+            // `failures` counts unanswered appends, and one has just been answered.
             attempt.failures = attempt.failures.saturating_sub(1);
         }
         let is_it = |(at, _): &mut (Time, _)| *at == sent_at;
@@ -181,9 +181,9 @@ impl Routes {
 
     /// Records which client requests are pending. This affects how the leader routes and resends appends.
     ///
-    /// - `awaited`: the follower that must answer the clients of the pending puts, and the index of the first such put.
-    ///   The leader places this follower at the end of the route. It polls the follower's applied index, unless the
-    ///   follower seems to have failed.
+    /// - `awaited`: the follower that is assigned to answer the pending puts, and the first put's log index. Unless
+    ///   this follower seems to have failed, the leader puts it last in the forwarding chain and polls its applied
+    ///   index.
     /// - `reads`: the number of reads that wait for a lease or a commit.
     pub fn set_awaited<C: Command>(
         &mut self,
@@ -202,9 +202,8 @@ impl Routes {
         (self.awaited, self.reads) = (awaited, reads);
     }
 
-    /// Returns the replica that will commit the next entry first. If a chain of followers forwards the entry, this is
-    /// the last follower, which is the first to see a quorum. If the entry goes directly to every follower, it is the
-    /// leader.
+    /// Returns the replica that will be the first to know that the next entry is committed. If followers forward the
+    /// entry along a chain, that is the last follower in the chain. Otherwise it is the leader.
     pub fn end_of_next_route<C: Command>(&mut self, consensus: &Consensus<C>) -> Id {
         let own = consensus.members().own();
         if self.options.plan == Plan::Star {
@@ -231,8 +230,8 @@ impl Routes {
         self.note_silence(consensus);
     }
 
-    /// When [`flush`](Self::flush) must be called to consider a retry. `Consensus::deadline` applies as well, and may
-    /// be earlier.
+    /// The time of the next possible retry. Call [`flush`](Self::flush) then, or at `Consensus::deadline` if that is
+    /// earlier.
     pub fn deadline(&self) -> Option<Time> {
         self.attempt.map(|attempt| attempt.retry_at)
     }
@@ -260,8 +259,8 @@ impl Routes {
         from.is_some_and(|from| consensus.now() >= from)
     }
 
-    /// Returns what the leader knows about a missing response from `follower`. `None` if this replica does not lead, or
-    /// has no such follower.
+    /// Returns evidence on whether `follower` has failed, such as how long it has been silent. `None` if this replica
+    /// does not lead, or has no such follower.
     pub fn silence<C: Command>(&self, consensus: &Consensus<C>, follower: Id) -> Option<Silence> {
         let progress = consensus.replicator()?.find(follower)?;
         Some(Silence {
@@ -278,8 +277,8 @@ impl Routes {
         self.silent.iter().find(is_it).is_some_and(|it| it.2)
     }
 
-    /// Updates `silent`, the list of followers that owe a response. Each new item records whether the network is lossy
-    /// now.
+    /// Updates the list of followers that owe a response. When adding a follower, records whether the network is
+    /// currently lossy.
     fn note_silence<C: Command>(&mut self, consensus: &Consensus<C>) {
         let Some(replicator) = consensus.replicator() else {
             return;
@@ -316,11 +315,11 @@ impl Routes {
         (can_hold && self.is_worth_asking(awaited, progress)).then_some(awaited)
     }
 
-    /// Whether the leader should keep asking a silent follower for its applied index.
+    /// Whether the leader should keep polling a silent follower for its applied index.
     ///
-    /// Once the leader gives up, another replica may answer the follower's clients. So the leader normally asks until
-    /// message loss is ruled out, which typically takes one extra message. It gives up earlier, as soon as a crash is
-    /// likely, if the network was lossy or the follower has never responded.
+    /// Giving up lets another replica answer the follower's clients, which risks duplicate answers. So the leader
+    /// normally polls until message loss is ruled out, typically at the cost of one extra message. But if the network
+    /// was lossy or the follower has never responded, the leader stops as soon as a crash is likely.
     fn is_worth_asking(&self, id: Id, progress: &Progress) -> bool {
         match progress.contact.missing || self.was_lossy(id, progress) {
             true => !choice::seems_gone(progress, self.delivery),
@@ -460,7 +459,7 @@ impl Routes {
         }
     }
 
-    /// Whether any follower is left to send to: one that seems alive and has not been sent a message in this step.
+    /// Whether some follower seems alive and has not yet been sent a message at the current instant.
     fn has_unserved<C: Command>(&self, consensus: &Consensus<C>) -> bool {
         let is_unserved = |progress: &Progress| {
             progress.contact.sent_at != consensus.now()
@@ -477,9 +476,9 @@ impl Routes {
     /// step, and copy the entries to individual followers (`send_copy`).
     fn retry<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let lacks_quorum = consensus.held_by_quorum() < consensus.log().last_index();
-        // The leader may be waiting to hear that a follower has applied the pending puts. That needs no retry if:
-        // - The leader may not commit yet, so the follower cannot have applied them.
-        // - The follower seems to have failed (`route_end` is `None`). Heartbeats still poll it.
+        // Even with a quorum, the leader polls the follower that must answer the pending puts, unless:
+        // - An old lease still blocks commits, so the follower cannot have applied the puts yet.
+        // - The follower seems to have failed (`route_end` is `None`). Heartbeats are enough then.
         let awaited = self.route_end(consensus);
         let may_commit = |now| {
             let replicator = consensus.replicator();
@@ -525,8 +524,8 @@ impl Routes {
         self.attempt = Some(attempt);
     }
 
-    /// Whether the follower in `awaited` went silent before `time`, while the network was reliable. If so, it has
-    /// probably crashed, and further timeouts must not raise the estimate of message loss.
+    /// Whether the awaited follower has been silent since before `time`, although the network was reliable. Such a
+    /// follower has probably crashed, so its timeouts must not count as message loss.
     fn is_old_silence<C: Command>(&self, consensus: &Consensus<C>, time: Time) -> bool {
         let silence = self.awaited.and_then(|(id, _)| self.silence(consensus, id));
         silence.is_some_and(|it| !it.may_have_heard && it.since.is_some_and(|since| since < time))
@@ -542,8 +541,8 @@ impl Routes {
             route,
             failures: attempt.failures,
             copies: attempt.copies,
-            // Count at least one entry. If all are committed, the retry is for a follower's applied index, and that
-            // wait has a cost too.
+            // The benefit of a retry grows with the number of waiting entries. Count at least one, so that polling a
+            // follower is still worthwhile when all entries are committed.
             entries: u32::try_from(uncommitted).unwrap_or(u32::MAX).max(1),
             reads: u32::try_from(self.reads).unwrap_or(u32::MAX),
             gap: self.gaps.expected(),
@@ -594,8 +593,8 @@ impl Routes {
             is_announced,
             attempt,
             delivery,
-            // `taken_for_lost` is only used to roll back the loss estimate. In the model checker that estimate is
-            // constant, because `remembered_attempts` is 0.
+            // Not hashed: this field only restores the message loss estimate, and that estimate never changes in the
+            // model checker (`remembered_attempts` is 0).
             taken_for_lost: _,
             gaps,
             awaited,
@@ -612,8 +611,8 @@ impl Routes {
         lossy.for_each(|it| it.hash(hasher));
         (term, measure.age(*progress_at, doubt), dispatched).hash(hasher);
         (is_announced, delivery, awaited, reads, next_end).hash(hasher);
-        // The intervals between entries matter only if retries may be postponed to save messages. That never happens if
-        // `message_price` is 0.
+        // `gaps` is used only to decide whether to postpone a retry. If `message_price` is 0, retries are never
+        // postponed, so leave `gaps` out of the hash.
         if !options.message_price.is_zero() {
             let last = gaps.last().map(|at| measure.age(at, Duration::MAX));
             (last, gaps.expected()).hash(hasher);

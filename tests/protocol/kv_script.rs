@@ -37,10 +37,10 @@ impl Subject for Replica {
         Letter { message, note }
     }
 
-    /// Creates the log command that a test script calls `name`. Usually this is a put with `name` as its value. `named`
-    /// is the replica that must answer the client. Two names are special:
-    /// - `stranger` creates a put that a replica outside the cluster must answer.
-    /// - `take_over:FROM:BY:AFTER` creates an entry that reassigns the puts after index AFTER from replica FROM to BY.
+    /// Converts the word `name` from a test script to a log command:
+    /// - `take_over:FROM:BY:AFTER`: replica BY takes over answering replica FROM's puts after index AFTER.
+    /// - `stranger`: a put that a replica outside the cluster must answer.
+    /// - Any other word: a put with that word as its value. Replica `named` must answer it.
     fn command(name: &str, _: LogId, named: Id) -> kv::Command {
         let parts: Vec<u64> = name
             .split(':')

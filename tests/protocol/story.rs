@@ -118,7 +118,7 @@ impl<M: Machine> Story<M> {
         }
     }
 
-    /// Returns the text since the last call.
+    /// Returns the transcript written since the last call.
     pub(crate) fn take_text(&mut self) -> String {
         std::mem::take(&mut self.text)
     }
@@ -135,7 +135,7 @@ impl<M: Machine> Story<M> {
         self.text = text;
     }
 
-    /// Lets time pass, and records steps and answers.
+    /// Runs the cluster for `duration`, and writes state changes and answers to the transcript.
     pub(crate) fn run(&mut self, duration: Duration, told: &mut dyn FnMut(&M::Answer) -> String) {
         let end = self.cluster.now + duration;
         loop {
@@ -165,7 +165,7 @@ impl<M: Machine> Story<M> {
         }
     }
 
-    /// Sets a machine's clock forward to its next deadline, and lets the machine act.
+    /// Advances the clock of replica `id` to its next deadline, so that its timer fires.
     pub(crate) fn time_out(&mut self, id: Id, told: &mut dyn FnMut(&M::Answer) -> String) {
         self.cluster.time_out(id);
         let step = self.cluster.advance(id);
@@ -178,7 +178,7 @@ impl<M: Machine> Story<M> {
         self.cluster.post(Duration::ZERO, id, parcel);
     }
 
-    /// Delivers a message that no machine has sent.
+    /// Injects a forged message that appears to come from replica `from`.
     pub(crate) fn forge(&mut self, from: Id, to: Id, letter: M::Letter) {
         let parcel = Parcel::Letter { from, letter };
         self.cluster.post(Duration::ZERO, to, parcel);
@@ -262,7 +262,7 @@ impl<M: Machine> Story<M> {
         writeln!(self.text, "{}", counts.join(" ")).expect("memory");
     }
 
-    /// Records the state of every machine. `more` adds details.
+    /// Writes the state of every replica to the transcript. `more` returns extra text for each one.
     pub(crate) fn status(&mut self, more: impl Fn(&M) -> String) {
         for (id, node) in &self.cluster.nodes {
             if !node.alive {
@@ -279,7 +279,7 @@ impl<M: Machine> Story<M> {
         }
     }
 
-    /// Records the changes in a machine's state, and sends its messages.
+    /// Writes a replica's state changes to the transcript, and sends its messages.
     fn observe(&mut self, step: Step<M>, told: &mut dyn FnMut(&M::Answer) -> String) {
         let id = step.id;
         let seen = Seen::of(&self.cluster.nodes[&id].machine);
@@ -306,7 +306,7 @@ impl<M: Machine> Story<M> {
     }
 }
 
-/// Describes a machine's state at `now`, which can be later than its last step.
+/// Describes a replica's state for the transcript. The remaining lease time is computed as of `now`.
 fn status<C: leasekv::consensus::Command>(id: Id, consensus: &Consensus<C>, now: Time) -> String {
     let log = consensus.log();
     let leader = consensus

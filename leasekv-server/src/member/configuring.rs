@@ -1,4 +1,4 @@
-//! Configuration changes by the leader: members, their addresses, and the lease duration.
+//! How the leader changes the cluster's configuration: the members, their addresses, and the lease duration.
 
 use std::time::Duration;
 
@@ -35,8 +35,8 @@ impl Member {
                     "member {old} runs an older release, or with --hold-version: upgrade it first"
                 )));
             }
-            // Membership changes need a newer log format. An upgrade normally waits until all members confirm that they
-            // support the format. Skip that wait, or a dead member would block its own replacement.
+            // Upgrade the log format now, because membership changes need the newer one. Unlike a normal upgrade, do
+            // not wait for all members to confirm their support: a dead member would block its own replacement.
             self.required_version = CONFIGURED_VERSION;
             return waiting("the cluster switches to the present data format");
         };
@@ -53,8 +53,8 @@ impl Member {
                 waiting("a majority has to store the last change")
             }
             Err(unreached) => {
-                // The change may have to wait until the leader knows which followers are alive. To find out, append an
-                // entry: followers acknowledge entries, but not heartbeats.
+                // The membership change may be blocked until the leader knows which followers are alive. Followers do
+                // not acknowledge heartbeats here, so append an entry to make them respond.
                 self.requests.gathered.needs_entry = true;
                 Err(unreached)
             }
@@ -89,16 +89,16 @@ impl Member {
         }
     }
 
-    /// Appends the cluster's initial configuration to the log, once the log format supports that. Later calls adapt the
-    /// lease duration to the commit latency.
+    /// Adapts the lease duration to the commit latency. If the log has no configuration yet, appends the initial one.
+    /// Does nothing while the log format is too old to store configurations.
     pub(super) fn tend_configuration(&mut self) {
         if self.version() < CONFIGURED_VERSION || !self.may_configure() {
             return;
         }
         let (present, longest) = (self.consensus.lease(), self.options.consensus.timing.lease);
         let lease = match self.consensus.members().votes_alone() {
-            // A short lease speeds up failover, but a single voter has no failover. So use the longest lease, which
-            // needs the fewest disk syncs for renewals.
+            // A single voter has no failover, so a short lease would gain nothing. Use the longest lease, because
+            // renewals cost disk syncs.
             true => longest,
             false => self
                 .pace

@@ -340,7 +340,7 @@ impl Spec {
         }
     }
 
-    /// The first log version that supports this request. For a transaction, all its commands must be supported.
+    /// The oldest log format version that supports this request. For a transaction, this includes all its commands.
     pub fn version_for(&self, args: &[&[u8]]) -> u32 {
         match self.command {
             Command::Exec => commands(split(args).1)

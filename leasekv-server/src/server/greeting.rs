@@ -13,13 +13,12 @@ use leasekv::consensus::Time;
 /// The error that a new client gets when the connection limit is reached. The text is the same as in Redis.
 pub const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// Determines whether a connection comes from a client or from another member, and sets `connection.remote`. Checks a
-/// member's identity and answers its introduction. Returns the number of processed bytes; 0 if more bytes are needed
-/// for a decision.
+/// Determines whether a connection comes from a client or from another member, and sets `connection.remote`. For a
+/// member, also verifies and answers the handshake. Returns the number of bytes consumed, or 0 if more are needed.
 ///
 /// # Errors
 ///
-/// If the first bytes are those of a member, but the rest is invalid.
+/// If the bytes begin like a member's handshake, but the rest is invalid.
 pub fn greet(
     connection: &mut Connection,
     bytes: &[u8],

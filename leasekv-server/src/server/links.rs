@@ -31,16 +31,16 @@ use crate::member::{Batch, Peers};
 use leasekv::consensus::{Message, Time};
 use leasekv::id::Id;
 
-/// The number of unsent bytes on a link above which further messages are dropped.
+/// The limit for a link's send buffer. While it is exceeded, new messages are dropped.
 const MAX_WAITING_BYTES: usize = 64 << 20;
 /// The capacity that a link's buffer keeps when it is empty.
 const KEPT_BYTES: usize = 1 << 20;
 /// The pause before a broken link is opened again. It doubles with each failure.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-/// The longest pause after repeated failures.
+/// The upper limit for the reconnect backoff.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// The pause after the other member has refused the connection. It ends early if this member accepts a connection from
-/// the other member.
+/// The delay before reconnecting to a peer that has refused this member. The delay ends early if that peer successfully
+/// connects to this member.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 /// A link is closed if connecting or sending makes no progress for this long.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -71,7 +71,7 @@ struct Link {
     to: Id,
     /// The addresses to try, the most likely one first. Never empty.
     addresses: Vec<String>,
-    /// The address of the present or next attempt.
+    /// The address for the current or next connection attempt.
     address: String,
     token: Token,
     state: State,
@@ -92,8 +92,7 @@ enum State {
     /// The link is connecting, or waiting for the peer's handshake response. Holds the response bytes received so far,
     /// and the start time of the attempt.
     Opening(Stream, Vec<u8>, Time),
-    /// The link is ready for messages. If bytes are waiting to be sent, the `Time` says since when they have been
-    /// stuck.
+    /// The link is ready for messages. The `Time` is when sending stalled, or `None` if it has not.
     Open(Stream, Option<Time>),
 }
 
@@ -233,7 +232,7 @@ impl Links {
         }
     }
 
-    /// Sends the buffered bytes of all links, and opens links whose pause is over.
+    /// Flushes the send buffers of all links, and reconnects broken links once their backoff has elapsed.
     pub fn go_on(&mut self, now: Time, peers: &mut Peers) {
         while let Ok((to, address, found)) = self.found.1.try_recv() {
             let is_waiting = |link: &Link| {
@@ -409,8 +408,8 @@ impl Link {
         }
     }
 
-    /// Reads the answer to this member's introduction. The other member sends nothing else on a link, so any further
-    /// read only detects that the connection is closed.
+    /// Reads the peer's handshake response. The peer sends nothing else on this connection, so later reads only detect
+    /// a disconnect.
     fn listen(&mut self, peers: &mut Peers) -> Result<(), Problem> {
         let mut buffer = [0; 1_024];
         loop {

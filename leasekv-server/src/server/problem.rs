@@ -8,16 +8,17 @@ use leasekv::id::Id;
 /// The reason why a member cannot serve up-to-date keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Problem {
-    /// This member must stay out of Raft, because it may have lost data. Either a peer has rejected it, or its
-    /// directory is empty and a peer's might not be.
+    /// This member may have lost data, so it must not take part in Raft. There are two cases:
+    /// - A peer has rejected this member.
+    /// - This member's data directory is empty, but a peer has data or has not yet said whether it does.
     NotAdmitted(peers::Problem),
     /// This member has joined a cluster, and has no data yet.
     Joining,
-    /// No leader is known. The field gives a possible cause if no majority is reachable: the ID of a peer that this
-    /// member has rejected for losing data.
+    /// No leader is known. If no majority is reachable and a peer is excluded for losing data, the field holds that
+    /// peer's ID.
     NoLeader(Option<Id>),
-    /// This member is the leader, but cannot reach a majority. The field gives a possible cause: the ID of a peer that
-    /// this member has rejected for losing data.
+    /// This member is the leader, but cannot reach a majority. If a peer is excluded for losing data, the field holds
+    /// that peer's ID.
     NoMajority(Option<Id>),
     /// This member is a follower that has not caught up with its leader, so its data may be stale.
     Behind,

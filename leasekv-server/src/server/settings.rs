@@ -53,7 +53,7 @@ pub struct Settings {
     pub max_request_bytes: usize,
     /// The memory limit for all clients' buffers together, in bytes. It applies separately to requests and to replies.
     pub max_buffer_bytes: usize,
-    /// The maximum memory for the keys in bytes. `None` if there is no limit.
+    /// The memory limit for the keyspace, in bytes. `None` if there is no limit.
     pub max_memory: Option<usize>,
     /// The disk space in bytes that must stay free in addition to the space for the next snapshot. `None` chooses the
     /// default.
@@ -69,8 +69,8 @@ pub struct Settings {
 pub enum Purpose {
     /// Run a server.
     Serve,
-    /// Print all keys, from a running server or from its data directory. The directory can be read without a password.
-    /// So the password file may be missing, as it is after systemd has stopped the service.
+    /// Print all keys, from a running server or from its data directory. A missing password file is tolerated, because
+    /// reading the directory needs no password. (systemd removes that file when it stops the service.)
     Dump,
     /// Act as a client of a running server. No data directory is needed.
     Ask,

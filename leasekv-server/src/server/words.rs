@@ -96,12 +96,12 @@ impl Said {
         Ok(found)
     }
 
-    /// Reads the lines of a config file. Options that were already given, on the command line, are not changed.
+    /// Parses a config file. Options from the command line take precedence.
     ///
     /// # Errors
     ///
-    /// An error message with the file and the line: the line does not have the form `name = value`, or the option is
-    /// unknown or given twice.
+    /// If a line is not of the form `name = value`, or if an option is unknown or given twice. The message names the
+    /// file and the line.
     pub fn in_file(&mut self, file: &str, bytes: &[u8]) -> Result<(), String> {
         let text = text::decode(bytes).map_err(|problem| format!("{file}: {problem}"))?;
         let mut here = Said::default();
@@ -161,9 +161,9 @@ impl Said {
     }
 }
 
-/// Returns a value without the quotes around it and without the comment after it. A comment begins with `#` at the
-/// beginning or after a space, but not inside quotes. Returns `None` if a closing quote is missing or is followed by
-/// anything but a comment.
+/// Strips the quotes and the trailing comment from a config value: `"a b" # note` becomes `a b`. A `#` inside quotes or
+/// inside a word does not start a comment. Returns `None` if the closing quote is missing, or is followed by anything
+/// but a comment.
 fn without_comment(text: &str) -> Option<&str> {
     let quote = text
         .chars()

@@ -119,7 +119,7 @@ fn jobs_outlive_leaders(library: Library) {
     });
     assert_eq!(before.repeats(), 0);
 
-    // The leader fails while jobs are added and run.
+    // Kill the leader while the producer and the worker are both busy.
     let leader = cluster.leader();
     queue.request(6 * JOBS);
     queue.wait("jobs flow", |jobs| {
@@ -137,7 +137,7 @@ fn jobs_outlive_leaders(library: Library) {
         client.ask(&["TYPE", library.pending]).text() == "none"
     });
 
-    // Add a final batch. It runs after any requeued jobs, so its last job marks the end.
+    // Add a final batch, which queues up behind any retried jobs. Once its last job has run, the queue is drained.
     let last = queue.add(JOBS);
     let jobs = queue.wait("the acknowledged jobs have run", |jobs| {
         jobs.runs.contains_key(&last) && jobs.missing().len() <= library.max_lost
@@ -281,7 +281,7 @@ impl Queue {
         wait_until("the worker ends", || worker.has_ended().then_some(()));
     }
 
-    /// Asks the producer for more jobs, and does not wait.
+    /// Tells the producer to enqueue `count` more jobs. Does not wait for the result.
     fn request(&mut self, count: usize) {
         let stdin = self.producer.0.stdin.as_mut().expect("a pipe");
         for _ in 0..count {
@@ -290,7 +290,7 @@ impl Queue {
         }
     }
 
-    /// Adds jobs until `count` in a row are acknowledged, and returns the number of the last one.
+    /// Enqueues batches of `count` jobs until a whole batch is acknowledged. Returns the last job's ID.
     fn add(&mut self, count: usize) -> usize {
         wait_until("jobs are acknowledged", || {
             let first = self.requested + 1;

@@ -6,17 +6,17 @@ use crate::cluster::{Cluster, wait_until};
 
 /// The maximum length of a request and of a value, in bytes.
 const MOST_BYTES: usize = 16 << 20;
-/// The length at which older releases split a snapshot into parts, possibly inside an item.
+/// The size at which older releases split a snapshot into parts, even in the middle of a value.
 const CUT_BYTES: usize = 1 << 20;
 
-/// The tested lengths of strings, most of them near a limit.
+/// The string lengths to test. Most are close to a size limit.
 fn lengths() -> Vec<usize> {
     let around_the_cut = (CUT_BYTES - 40..CUT_BYTES + 8).step_by(4);
     let others = [0, 1, 127, 128, 70_000, 3 * CUT_BYTES, MOST_BYTES];
     around_the_cut.chain(others).collect()
 }
 
-/// Writes a string of `length` bytes in two halves. A single `SET` could exceed the request size limit.
+/// Writes a string of `length` bytes in two halves, because a single `SET` could exceed the request size limit.
 fn write(cluster: &Cluster, length: usize) {
     let (key, half) = (format!("string {length}"), "x".repeat(length / 2));
     let rest = "y".repeat(length - length / 2);

@@ -1,5 +1,5 @@
-//! Tests of transactions: no client sees the effects of only a part of a transaction, and no command of an aborted
-//! transaction is run. Replies to single commands and errors are compared with a real Redis in `tests/redis`.
+//! Tests that transactions are atomic: no client sees a partial result, and an aborted transaction runs no command. The
+//! exact replies are tested in `tests/redis`, against a real Redis.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -97,7 +97,7 @@ fn number_in(file: &str, name: &str) -> u64 {
     number.expect("a number").parse().expect("a number")
 }
 
-/// Measures the number of puts that share a sync.
+/// Measures group commit: the average number of puts per disk sync.
 fn syncs(place: &Path) {
     const PUTS: u64 = 40_000;
     let mut cluster = Cluster::new(LOG_ALONE, Some(place));
@@ -138,8 +138,8 @@ fn write_bare(writers: &[Sender<Sender<()>>], wanted: usize) -> Duration {
     took
 }
 
-/// Measures the put latency of a single client, with all three replicas on one disk. As a baseline, also times raw file
-/// writes between the rounds of puts.
+/// Measures the put latency of a single client, with all three replicas on one disk. The puts alternate with raw file
+/// writes, which serve as a baseline.
 fn put(place: &Path) {
     const BLOCKS: u64 = 20;
     const BLOCK: u64 = 100;

@@ -1,4 +1,4 @@
-//! The faults of the replicas' simulated disks. They exist only for embedded replicas in virtual time.
+//! The config section for disk faults. It applies only to replicas that run inside the simulator, in virtual time.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! Example results of runs, for the tests of this module.
+//! Test fixtures: example run results for the grading tests.
 
 use crate::show::golden;
 use crate::verdict::samples::{Sample, Sweep, Way};

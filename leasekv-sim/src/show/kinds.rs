@@ -1,4 +1,4 @@
-//! Formats the kinds of failures in many runs, with their frequencies, as a table.
+//! Formats a table that shows how often each kind of failure occurred in a series of runs.
 
 use std::path::{Path, PathBuf};
 
@@ -8,13 +8,13 @@ use comfy_table::{CellAlignment, ContentArrangement, Table};
 use crate::verdict::causes::Cause;
 use crate::verdict::samples::Sweep;
 
-/// The longest description of a kind of failure, in characters.
+/// Failure descriptions are truncated to this many characters.
 const MAX_TEXT: usize = 90;
-/// Words of at least this many characters are assumed to be random keys, values or message IDs. They are ignored when
-/// failures are grouped.
+/// In a failure description, a word of at least this length is assumed to be a random key, value or message ID. Such
+/// words are ignored when failures are grouped.
 const DRAWN_LETTERS: usize = 16;
 
-/// Runs of a config that failed in the same way.
+/// A group of runs that used the same config and failed in the same way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kind {
     /// The config's name.
@@ -31,9 +31,9 @@ pub struct Kind {
     pub trace: Option<PathBuf>,
 }
 
-/// Returns a signature of the form `kind: detail`, which is equal for similar failures. The detail is normally the last
-/// line of the replica's output, if the cause quotes any. For incorrect messages and broken rules, it is the cause's
-/// description.
+/// Returns the string `kind: detail`, by which similar failures are grouped. The detail is:
+/// - the cause's description, for the kinds `incorrect` and `rule`;
+/// - otherwise the last line of replica output that the cause quotes, if any.
 pub fn common(cause: &Cause) -> String {
     let detail = match cause.kind {
         "incorrect" | "rule" => &cause.text,

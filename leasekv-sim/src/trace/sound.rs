@@ -1,6 +1,6 @@
-//! Checks whether the records of a trace are consistent, so that the code that draws them can rely on it.
+//! Validates the records of a trace, so that the rendering code can assume they are consistent.
 //!
-//! The states that replicas report are checked by the same rules before they are added to a trace.
+//! The replicas' state reports also pass these checks before they are added to a trace.
 
 use std::collections::HashMap;
 
@@ -14,12 +14,12 @@ use leasekv::id::Id;
 /// The highest accepted snapshot index. The HTML report uses JavaScript, which would round very large integers.
 const MAX_INDEX: u64 = 1 << 32;
 
-/// The lengths of the replicas' logs, as far as the replicas have reported them.
+/// The length of each replica's log, according to that replica's state reports.
 #[derive(Debug)]
 pub struct Logs(HashMap<Id, u64>);
 
 impl Logs {
-    /// Creates empty logs for these replicas.
+    /// Starts with a log length of 0 for each replica.
     pub fn new(replicas: impl IntoIterator<Item = Id>) -> Logs {
         Logs(replicas.into_iter().map(|id| (id, 0)).collect())
     }

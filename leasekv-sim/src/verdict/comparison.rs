@@ -47,7 +47,7 @@ const METRICS: [(&str, bool, Value); 9] = [
 /// Extracts a metric's value from a run.
 type Value = fn(&Sample) -> Option<f64>;
 
-/// A change worth reporting: a metric has moved by a statistically significant amount that is not tiny.
+/// A change in a metric that is both statistically significant and large enough to report.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
     /// The config's name.
@@ -72,10 +72,10 @@ impl Change {
     }
 }
 
-/// The result of a comparison.
+/// The result of comparing new runs with earlier ones.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Comparison {
-    /// The changes, in the order of configs and metrics.
+    /// The significant changes, ordered by config and then by metric.
     pub changes: Vec<Change>,
     /// The number of comparisons that were made. Each compares one metric of one config.
     pub compared: usize,
@@ -120,8 +120,8 @@ pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
             };
             let [was, is] = means;
             let is_large = (is - was).abs() >= least * was.abs() && is != was;
-            // A few outliers can raise the mean although most runs went down. So report a change only if the mean and
-            // the rank test agree on its direction.
+            // A few outliers can raise the mean even if the metric fell in most runs. So report a change only if the
+            // mean and the rank test agree on its direction.
             if is_large && difference.rose == (is > was) {
                 found.push(Change {
                     config: sweep.config.clone(),
@@ -138,8 +138,8 @@ pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
     found.retain(|change| change.p < level);
     result.changes = found;
     let needed = noise::pairs_needed(level);
-    // List the configs that have too few runs to detect a change. Skip a config if a change was detected anyway: many
-    // runs in `before` can make up for few in `now`, and vice versa.
+    // List the configs that have too few runs to detect a change. Omit those where a change was found anyway, which can
+    // happen if only one of `before` and `now` has few runs.
     let has_changed = |config: &String| result.changes.iter().any(|it| it.config == *config);
     most.retain(|(config, runs)| *runs < needed && !has_changed(config));
     if !most.is_empty() {
@@ -190,9 +190,10 @@ fn change(
     Some(([was.len(), is.len()], [mean(&was), mean(&is)], difference))
 }
 
-/// Counts how many grading tiers a run fell short of the best achievable. The tiers are bonus, full, partial and none,
-/// so partial instead of bonus counts as 2. The result is the sum over three metrics: messages, failures and
-/// duplicates. Latency is compared separately.
+/// Counts the grading tiers that a run has lost. The tiers are bonus, full, partial and none. For example, getting
+/// partial where bonus was achievable loses 2.
+///
+/// The losses for messages, failures and duplicates are added up. Latency is compared separately.
 fn lost_tiers(sample: &Sample) -> f64 {
     let pairs = sample.tiers.iter().zip(sample.reachable).take(3);
     let lost = pairs.map(|(tier, best)| scoring::lost_tiers(*tier, best));

@@ -1,6 +1,6 @@
 //! All results of a finished run.
 //!
-//! Plain data, the same for every driver. The module `show` prints it, and `trace` writes it.
+//! A report is plain data, the same in real and virtual time. The module `show` prints it, and `trace` saves it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub struct Report {
     pub seed: u64,
     /// The run's duration.
     pub lasted: Duration,
-    /// Whether the run finished, even if early. `false` if it was interrupted, for example by Ctrl-C.
+    /// `false` if the run was interrupted, for example by Ctrl-C. A run that ended early by itself counts as complete.
     pub complete: bool,
     /// The replica that the simulator believed to be the leader when the run ended, or [`Id::UNKNOWN`].
     pub leader: Id,
@@ -41,7 +41,7 @@ pub struct Report {
     /// Explanations of why the run failed. Definite causes come first, starting with the root cause. Likely causes
     /// follow.
     pub causes: Vec<Cause>,
-    /// What the simulator observed during the run. `causes` is derived from this.
+    /// Diagnostic data, such as redirects and duplicate answers. `causes` is derived from it.
     pub observed: Observed,
     /// The result of the linearizability check. It is not a part of the verdict, because the university course has no
     /// such rule.

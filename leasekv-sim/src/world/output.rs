@@ -24,7 +24,7 @@ pub(super) const MAX_INCORRECT_TEXTS: usize = 10;
 /// The simulation's output so far: actions for the driver, and records of the run.
 #[derive(Debug)]
 pub(super) struct Output<P> {
-    /// The time of the latest step, measured from the start of the run. New records get this timestamp.
+    /// The current time, measured from the start of the run. New records get this timestamp.
     pub(super) now: Duration,
     pub(super) counters: Counters,
     pub(super) observer: Observer,
@@ -35,12 +35,12 @@ pub(super) struct Output<P> {
     pub(super) outages: Vec<(Duration, Id)>,
     /// Error descriptions for the first few incorrect messages or values that replicas sent.
     pub(super) incorrect: Vec<String>,
-    /// The queue of actions for the driver. If an action delivers a message, `Number` identifies it in `journal`.
+    /// The actions that the driver has yet to perform. For a delivery, `Number` is the ID of the message's trace
+    /// record.
     actions: VecDeque<(Action<P>, Number)>,
 }
 
 impl<P: Clone> Output<P> {
-    /// Creates the output of a run that has not begun.
     pub(super) fn new(roster: Roster, counters: Counters) -> Output<P> {
         Output {
             now: Duration::ZERO,
@@ -59,13 +59,12 @@ impl<P: Clone> Output<P> {
         self.deliver(action, 0);
     }
 
-    /// Adds an action that delivers a message. `number` is the message's number in the journal, or 0 if there is no
-    /// journal.
+    /// Queues the delivery of a message. `number` is the ID of the message's trace record, or 0 if recording is off.
     pub(super) fn deliver(&mut self, action: Action<P>, number: Number) {
         self.actions.push_back((action, number));
     }
 
-    /// Pops the next action for the driver. If the action delivers a message, `Number` identifies it in the journal.
+    /// Pops the next action to perform. For a delivery, `Number` is the ID of the message's trace record.
     pub(super) fn next_action(&mut self) -> Option<(Action<P>, Number)> {
         self.actions.pop_front()
     }
@@ -99,7 +98,7 @@ impl<P: Clone> Output<P> {
         self.note(text);
     }
 
-    /// Counts an incorrect message or value. The first ones are shown to the user.
+    /// Records that a replica sent an incorrect message or value. Only the first few cases are shown to the user.
     pub(super) fn incorrect(&mut self, text: String) {
         self.counters.incorrect += 1;
         if self.incorrect.len() < MAX_INCORRECT_TEXTS {
@@ -115,8 +114,7 @@ impl<P: Clone> Output<P> {
         self.counters.outages.extend(ended);
     }
 
-    /// Records a message of type `kind` between replicas. Returns its number in the journal, or 0 if there is no
-    /// journal.
+    /// Records a message between replicas for the trace. Returns the record's ID, or 0 if recording is off.
     pub(super) fn peer_message(
         &mut self,
         (ends, kind, fate): ((Id, Id), &str, Fate),
@@ -133,8 +131,8 @@ impl<P: Clone> Output<P> {
         })
     }
 
-    /// Records in the journal that a client sends or resends a request. `to` is the receiving replica, or
-    /// [`Id::UNKNOWN`] if there is none.
+    /// Records a client's request or retry for the trace. `to` is the receiving replica, or [`Id::UNKNOWN`] if there is
+    /// none.
     pub(super) fn request(&mut self, dispatch: &Dispatch, to: Id, fate: Fate) -> Number {
         let Some(journal) = &mut self.journal else {
             return 0;

@@ -37,7 +37,7 @@ pub struct Fired {
 }
 
 impl Turn {
-    /// Notes that a datagram has arrived in this loop iteration.
+    /// Records that a datagram has arrived in this loop iteration.
     pub fn begin(&mut self) {
         self.begun = true;
     }
@@ -55,7 +55,7 @@ impl Turn {
         }
     }
 
-    /// Counts a user request that was made in this loop iteration.
+    /// Counts a new client request in this iteration of the main loop.
     pub fn fire_request(&mut self) {
         self.fired.requests += 1;
         self.fired.all += 1;
@@ -66,7 +66,7 @@ impl Turn {
         self.fired.all += 1;
     }
 
-    /// Notes a client's attempt that was sent to a replica.
+    /// Records that a client request was sent to `replica`. `attempt` is the request's message ID.
     pub fn hand_over(&mut self, replica: usize, attempt: Mid) {
         self.handed.push((replica, attempt));
     }
@@ -77,7 +77,7 @@ impl Turn {
         of.map(|&(_, attempt)| attempt)
     }
 
-    /// Ends this loop iteration. Returns how many client requests and planned events were triggered in it.
+    /// Ends this iteration of the main loop. Returns how many client requests and planned events it triggered.
     pub fn end(&mut self, now: Duration) -> Fired {
         self.begun = false;
         self.over_at = now;

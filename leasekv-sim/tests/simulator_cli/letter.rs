@@ -123,8 +123,8 @@ fn requests_come_in_bursts_a_tenth_of_a_second_apart_and_the_turn_of_a_kill_doom
     let bursts = result["bursts"].as_object().unwrap();
     let turns: u64 = bursts.values().map(|turns| turns.as_u64().unwrap()).sum();
     assert!((31..=53).contains(&turns), "{result}");
-    // The simulator kills the leader during one burst of about five requests. Only those that go to the leader count as
-    // doomed (lost to the kill).
+    // `doomed` counts the requests that went to the leader just as it was killed. They all belong to one burst of about
+    // five, so there must be few.
     assert_eq!(result["unanswered"], 250);
     assert!(result["doomed"].as_u64().unwrap() <= 10, "{result}");
 }

@@ -2,7 +2,7 @@
 //! the replica for the university course uses this. In the Redis server, the leader sends to every follower directly.
 //!
 //! Each follower adds its acknowledgement to the append. A follower that sees acknowledgements from a quorum commits
-//! the entries itself. It then applies the leader's rules: only entries of the current term count, each replica counts
+//! the entries itself, under the same rules as a leader: only entries of the current term count, each replica counts
 //! once, and nothing is committed while an old lease may be valid.
 
 use ::log::error;
@@ -18,7 +18,7 @@ use crate::consensus::options::Storage;
 use crate::consensus::types::Index;
 use crate::id::Id;
 
-/// Forwards an append to the next follower. A rejected append is forwarded, too, because it may match other logs.
+/// Forwards an append to the next follower, even if this follower rejected it. The next one's log may still match.
 pub(super) fn pass_on<C: Command>(
     core: &mut Core<C>,
     leader: Id,

@@ -13,8 +13,8 @@ use crate::consensus::snapshot::Snapshot;
 use crate::consensus::time::Time;
 use crate::consensus::types::LogId;
 
-/// A snapshot that is being sent. If a newer snapshot is taken in the meantime, this one is still sent to its end;
-/// otherwise a slow transfer might never finish.
+/// A snapshot transfer to one follower. It does not restart when the leader takes a newer snapshot, because a slow
+/// transfer might then never finish.
 #[derive(Clone, Debug)]
 pub(crate) struct Transfer {
     snapshot: Snapshot,
@@ -97,14 +97,14 @@ impl Transfer {
         }
     }
 
-    /// Handles the follower's report of how much of the snapshot it has. The next part starts there.
+    /// Handles the follower's report of how many snapshot items it has. The transfer continues from that position.
     ///
-    /// A response to the latest message may even move the transfer back, because the follower may have restarted. If it
-    /// shows no progress, the part was lost and is resent. Older responses count only if they show progress.
+    /// A response to the latest message is accepted even without progress: the part may have been lost, or the follower
+    /// may have restarted. A response to an older message is accepted only if it shows progress.
     pub(crate) fn answered(&mut self, response: SnapshotResponse) {
         let is_latest = self.sent_at == Some(response.sent_at);
         let is_news = is_latest || response.have > self.have;
-        // `have` must be below the total, because a follower with the complete snapshot sends an `AppendResponse`
+        // Ignore a response that claims all items: a follower with the complete snapshot sends an `AppendResponse`
         // instead. `max(1)` allows `have == 0` for an empty snapshot.
         let is_possible = response.have < self.snapshot.state.items().max(1);
         if response.last == self.snapshot.last && is_news && is_possible {

@@ -33,8 +33,8 @@ use crate::id::Id;
 /// The state of a campaign for votes or pre-votes.
 #[derive(Clone, Debug)]
 struct Campaign {
-    /// The replicas that have granted the request. Includes this replica, unless it may have lost its state and
-    /// forgotten an earlier vote.
+    /// The replicas that have granted their vote or pre-vote. This replica counts itself too, unless it may have lost
+    /// its state: it might then be voting twice.
     supporters: Vec<Id>,
     /// The replicas that have responded.
     answered: Vec<Id>,
@@ -126,7 +126,7 @@ impl Campaign {
 #[derive(Clone, Debug)]
 pub(crate) struct PreCandidate {
     campaign: Campaign,
-    /// Whether a replica that has responded in this round has a longer log.
+    /// Whether a response in this pre-vote round has shown a longer log than this replica's.
     outdone: bool,
     /// The votes that this replica won in the current term, before its election timed out. They are kept because late
     /// votes may still complete the quorum.
@@ -201,8 +201,8 @@ impl PreCandidate {
         from: Id,
         response: VoteResponse,
     ) -> Option<Transition> {
-        // Ignore late votes if another replica has already won this term, as a log entry of this term proves. The
-        // winner may have changed the membership, so the votes could add up to a second quorum.
+        // A log entry of this term proves that another replica has already won. Ignore late votes then. If the winner
+        // has changed the membership, those votes could form a second quorum and elect a second leader.
         let is_decided = core.log.last().term == core.term;
         if is_decided || self.votes.is_empty() || !response.granted || self.votes.contains(&from) {
             return None;

@@ -1,10 +1,10 @@
-//! The leader role: committing entries (Raft §5.3, §5.4.2), the lease, changes of members, and handing over.
+//! The leader role: committing entries (Raft §5.3, §5.4.2), the lease, membership changes, and leadership transfer.
 //!
 //! There are two departures from Raft:
 //! - A new leader commits nothing until the leases of earlier leaders have expired. It computes their expiry from the
 //!   age of its last log entry. Each commit then renews its own lease (`lease.rs`).
-//! - A leader that cannot reach a quorum does not step down (unlike with check-quorum, thesis §6.2). It is enough that
-//!   the leader marks its appends as `in_doubt`: such appends do not keep followers from electing another leader.
+//! - A leader that cannot reach a quorum does not step down (no check-quorum, thesis §6.2). Instead it marks its
+//!   appends as `in_doubt`, which leaves the followers free to elect another leader.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -24,7 +24,6 @@ use crate::consensus::timers::Timer;
 use crate::consensus::types::{Index, LogId};
 use crate::id::Id;
 
-/// A leader's state.
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
     pub replicator: Replicator,
@@ -86,8 +85,8 @@ impl Leader {
         self.commit(core, told);
     }
 
-    /// Commits the entries that are durable on a quorum, and those that a follower has already committed. `told` is
-    /// that follower's commit index, or zero.
+    /// Commits the entries that are durable on a quorum, or up to `told` if that is higher. `told` is a commit index
+    /// reported by a follower, or zero if there is no report. (Followers that forward appends can commit first.)
     ///
     /// Does nothing if all these entries are from earlier terms (Raft §5.4.2), or while a previous leader's lease might
     /// still be valid.

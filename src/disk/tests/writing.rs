@@ -202,8 +202,8 @@ fn large() -> Job {
     )]))
 }
 
-/// Starts a writer that pauses after each sync: it sends a message on the first channel, and waits for one on the
-/// second. Once the channels are dropped, it no longer pauses.
+/// Starts a writer that pauses after each sync. The returned receiver signals each pause, and the sender resumes the
+/// writer. Dropping the sender ends the pausing.
 fn start_stepwise(disk: &SimulatedDisk) -> (Writer, mpsc::Receiver<()>, mpsc::Sender<()>) {
     let ((woken, wakes), (go, wait)) = (mpsc::channel(), mpsc::channel());
     let writer = Writer::start(open(disk).0, move || {
@@ -224,9 +224,9 @@ fn a_number_is_durable_only_after_the_last_of_its_batches() {
 
 #[test]
 fn a_full_queue_blocks_until_the_disk_continues_or_fails() {
-    // The queue is full at 16 large batches, so the next `submit` blocks. Two things must unblock it:
-    // - The disk makes room (first case).
-    // - The disk fails (second case). A 17th batch keeps the queue full, so that only the failure can unblock it.
+    // 16 large batches fill the queue, so the next `submit` blocks. It must return in both of these cases:
+    // - The disk writes a batch, which makes room in the queue.
+    // - The disk fails. Here a 17th batch keeps the queue full, so that only the failure can unblock `submit`.
     for (count, fail_at) in [(16, None), (17, Some(1))] {
         let disk = SimulatedDisk::new(0);
         let (writer, wakes, go) = start_stepwise(&disk);

@@ -1,4 +1,4 @@
-//! What replicas report to each other about answered puts.
+//! The report by which replicas tell each other which puts have been answered.
 
 use std::fmt;
 
@@ -7,13 +7,13 @@ use crate::consensus::Index;
 /// A report on which puts have been answered. A replica attaches one to every message to its peers.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Note {
-    /// The sender's applied index. Each put is assigned to one replica, which answers the client. The sender has
-    /// answered its assigned puts up to this index.
+    /// The sender's applied index. Up to this index, the sender has answered the puts assigned to it. (Each put is
+    /// assigned to one replica, which answers the client.)
     pub applied: Index,
     /// As far as the sender knows, every put up to this index has been answered by some replica. At most `applied`.
     pub settled: Index,
-    /// The end of the sender's log at its last restart. The sender has forgotten which of those puts it answered, so it
-    /// answers none of them. Zero if it never restarted, or has applied those entries since.
+    /// The sender's last log index when it restarted. The sender answers no puts up to this index, because it may have
+    /// answered them before the restart. Zero if it never restarted, or once it has applied this index.
     pub forgotten: Index,
 }
 

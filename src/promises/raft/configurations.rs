@@ -59,8 +59,8 @@ impl<C: Command> Raft<C> {
         let holds =
             |id: Id| !self.disks.lacks(id, at) || self.replicas[usize::from(id.0)].has_forgotten;
         let suffice = |members: &Members| members.is_quorum(holds);
-        // This check runs after the step, so the leader may have appended a new configuration since it committed the
-        // entry. Accept a quorum of either the current configuration or the one at the entry's index.
+        // The leader may have appended a new configuration between the commit and this check. So accept a quorum of
+        // either the current configuration or the one at the entry's index.
         let committed = replica.log().configuration_at(at.index);
         if suffice(replica.members()) || committed.is_some_and(|it| suffice(&it.members(id))) {
             return Ok(());

@@ -18,8 +18,8 @@ const CLOCK_ERROR: Duration = Duration::from_millis(5);
 /// The key prefix of the lists that clients append to only while holding a lock.
 const GUARDED: &str = "guarded";
 
-/// Takes the lock `KEYS[1]` for `ARGV[2]` milliseconds, and returns its fencing number. Returns nothing if a client has
-/// the lock.
+/// A script that takes the lock `KEYS[1]` for `ARGV[2]` milliseconds. Returns the fencing number, or nil if the lock is
+/// already held.
 const TAKE: &str = "\
 if redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then
   return redis.call('INCR', KEYS[2])
@@ -44,7 +44,7 @@ return redis.call('RPUSH', KEYS[2], ARGV[2])
 /// A lock that a client tries to take or has taken.
 #[derive(Clone, Debug)]
 pub(super) struct Lock {
-    /// The number of the lock, below [`LOCKS`].
+    /// The lock's ID, in the range `0..LOCKS`.
     name: u32,
     token: String,
     /// The lock's time to live.
@@ -53,14 +53,14 @@ pub(super) struct Lock {
     asked_at: Duration,
     /// The fencing number, and the time at which the client received it. `None` until the lock is granted.
     number: Option<(u64, Duration)>,
-    /// The start of the period in which keys expire on time, as known when the lock was granted. `None` if expiry then
-    /// depended on wall clocks, which may be wrong.
+    /// The time since which the cluster's clock has been reliable, recorded when the lock is granted. `None` if the
+    /// clock was unreliable then, so that the lock may expire at the wrong time.
     trusted_since: Option<Duration>,
     /// The time at which the client first asked to release the lock.
     released_at: Option<Duration>,
 }
 
-/// A client's use of locks.
+/// The locking state of one simulated client.
 #[derive(Default)]
 pub(super) struct Locker {
     /// The lock that the client wants to take, or has taken and not released. It may have expired without the client's

@@ -44,8 +44,8 @@ impl Keyspace {
         let (database, args) = split(args);
         let items = self.databases.get(database);
         let (spec, args) = spec.inner(args);
-        // Estimates the total size of the values at the request's keys. With `Some(n)`, at most `n` elements of each
-        // collection count.
+        // Estimate the total size of the values that the request accesses. `elements` limits how many elements of each
+        // collection are included.
         let values = |elements: Option<usize>| {
             let found = spec.keys(args).filter_map(|key| items.at(&items.kept(key)));
             let bytes = found.map(|item| match item.collection().map(Collection::rows) {
@@ -94,8 +94,8 @@ impl Keyspace {
         sum.min(MAX_REPLY_BYTES)
     }
 
-    /// A short request can store a large value: RENAME moves one, and SETRANGE pads one with zeros. Estimates the size
-    /// of the largest such value, in bytes. Data in the request itself is not counted.
+    /// Estimates the size of the largest value that a request stores, excluding data sent in the request itself. For
+    /// example, a short RENAME can move a huge value, and SETRANGE can pad one with zeros.
     pub fn value_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
         let (database, args) = split(args);
         match spec.inner(args) {
@@ -113,8 +113,7 @@ impl Keyspace {
         }
     }
 
-    /// Returns statistics of each database that is not empty. `day_ms` is the present time of day in milliseconds
-    /// since 1970.
+    /// Returns statistics for each non-empty database. `day_ms` is the current Unix time in milliseconds.
     pub fn figures(&self, day_ms: u64) -> impl Iterator<Item = Figures> {
         let databases = self.databases.all().filter(|(_, items)| items.len() > 0);
         databases.map(move |(database, items)| {

@@ -8,7 +8,7 @@ use crate::redis::glob::matches;
 use crate::redis::number::integer;
 use crate::redis::reply::Reply;
 
-/// The maximum number of keys for which KEYS is allowed. With more, all other requests would have to wait too long.
+/// KEYS is refused if the database has more keys than this, because it would block other requests for too long.
 const MAX_KEYS: usize = 100_000;
 /// The maximum number of keys that one SCAN examines, even if its COUNT is higher.
 const MAX_SCANNED: i64 = 10_000;
@@ -98,8 +98,8 @@ impl<'a> Scan<'a> {
 
     /// Takes one page of a scan from `rest`. Returns the page and the next cursor, which is 0 at the end.
     ///
-    /// Several values can have the same cursor. A scan cannot resume between them, so they all go on one page, even if
-    /// the page then exceeds `count`.
+    /// Cursors are hashes, so they can collide. A scan cannot resume between two values with the same cursor. Such
+    /// values stay on one page, even if the page then exceeds `count`.
     pub(super) fn step<T>(&self, rest: impl Iterator<Item = (u64, T)>) -> (Vec<T>, u64) {
         let (mut found, mut last) = (Vec::new(), None);
         for (cursor, value) in rest {

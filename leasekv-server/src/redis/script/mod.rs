@@ -66,7 +66,7 @@ pub fn sha1(text: &[u8]) -> String {
 /// Checks a script, as `SCRIPT LOAD` does.
 ///
 /// # Errors
-/// If its first line is invalid, or it cannot be compiled.
+/// If the script has an invalid `#!lua` line, or does not compile.
 pub fn check(text: &[u8]) -> Result<(), Error> {
     let (_, body) = header::read(text)?;
     let compiled = with_machine(LATEST_VERSION, |machine| {
@@ -92,7 +92,7 @@ fn with_machine<R>(version: u32, run: impl FnOnce(&Machine) -> R) -> R {
 
 /// Runs `EVAL script numkeys [key ...] [arg ...]`, or `EVAL_RO` if `is_readonly` is set.
 ///
-/// - `version` is the log version. It determines which functions the script can use, and what they cost.
+/// - `version` is the log format version. It selects the available functions, and their cost in the script's budget.
 /// - `day_ms` is the Unix time according to the log, in milliseconds.
 /// - `run` executes the Redis commands that the script calls.
 ///

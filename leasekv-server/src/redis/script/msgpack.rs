@@ -1,4 +1,5 @@
-//! `cmsgpack`, with the same bytes and errors as in Redis. Like Redis, it refuses MessagePack's types `bin` and `ext`.
+//! The Lua library `cmsgpack`. Its output and errors match Redis. As in Redis, the MessagePack types `bin` and `ext`
+//! are not supported.
 
 use mlua::{MultiValue, Result, Table, Value};
 
@@ -11,9 +12,9 @@ use super::thrown::Thrown;
 
 /// The depth at which `pack` writes `nil` instead of a table. This stops the recursion for cyclic tables.
 const MAX_PACKED_DEPTH: usize = 16;
-/// The maximum depth of unpacked tables.
+/// The maximum nesting depth that `unpack` accepts.
 const MAX_UNPACKED_DEPTH: usize = 1000;
-/// The cost of packing or unpacking one value, in steps of the script's execution budget.
+/// A script may run only a limited number of steps. Packing or unpacking one value counts as this many.
 const VALUE_STEPS: usize = 10;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
@@ -27,8 +28,8 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     }),
 ];
 
-// MessagePack's type markers. A `FIX` marker includes the length. Markers of one type, such as uint 8, 16, 32 and 64,
-// have consecutive values.
+// MessagePack's type markers. A `FIX` marker holds the length in its low bits. The markers for the widths of one type
+// are consecutive: uint 16 is `UINT_8 + 1`.
 const FIX_MAP: u8 = 0x80;
 const FIX_ARRAY: u8 = 0x90;
 const FIX_STR: u8 = 0xa0;
@@ -123,7 +124,8 @@ impl Writer<'_> {
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         let (mut count, mut highest) = (0, 0);
         let (mut has_only_indexes, mut has_order) = (true, true);
-        // Visit every key. With an early exit, the cost charged to the script would depend on the iteration order.
+        // Do not exit this loop early. Each key uses up some of the script's execution budget, and the total must not
+        // depend on the iteration order.
         for pair in table.pairs::<Value, Value>() {
             self.budget.spend(VALUE_STEPS)?;
             count += 1;
@@ -273,7 +275,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Refuses the keys that a table cannot have, with Lua's errors.
+/// Rejects nil and NaN as table keys, with the same error messages as Lua.
 fn check_key(key: &Value) -> Result<()> {
     let problem = match key {
         Value::Nil => "table index is nil",

@@ -13,7 +13,7 @@ pub(super) const LIBRARY: &str = "@\x01";
 /// The maximum number of Lua stack frames to search when looking for the script's current line number.
 const MAX_LEVELS: usize = 30;
 
-/// An error of a library function.
+/// An error that a built-in function, such as `redis.call`, raises in a Lua script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Thrown {
     /// An error message. Scripts see it as a plain string.

@@ -46,7 +46,7 @@ impl Collection {
         })
     }
 
-    /// The rows from number `start` on.
+    /// Encodes the collection as rows for a snapshot, skipping the first `start` rows.
     pub(crate) fn rows_from(&self, start: usize) -> Box<dyn Iterator<Item = Cow<'_, [u8]>> + '_> {
         let rest = start..usize::MAX;
         match self {
@@ -68,7 +68,7 @@ impl Collection {
         }
     }
 
-    /// Adds the next row; `None` if it is invalid.
+    /// Decodes one row of a snapshot, and adds it to the collection. Returns `None` if the row is invalid.
     pub(crate) fn add_row(&mut self, row: &[u8]) -> Option<()> {
         match self {
             Collection::List(list) => list.push(Text::new(row)),
@@ -94,7 +94,7 @@ impl Collection {
 pub(crate) type Words = Vec<Vec<u8>>;
 
 /// Converts the snapshot rows of a collection to a Redis command that recreates them. For a hash, for example, it
-/// returns `HSET` and one `[field, value]` per row. `letter` is the collection's type, which must not be a stream.
+/// returns `HSET` and one `[field, value]` per row. `letter` is the type tag. Streams are not supported.
 pub(crate) fn restoring(
     letter: &[u8],
     rows: &[&[u8]],

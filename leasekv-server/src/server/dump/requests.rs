@@ -12,8 +12,8 @@ const PART_BYTES: usize = 1 << 18;
 /// The size limit for one request in a dump. A larger value is split across requests, so that a restore does not stall
 /// the target server. Long keys get a higher limit: see [`MAX_BYTES_PER_KEY_BYTE`].
 const MAX_BYTES: usize = 1 << 20;
-/// A request may exceed `MAX_BYTES`, up to this multiple of its key's length. Every request repeats the key, so a huge
-/// key would otherwise fill most of the dump.
+/// For a huge key, the size limit of a request rises to this factor times the key's length. Every request repeats the
+/// key, so many small requests would bloat the dump.
 const MAX_BYTES_PER_KEY_BYTE: usize = 4;
 /// An upper bound on RESP's framing overhead, in bytes. It is counted once per request and once per argument.
 const OVERHEAD_BYTES: usize = 32;
@@ -31,7 +31,7 @@ pub struct Export {
 }
 
 impl Export {
-    /// Freezes the keyspace. Returns `None` if there are already too many exports.
+    /// Starts an export by taking a point-in-time copy of the keyspace. Returns `None` if too many exports are running.
     pub fn begin(keyspace: &Keyspace, max_request_bytes: usize) -> Option<Export> {
         let is_allowed = EXPORTS.fetch_add(1, Ordering::Relaxed) < MAX_EXPORTS;
         // Create the `Export` even if the limit is reached, because dropping it undoes the increment above.
@@ -42,8 +42,8 @@ impl Export {
         is_allowed.then_some(export)
     }
 
-    /// Writes the keys. A long string is written as `SET` and several `APPEND`, and a collection in several requests. So
-    /// no request is longer than the limit, unless a single key or element is too long.
+    /// Writes the dump to `to`. Large values are split to respect the request size limit: a string, for example,
+    /// becomes a `SET` followed by `APPEND`s. A single key or element is never split, and may exceed the limit.
     ///
     /// # Errors
     ///
@@ -212,7 +212,7 @@ mod tests {
         assert_ne!(reply[0], b'-', "{}", String::from_utf8_lossy(&reply));
     }
 
-    /// Encodes a keyspace as snapshot items. Skips the first item, which holds the expiry clock.
+    /// Encodes a keyspace as in a snapshot. Skips the snapshot's first item, which holds the clock and no key.
     fn items(keyspace: &Keyspace) -> Vec<u8> {
         let frozen = keyspace.freeze();
         frozen.part(1, usize::MAX).0

@@ -1,7 +1,7 @@
-//! One replica's process, and the connection to it.
+//! A Python replica's process, and the simulator's connection to it.
 //!
-//! The process and the driver take turns. The process runs until it waits for something; then it reports what it has
-//! sent and printed, and until when it waits. `sitecustomize.py` is the other side of this connection.
+//! The process and the simulator take turns. The process runs until it blocks. It then reports its datagrams, its
+//! printed lines and its wake-up time. `sitecustomize.py` implements the Python side of the connection.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::OwnedFd;
@@ -27,8 +27,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The real-time limit for a new process to send its first report to the simulator. On an overloaded machine, Python
 /// can take many seconds to start.
 const PATIENCE_AT_START: Duration = Duration::from_secs(30);
-/// A program that exceeds [`PATIENCE`] is asked which line it is executing. This is the timeout for its answer, in real
-/// time.
+/// How long the simulator waits for a hung program to report its current line, in real time. A program counts as hung
+/// after [`PATIENCE`].
 const LAST_WORDS: Duration = Duration::from_secs(1);
 /// The port that the program is given. No socket is bound to it.
 const PORT: u16 = 33_000;
@@ -45,7 +45,7 @@ pub(super) struct Printed {
     pub text: String,
 }
 
-/// The report that a replica's process makes when it begins to wait, or ends. This is the end of its turn.
+/// The report that a replica's process sends to the simulator each time it blocks, and when it exits.
 #[derive(Debug)]
 pub(super) struct Turn {
     /// The virtual time at which the replica began to wait, or ended.
@@ -59,13 +59,13 @@ pub(super) struct Turn {
 /// Why a replica's process has stopped running: it waits for a datagram, or it exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// The replica waits for a datagram, until this time at most.
+    /// The replica waits for a datagram, with this deadline.
     Waits(Duration),
     /// The process ends.
     Ends,
 }
 
-/// The settings of a replica.
+/// The settings for starting a Python replica.
 #[derive(Clone, Debug)]
 pub(super) struct Settings<'s> {
     pub program: &'s Path,
@@ -73,9 +73,9 @@ pub(super) struct Settings<'s> {
     pub own: Id,
     pub peers: Vec<Id>,
     pub seed: u64,
-    /// The time at which the program starts.
+    /// The virtual time at which the program starts.
     pub start: Duration,
-    /// The deviation of the clock's rate, in parts per billion.
+    /// The drift of the replica's clock, in parts per billion. A positive value makes it run fast.
     pub rate_ppb: i64,
     /// The folder that contains `sitecustomize.py`. It is prepended to `PYTHONPATH`.
     pub module: &'s Path,
@@ -83,11 +83,11 @@ pub(super) struct Settings<'s> {
     pub directory: Option<PathBuf>,
     /// Whether the program is asked to report changes of its state.
     pub reports_state: bool,
-    /// A unique text in the environment of the process, by which the watchdog can find it.
+    /// A unique tag in the process's environment. The watchdog uses it to find and kill leftover processes.
     pub mark: Mark,
 }
 
-/// A replica's process. It is killed when this is dropped.
+/// A replica's process. Dropping this value kills the process.
 #[derive(Debug)]
 pub(super) struct Process {
     child: Child,
@@ -305,7 +305,7 @@ impl Drop for Process {
     }
 }
 
-/// Returns an empty final `Turn`, for a process that has exited without telling the simulator.
+/// Returns an empty exit report, for a process that has exited without sending one.
 fn ended(now: Duration) -> Turn {
     Turn {
         now,

@@ -25,7 +25,7 @@ pub fn guard(command: &mut Command, watchdog: Option<Arc<OwnedFd>>) {
     let prepare = move || -> io::Result<()> {
         #[cfg(target_os = "linux")]
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
-        // If the simulator died before the death signal was requested above, the signal will never come.
+        // Abort if the simulator has already died: the parent-death signal may have been set up too late to fire.
         if getppid() != Some(simulator) {
             return Err(io::Error::from_raw_os_error(
                 rustix::io::Errno::SRCH.raw_os_error(),

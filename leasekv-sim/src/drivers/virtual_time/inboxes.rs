@@ -44,7 +44,7 @@ impl<T> Inboxes<T> {
         Some(what)
     }
 
-    /// Discards all messages of a replica, including those that have not arrived yet.
+    /// Discards all queued messages from `replica`, including those still in flight.
     pub(in crate::drivers) fn close(&mut self, replica: usize) {
         self.sockets[replica].clear();
         self.look();

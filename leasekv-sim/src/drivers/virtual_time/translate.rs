@@ -52,8 +52,7 @@ pub(super) fn envelope(roster: &Roster, src: Id, output: Output) -> Envelope<'st
     }
 }
 
-/// Creates the journal record for a message that a replica could not send any more, because an invariant violation
-/// aborted the run.
+/// Creates the trace record for a replica's unsent message. Used when an invariant violation has aborted the run.
 pub(super) fn unheard(now: Duration, from: Id, output: &Output) -> Message<Data<Posted>> {
     let message = match output {
         Output::Send { to, letter } => {

@@ -23,8 +23,7 @@ pub(crate) fn led(options: &Options) -> State {
     state.begin()
 }
 
-/// The leader sends an append to one follower, which forwards it to a second one. This says which of the two the append
-/// reaches before all messages are lost.
+/// How far an append gets along a chain of two followers, before the test drops all messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reached {
     First,

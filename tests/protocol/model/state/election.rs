@@ -9,8 +9,7 @@ use super::State;
 use crate::model::action::Envelope;
 
 impl State {
-    /// Whether these voters could elect that candidate. This is only a necessary condition: the election may still
-    /// fail.
+    /// Whether `voters` might elect replica `id`. This is only a quick check: the election may still fail.
     pub(crate) fn may_be_elected(&self, id: Id, voters: &[Id]) -> bool {
         let own = self.view(id);
         let may_vote = |voter: Id| {
@@ -38,8 +37,8 @@ impl State {
             let is_among = |envelope: &&Arc<Envelope>| {
                 voters.contains(&envelope.from) || voters.contains(&envelope.to)
             };
-            // Deliver all pre-vote messages before any vote request. A new leader regards a voter as unreachable if it
-            // got no response from that voter during the election.
+            // Deliver all pre-vote messages before any vote request, so that the candidate hears from every voter. Once
+            // elected, it would regard a silent voter as unreachable.
             let order = |envelope: &&Arc<Envelope>| {
                 let stage = match envelope.letter.message.body {
                     Body::PreVote(_) => 0,

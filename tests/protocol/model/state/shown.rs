@@ -1,4 +1,4 @@
-//! Formats a state of the model check as text, which helps to understand the violation of a guarantee.
+//! Formats a model checker state as text, for debugging a violated invariant.
 
 use std::fmt;
 

@@ -13,7 +13,7 @@ use crate::redis::types::{Stream, Text};
 /// Approximate trimming (`~`) removes only whole blocks of this many entries, as Redis does.
 const BLOCK: usize = 100;
 
-/// The entries that trimming keeps.
+/// The trimming strategy for a stream: `MAXLEN` or `MINID`.
 #[derive(Clone, Copy)]
 enum Keep {
     Last(usize),
@@ -30,7 +30,7 @@ struct Options {
 }
 
 impl Options {
-    /// Takes the options from the start of `rest`.
+    /// Parses the options at the start of `rest`, and advances `rest` past them.
     fn read(rest: &mut &[&[u8]], is_xadd: bool) -> Result<Options, Error> {
         let unsigned =
             |arg, text| usize::try_from(integer(arg)?).map_err(|_| Error::constant(text));
@@ -80,7 +80,7 @@ impl Options {
         )
     }
 
-    /// Removes the oldest entries, and returns their number.
+    /// Trims the oldest entries from the stream. Returns how many were removed.
     fn trim(&self, stream: &mut Stream) -> usize {
         let len = stream.entries.len();
         let mut count = match self.keep {

@@ -116,7 +116,7 @@ fn a_leader_is_followed_without_a_fault_or_with_one() {
     }
     let seen = both.report().observed;
     assert_eq!(seen.two_leaders.count, 2);
-    // Replacing a paused leader is expected, so it does not count in `deposed`.
+    // `deposed` counts only leaders that were replaced without a fault. A pause is a fault, so the count stays 0.
     let pause = json!({"events": [{"type": "pause", "time": 1, "replica": "leader"}]});
     let mut paused = stage(pause).ready();
     speak(&mut paused, 0, 1.9);

@@ -3,8 +3,8 @@
 
 use super::*;
 
-/// Creates a run with a request due every 0.1 s, starting at 1 s. As in the university course's simulator, requests and
-/// events are not punctual: they fire only when the main loop next wakes up.
+/// Creates a run with a request due every 0.1 s, starting at 1 s. Requests and events may be late: as in the university
+/// course's simulator, they fire only when the main loop next wakes up.
 fn in_turns(changes: Value) -> Stage {
     let mut all = json!({"requests": 50, "punctual": false});
     let changes = changes.as_object().expect("an object").clone();
@@ -277,8 +277,12 @@ fn of_a_message_that_goes_nowhere_the_leader_is_noted_all_the_same() {
     assert_eq!(known, None);
 }
 
-/// The simulator checks an answer in this order: it has a message ID and a valid type, it is not a duplicate, and it
-/// belongs to a known request. Only then is its latency recorded, whether or not its value is right.
+/// The simulator checks a replica's answer in this order:
+/// 1. It has a message ID and a valid type.
+/// 2. It is not a duplicate.
+/// 3. It belongs to a known request.
+///
+/// If all three pass, the latency is recorded, even if the answer's value is wrong.
 #[test]
 fn the_checks_of_an_answer_come_in_the_contracts_order_after_its_leader_is_noted() {
     let mut stage = stage(json!({})).ready();
