@@ -1,5 +1,5 @@
-//! Checks the code of all packages against the tables of modules in their `lib.rs`: a module may use only the modules
-//! above it, and a module without I/O must not name clocks, threads, sockets or files. Test code is not checked.
+//! Checks the layering of all packages. Each `lib.rs` lists its modules in a table. A module may use only those listed
+//! above it. A module listed as free of I/O must not use clocks, threads, sockets or files. Test code is not checked.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ fn table(text: &str) -> Vec<Row> {
     .collect()
 }
 
-/// Checks a file's `code` against the module table, and returns one message per violation. The file belongs to the
+/// Checks one source file for forbidden imports and I/O, and returns one message per violation. The file belongs to the
 /// module `table[place]`.
 fn faults(code: &str, table: &[Row], place: usize) -> Vec<String> {
     let is_above = |name: &str| table.iter().position(|row| row.module == name) <= Some(place);

@@ -15,7 +15,7 @@ use rand::{RngExt, SeedableRng};
 /// How often each history is checked. The fastest time is reported.
 const REPETITIONS: usize = 5;
 
-/// The properties of a history.
+/// The parameters for generating a random history of puts and gets.
 #[derive(Clone, Copy)]
 struct Shape {
     name: &'static str,
@@ -141,7 +141,7 @@ fn draw(shape: &Shape, seed: u64) -> Vec<Operation> {
             operation.value = held.get(&operation.key).cloned().unwrap_or_default();
         }
     }
-    // Replace the value of a get by that of a much earlier get of the same key.
+    // Inject stale reads: make some gets return a value that their key had much earlier.
     let mut left = shape.stale;
     while left > 0 {
         let at = random.random_range(shape.operations / 2..shape.operations);

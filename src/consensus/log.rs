@@ -25,7 +25,7 @@ use crate::id::Id;
 #[derive(Clone, Debug)]
 pub struct Log<C> {
     base: Base,
-    /// The entries after the base.
+    /// The entries that have not been compacted yet.
     entries: Queue<Held<C>>,
     /// An upper bound for the total encoded size of the entries, in bytes.
     bytes: usize,
@@ -34,13 +34,13 @@ pub struct Log<C> {
     commit: Index,
     /// All cluster configurations with their log indices: first the snapshot's, if any, then those in the entries.
     configurations: Vec<(Index, Configuration)>,
-    /// The deepest truncation since the last call of [`Log::take_truncation`]: entries after this index were removed.
+    /// The lowest index to which the log was truncated since the last call of [`Log::take_truncation`].
     truncated_after: Option<Index>,
     /// The part of the log that is on stable storage; `None` if the log is only kept in memory.
     extent: Option<Extent>,
 }
 
-/// An entry, and the time at which this replica first held it.
+/// An entry, and the time at which this replica created or received it.
 #[derive(Clone, Debug)]
 struct Held<C> {
     entry: Entry<C>,
@@ -49,15 +49,15 @@ struct Held<C> {
     bytes: usize,
 }
 
-/// The last removed entry, after which the log begins.
+/// The last compacted entry. The log in memory begins right after it.
 #[derive(Clone, Debug, Default)]
 struct Base {
-    /// The log ID of the last removed entry; the zero log ID if none was removed.
+    /// The log ID of the last compacted entry; zero before the first compaction.
     id: LogId,
     /// The time at which this replica created or received the last compacted entry. A new leader uses it to compute
     /// when the previous leader's lease expires.
     held_since: Time,
-    /// The terms of the removed entries.
+    /// The terms of the compacted entries.
     spans: Spans,
 }
 
@@ -113,7 +113,7 @@ impl<C> Log<C> {
         Index(self.base.id.index.0 + self.entries.len() as u64)
     }
 
-    /// The last entry that was removed because a snapshot covers it; the zero log ID if none was.
+    /// The log ID of the last compacted entry; zero before the first compaction.
     pub fn base(&self) -> LogId {
         self.base.id
     }
@@ -123,7 +123,7 @@ impl<C> Log<C> {
         self.bytes
     }
 
-    /// The terms of all entries up to and including `last`.
+    /// Returns the index at which each recent term begins, for the log up to and including `last`.
     pub(super) fn spans_through(&self, last: Index) -> Spans {
         let mut spans = self.base.spans.clone();
         let mut place = 0;
@@ -191,8 +191,8 @@ impl<C> Log<C> {
         self.held(index).map(|held| &held.entry)
     }
 
-    /// The log ID at `index`; the zero log ID for index 0. `None` beyond the end, or if the term of a removed entry
-    /// is no longer remembered.
+    /// The log ID at `index`; zero for index 0. Returns `None` if `index` is past the end, or was compacted so long ago
+    /// that its term is no longer known.
     pub fn id_at(&self, index: Index) -> Option<LogId> {
         if index == Index::ZERO {
             return Some(LogId::default());
@@ -204,7 +204,7 @@ impl<C> Log<C> {
         Some(LogId { term, index })
     }
 
-    /// Whether the entry at `index` was removed and its term is no longer remembered.
+    /// Whether the entry at `index` was compacted so long ago that its term is no longer known.
     pub fn has_forgotten(&self, index: Index) -> bool {
         index <= self.base.id.index && self.id_at(index).is_none()
     }
@@ -372,7 +372,7 @@ impl<C: Command> Log<C> {
         {
             self.configurations.remove(0);
         }
-        // Keep only this entry's arrival time. No other compacted entry arrived later, so it is an upper bound for all.
+        // One arrival time stands for all compacted entries. This entry is the newest, so its time is an upper bound.
         self.base.held_since = held.held_since;
     }
 

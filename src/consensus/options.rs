@@ -31,14 +31,13 @@ pub struct Timing {
     /// renews the lease, counted from when the entry was created. A shorter lease needs more frequent entries; a longer
     /// one delays the first commit after an election.
     ///
-    /// A configuration entry in the log holds a lease duration as well as the members. That duration overrides this
-    /// one.
+    /// In this implementation, membership entries in the log also carry a lease duration, which overrides this setting.
     pub lease: Duration,
     /// The maximum drift of a replica's clock, in parts per million. When a new leader waits for the old lease to
     /// expire, it adds about twice this fraction as a margin. Quartz clocks drift by less than 100 ppm; 1,000 is
     /// generous.
     pub max_clock_drift_ppm: u32,
-    /// How long the leader may send a follower nothing. After that, it sends an empty append as a heartbeat.
+    /// The maximum time between two messages from the leader to a follower. An idle leader sends empty appends.
     pub heartbeat_interval: Duration,
     /// How long the leader must be silent before a follower starts a campaign. Each follower multiplies this by a
     /// random factor from 1 to 1.5, which makes split votes unlikely (Raft §5.2). The timeout must be at least two
@@ -53,9 +52,8 @@ pub struct Timing {
     /// so a replica that returns from a partition cannot depose a healthy leader. Model checkers set it to 0 to allow
     /// an election at any time.
     pub leader_stickiness: Duration,
-    /// A shorter `leader_stickiness`, used if the pre-vote request says that the leader seems to have failed. Such a
-    /// suspicion is rarely wrong, and a wrong one does little harm: a live leader responds to the request too, which
-    /// ends the campaign.
+    /// A shorter `leader_stickiness`, for pre-vote requests whose sender suspects that the leader has failed. A false
+    /// suspicion is rare and does little harm: the leader gets the request too, and its response ends the campaign.
     pub suspected_stickiness: Duration,
     /// A shorter election timeout, used when a follower suspects that the leader has failed. If the follower suspects
     /// this again in the same term, it waits four times as long.
@@ -66,7 +64,8 @@ pub struct Timing {
     /// How long a pre-candidate waits for all replicas to respond, even if a quorum has granted the pre-vote. A late
     /// response may reveal a longer log or a live leader.
     ///
-    /// If the leader is suspected to have failed and only one response is missing, an eighth of this time is enough.
+    /// The wait is cut to an eighth if the leader seems to have failed and only one response (presumably the leader's)
+    /// is missing.
     pub objection_time: Duration,
     /// The initial delay before a candidate repeats an unanswered request. Each retry multiplies the delay by 4, so
     /// that an isolated candidate does not flood the network. For pre-votes, the factor is 16 while fewer than a quorum
@@ -84,8 +83,8 @@ pub struct Timing {
     pub retry_max: Duration,
     /// How long a leader must go without acknowledgements from a quorum before it suspects that it is cut off.
     ///
-    /// If followers relay the entries (see the module `routes`), the leader also rules out random message loss first.
-    /// It retries its append until such loss is unlikely, and then once more to all followers.
+    /// If followers relay the entries (see the module `routes`), the timeout alone is not enough. The leader first
+    /// retries until random message loss is an unlikely explanation. Then it makes one last attempt, to all followers.
     pub quorum_doubt: Duration,
 }
 
@@ -159,9 +158,9 @@ impl Timing {
         Duration::from_nanos(u64::try_from(nanos).expect("leases are far below 584 years"))
     }
 
-    /// The time after which a response to an append is overdue. It has two uses:
-    /// - It caps the response timeout that the leader estimates from round trips.
-    /// - A new append normally restarts the retry timer, but not once a response is overdue.
+    /// The time after which the leader considers the response to an append overdue. It has two uses:
+    /// - It is the upper limit for the leader's adaptive response timeout.
+    /// - Once a response is overdue, new appends stop resetting the retry timer. So steady load cannot prevent a retry.
     pub(crate) fn overdue(&self) -> Duration {
         self.retry_max / 5
     }
@@ -173,7 +172,7 @@ impl Timing {
 }
 
 impl Options {
-    /// Whether `mistake` is switched on. Only tests can switch mistakes on.
+    /// Whether the deliberate bug `mistake` is enabled. Only tests can enable such bugs.
     pub fn makes(&self, mistake: Mistake) -> bool {
         cfg!(feature = "mistakes") && self.mistake == Some(mistake)
     }

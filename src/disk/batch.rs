@@ -13,7 +13,7 @@ pub struct Batch {
     pub(super) items: Vec<u8>,
     /// The new hard state, if the batch changes it.
     pub(super) hard_state: Option<HardState>,
-    /// The metadata values set with [`Batch::keep`], as pairs of slot number and value.
+    /// The key-value metadata set with [`Batch::keep`].
     pub(super) kept: Vec<(u8, Vec<u8>)>,
     /// The index of the first entry in the batch.
     pub(super) first_entry: Option<u64>,
@@ -22,8 +22,8 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// The maximum size of a batch. A batch must fit into one frame (a checksummed unit on disk), with room left for
-    /// the data that starts each log segment.
+    /// The maximum size of a batch. A batch is written as one checksummed frame. This limit leaves room in the frame
+    /// for the data that starts a log segment.
     pub const MAX_BYTES: usize = 62 << 20;
     /// The maximum length of a value stored with [`Batch::keep`], in bytes.
     pub const MAX_KEPT_BYTES: usize = 1 << 12;
@@ -42,8 +42,8 @@ impl Batch {
         self.hard_state = Some(state);
     }
 
-    /// Sets the metadata slot `number` to `bytes`. These slots hold opaque values, which are stored alongside the hard
-    /// state and the log.
+    /// Stores `bytes` as metadata under the key `number`. Metadata is opaque to this module, and is stored alongside
+    /// the hard state and the log.
     ///
     /// # Panics
     ///

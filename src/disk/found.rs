@@ -1,17 +1,16 @@
-//! The data read when a directory is opened, in order: the newest snapshot, then the log.
+//! Opening a data directory yields these items: first the newest snapshot, then the log.
 //!
 //! The data is handed on immediately and not kept here, so opening a directory needs little memory of its own.
 
-/// The maximum chunk size in snapshot files of earlier releases, in bytes. Those releases cut longer chunks at this
-/// size, regardless of their contents.
+/// Earlier releases split snapshot chunks that were longer than this many bytes, regardless of their contents.
 pub const CUT_PIECE_BYTES: usize = 1 << 20;
 /// The maximum length of the caller's data that is stored with a snapshot, in bytes.
 pub const MAX_EXTRA_BYTES: usize = 1 << 16;
 
-/// An item that was read from the directory.
+/// A snapshot or log item, read from the data directory while it is being opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found<'a> {
-    /// The header of the newest snapshot; its data follows as `Piece`s. Log entries that it covers are skipped.
+    /// The header of the newest snapshot. The snapshot's data follows as `Piece`s, and then the log after the snapshot.
     Snapshot(&'a About),
     /// The next chunk of snapshot data, with the same boundaries as when it was written. Exception: in files from
     /// earlier releases, chunks longer than [`CUT_PIECE_BYTES`] are split.
@@ -20,8 +19,8 @@ pub enum Found<'a> {
     Entry(Entry<'a>),
     /// A truncation of the log. The caller must discard all entries after this index.
     TruncateAfter(u64),
-    /// A metadata slot's number and value, from [`Batch::keep`](super::Batch::keep). It replaces any earlier value of
-    /// that slot.
+    /// A metadata key and its value, as stored by [`Batch::keep`](super::Batch::keep). It replaces any earlier value of
+    /// that key.
     Kept(u8, &'a [u8]),
 }
 
@@ -47,5 +46,5 @@ pub struct Entry<'a> {
     pub bytes: &'a [u8],
 }
 
-/// A function that receives each item found in a directory. If it returns an error, the directory is refused.
+/// A callback for each item that is read while a directory is opened. If it returns an error, opening fails.
 pub(super) type Take<'t> = &'t mut dyn FnMut(Found<'_>) -> Result<(), String>;

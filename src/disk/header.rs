@@ -22,8 +22,8 @@ pub const LATEST_FORMAT: u32 = 4;
 const SEEDED_FORMAT: u32 = 4;
 
 const TITLE: &str = "leasekv directory, format ";
-/// The header file is a text line with the format version, followed by one frame. Returns that frame's sequence number.
-/// The number depends on the version, so that a corrupted version shows up as a mismatch.
+/// Returns the sequence number for the header file's only frame. The file's first line states the format version in
+/// plain text. Deriving the number from the version makes damage to that line detectable.
 fn frame_number(format: u32) -> u64 {
     u64::from(format - 1)
 }
@@ -40,7 +40,7 @@ pub struct DirectoryOwner {
     pub seed: Option<u64>,
 }
 
-/// Writes or replaces the header. After a crash, either the old header or the new one is there, complete.
+/// Writes or replaces the header atomically: a crash leaves either the old header or the new one.
 pub(super) fn write<F: Files>(
     access: &mut Access<F>,
     whose: DirectoryOwner,
@@ -92,8 +92,8 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32)
     let known = (FIRST_FORMAT..=LATEST_FORMAT).map(|format| (format, format!("{TITLE}{format}\n")));
     let found = { known }.find(|(_, title)| bytes.starts_with(title.as_bytes()));
     let (format, title) = found.ok_or_else(|| no_title(place.clone(), &bytes))?;
-    // If the frame looks invalid, the real damage may be in the version before it (see `frame_number`). So always
-    // report the offset of the version.
+    // A corrupted version number also makes the frame after it look invalid (see `frame_number`). So report all damage
+    // at the offset of the version number.
     let damage = |found: String| {
         OpenError::Damaged(Damage {
             place: place.clone(),

@@ -75,8 +75,8 @@ pub(super) enum Decision {
 enum EventKind {
     Invoke,
     Return,
-    /// A stand-in for the `Return` of a put that never returned. It occurs once all gets of the put's value have
-    /// returned, because the put no longer matters then.
+    /// The end event for a put that never returned. It occurs when the last get of the put's value has returned. After
+    /// that, no get needs the put.
     Forget,
 }
 
@@ -232,7 +232,7 @@ impl Search {
         self.states[0] = u64::from(INITIAL);
     }
 
-    /// Resets `values`: counts the puts and gets of each value, and notes when the value's last get returns.
+    /// Recomputes `self.values`: for each value, the number of puts and gets, and the return time of the last get.
     fn count_values(&mut self, operations: &[RegisterOperation]) {
         let numbers = || operations.iter().map(|o| o.value).chain([INITIAL]);
         let largest = numbers().max().unwrap_or(INITIAL) as usize;
@@ -298,8 +298,7 @@ impl Search {
             let first = has(&state[1..], slot);
             let second = has(&state[1 + self.words..], slot);
             match (is_put, first, second) {
-                // Nothing to decide: either a get that is already linearized, or a put that cannot be linearized any
-                // more.
+                // The state is unchanged: this get is already linearized, or this put is no longer available.
                 (false, true, _) | (true, false, _) => self.next.extend_from_slice(state),
                 // The operation is returning, so it must be linearized now.
                 (false, false, _) | (true, true, false) => self.place(state, value)?,
@@ -327,8 +326,8 @@ impl Search {
         self.keep_the_best()
     }
 
-    /// Handles the end of a put that is optional, because it may have been overwritten at once or never applied.
-    /// Depending on what the gets need, the search skips the put, linearizes it now, or tries both.
+    /// Handles the end of a put that the search may skip: the put may have been overwritten at once, or never applied.
+    /// Depending on the remaining reads, the search skips the put, linearizes it now, or tries both.
     fn end_settled_put(&mut self, state: &[u64], value: usize) -> Result<(), TooMany> {
         let current = state[0] as usize;
         if self.values[value].gets_to_come == 0 && !self.is_awaited(state, value) {
@@ -346,7 +345,7 @@ impl Search {
     /// Linearizes a put of `value` now, and adds the resulting search states to `next`. If several in-flight puts write
     /// `value`, picks the one that ends first.
     ///
-    /// If a put and a get of some other value are also in flight, that pair may be linearized first.
+    /// If `put(y)` and a get of `y` are also in flight, for some other value `y`, both may be linearized just before.
     fn place(&mut self, state: &[u64], value: usize) -> Result<(), TooMany> {
         let words = self.words;
         let size = 1 + 2 * words;
@@ -407,8 +406,7 @@ impl Search {
         Ok(())
     }
 
-    /// Yields the bit position of each in-flight put of `value` that can still be linearized. The put that ends first
-    /// comes first.
+    /// Yields the in-flight puts of `value` that can still be linearized, as bit positions, sorted by end time.
     fn open_puts(&self, state: &[u64], value: usize) -> impl Iterator<Item = usize> {
         let slots = self.values[value].puts.iter().map(|&(_, slot)| slot);
         slots.filter(|&slot| has(&state[1..], slot))
@@ -420,8 +418,7 @@ impl Search {
         gets.iter().any(|&slot| !has(&state[1..], slot))
     }
 
-    /// Whether a put of `value` is still available after the caller has consumed `used` of them. Both in-flight and
-    /// future puts count.
+    /// Whether some in-flight or future put can still write `value`. The first `used` in-flight puts do not count.
     fn can_be_written_again(&self, state: &[u64], value: usize, used: usize) -> bool {
         self.values[value].puts_to_come > 0 || self.open_puts(state, value).nth(used).is_some()
     }
@@ -439,8 +436,8 @@ impl Search {
             return Ok(());
         }
         let mut order: Vec<&[u64]> = self.next.chunks_exact(size).collect();
-        // Among states with the same register value, one whose bits are a subset of another's is redundant. To find
-        // those, group the states by value, and put the ones with the most bits first.
+        // State B is redundant if a state A has the same register value and all of B's bits. Sort by value, then by
+        // descending bit count, so that A comes before B.
         let bits = |state: &[u64]| state[1..].iter().map(|word| word.count_ones()).sum::<u32>();
         order.sort_by_cached_key(|state| (state[0], std::cmp::Reverse(bits(state)), *state));
         order.dedup();
@@ -470,7 +467,7 @@ impl Search {
     }
 }
 
-/// Splits a search state into (register value, first bitset, second bitset).
+/// Splits a search state into the register's value and the two bitsets that are described at `Search`.
 fn parts(state: &mut [u64], words: usize) -> (&mut u64, &mut [u64], &mut [u64]) {
     let (current, bits) = state.split_at_mut(1);
     let (first, second) = bits.split_at_mut(words);

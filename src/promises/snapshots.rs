@@ -11,7 +11,8 @@ use crate::kv::{Command, TakeOver};
 use crate::replica::View;
 
 impl Promises {
-    /// Checks a replica that has installed a snapshot.
+    /// Checks a replica after it has installed a snapshot: its store must match the committed log, and it must not have
+    /// skipped an answer to a client.
     pub(super) fn check_installed(&mut self, view: &View<'_>) -> Checked {
         let (id, base) = (view.id(), view.log().base());
         // Build the expected store from the committed puts. Go up to the applied index, because the replica may already
@@ -34,8 +35,8 @@ impl Promises {
 
     /// Checks that installing a snapshot has left no client without an answer.
     ///
-    /// Each put names one replica, which answers the client when it applies the put. If that replica skips the put by
-    /// installing a snapshot, it never answers. Nor do the other replicas, which assume that it did.
+    /// For each put, one designated replica answers the client, at the moment when it applies the put. If that replica
+    /// installs a snapshot instead, it never applies the put, and the client gets no answer from anyone.
     fn check_unanswered(&self, view: &View<'_>) -> Checked {
         let (id, base) = (view.id(), view.log().base().index);
         let answered = self.answered[usize::from(id.0)];

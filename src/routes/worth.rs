@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use super::delivery::{DEATH, Delivery, power};
 
-/// The cost of the risk while an entry exists only on the leader: each such second is as bad as 18 s of latency.
+/// An entry that exists only on the leader may be lost. One second of this risk counts as 18 s of latency.
 ///
 /// The model assumes that a leader fails every 10 s, and that a lost request is as bad as a wait of 180 s. That gives
 /// 180 / 10 = 18.
@@ -48,7 +48,7 @@ pub(crate) struct Unanswered {
     pub reads: u32,
     /// The expected time until the leader appends another entry, if known.
     pub gap: Option<Duration>,
-    /// The maximum wait before anything is sent again.
+    /// The maximum interval between the leader's retransmissions.
     pub longest: Duration,
 }
 
@@ -57,20 +57,21 @@ pub(crate) struct Unanswered {
 pub(crate) struct Offer {
     /// The expected number of messages, responses included.
     pub messages: f64,
-    /// The expected benefit per waiting entry, as a multiple of its remaining wait. 0.5 means saving half of the wait.
+    /// The expected benefit for each waiting entry. For example, 0.5 is as good as halving the entry's remaining wait.
     pub for_entry: f64,
-    /// The expected benefit per waiting read: `READ` times the probability that this transmission unblocks the read.
+    /// The expected benefit for each waiting read: the probability that this transmission unblocks the read, weighted
+    /// by the constant `READ`.
     pub for_read: f64,
 }
 
 impl Unanswered {
-    /// Whether a failed replica is a more likely reason for the missing responses than lost messages.
+    /// Whether the missing responses are better explained by a failed replica than by message loss.
     pub(crate) fn is_death(&self) -> bool {
         self.delivery.is_death(self.failures)
     }
 
-    /// Entries are relayed along a chain of followers, and the last one responds. Given that no response came, this is
-    /// the probability that the entries were lost, and not just the response.
+    /// The probability that unacknowledged entries have not reached a quorum. The alternative is that they arrived, and
+    /// only the response was lost.
     fn chance_unserved(&self) -> f64 {
         let arrival = self.arrival;
         let reached = power(arrival, self.route);
@@ -78,7 +79,7 @@ impl Unanswered {
         power((1.0 - reached) / (1.0 - acknowledged), self.failures)
     }
 
-    /// The probability that only the leader holds the entries.
+    /// The probability that no follower has received the unacknowledged entries.
     fn chance_alone(&self) -> f64 {
         let arrival = self.arrival;
         let acknowledged = power(arrival, self.route + 1);
@@ -86,7 +87,7 @@ impl Unanswered {
             * power(1.0 - arrival, self.copies)
     }
 
-    /// The cost and benefit of resending the entries along the route, that is, relayed from follower to follower.
+    /// The cost and benefit of resending the entries as one append that is relayed from follower to follower.
     pub(crate) fn route(&self) -> Offer {
         let arrival = self.arrival;
         let messages = (0..=self.route).map(|hop| power(arrival, hop)).sum();
@@ -107,8 +108,7 @@ impl Unanswered {
         }
     }
 
-    /// The cost and benefit of sending a copy to one more follower, so that the entries are not lost if the leader
-    /// fails.
+    /// The cost and benefit of sending the unacknowledged entries to one more follower, in case the leader fails.
     pub(crate) fn copy(&self) -> Offer {
         Offer {
             messages: 1.0,
@@ -117,8 +117,8 @@ impl Unanswered {
         }
     }
 
-    /// The break-even point of a retransmission: `offer` pays off if requests would otherwise wait at least this long.
-    /// `price` is the waiting time that one message must save.
+    /// Returns the break-even waiting time for the retransmission `offer`. Sending it pays off if requests would
+    /// otherwise wait longer. `price` is the waiting time that one message must save.
     pub(crate) fn pays_from(&self, offer: Offer, price: Duration) -> Duration {
         let saves =
             f64::from(self.entries) * offer.for_entry + f64::from(self.reads) * offer.for_read;
@@ -126,7 +126,7 @@ impl Unanswered {
         Duration::from_secs_f64(seconds.min(1e6))
     }
 
-    /// The expected further waiting time for requests that have already waited for `waited`.
+    /// Estimates how much longer requests will wait without a retransmission. `waited` is their wait so far.
     pub(crate) fn wait(&self, waited: Duration) -> Duration {
         let chance = self.delivery.chance_of_silence(self.failures);
         let dead = DEATH / (DEATH + (1.0 - DEATH) * chance);
@@ -140,8 +140,8 @@ impl Unanswered {
 mod tests {
     use super::*;
 
-    /// The situation after one unacknowledged append, with the given percentage of message loss. The cluster has five
-    /// replicas, and gets a new entry every 100 ms.
+    /// A test fixture: the leader of five replicas has sent one append and got no response. The network loses the given
+    /// percentage of messages, and a new entry arrives every 100 ms.
     fn silence(losses_in_hundred: u32) -> Unanswered {
         let mut delivery = Delivery::unknown(1_000);
         let acknowledged = power(1.0 - f64::from(losses_in_hundred) / 100.0, 3);
@@ -189,7 +189,7 @@ mod tests {
             ..silence
         };
         assert!(with_a_read.pays_from(silence.route(), Duration::from_millis(50)) <= wait);
-        // A request that has waited for a second is expected to wait for another second.
+        // After a second without a response, the expected wait is another second. That makes resending worthwhile.
         let long = silence.wait(Duration::from_secs(1));
         assert!(silence.pays_from(silence.route(), Duration::from_millis(50)) < long);
     }

@@ -49,7 +49,7 @@ impl<C: Command> Disk<C> {
         self.image.store_snapshot(snapshot);
     }
 
-    /// Ends the oldest pending write, and returns its number.
+    /// Makes the oldest pending write durable, and returns its sequence number.
     pub(crate) fn end_sync(&mut self) -> u64 {
         let (write, settled) = self.under_way.pop_front().expect("it is under way");
         self.image.store(&write);
@@ -94,8 +94,8 @@ impl<C: Command> Disk<C> {
         }
     }
 
-    /// Simulates a crash in the middle of the pending writes. `parts` says how many of their changes reach the disk.
-    /// Each snapshot, truncation, entry and hard state counts as one change.
+    /// Simulates a crash while writes are pending. Only the first `parts` changes reach the disk. Each snapshot,
+    /// truncation, entry and hard state counts as one change.
     pub(crate) fn crash(&mut self, parts: usize) {
         let mut left = parts;
         for (write, _) in std::mem::take(&mut self.under_way) {
@@ -109,7 +109,7 @@ impl<C: Command> Disk<C> {
         self.done_at = Duration::ZERO;
     }
 
-    /// Returns what a restarted replica would read from this disk; `None` if nothing was ever stored.
+    /// Returns the stored Raft state, and the index up to which all puts were answered; `None` if the disk is empty.
     pub(crate) fn restored(&self) -> Option<(Restored<C>, Index)> {
         Some((self.image.restored()?, self.settled))
     }

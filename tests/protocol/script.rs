@@ -71,18 +71,18 @@ pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// The system that a script tests: either a whole replica or consensus alone.
 pub(crate) trait Subject: Machine {
-    /// The fixed test options from `pinned.rs`, overridden by the comma-separated settings in `changes`.
+    /// Returns the test defaults from `pinned.rs`, with the comma-separated overrides in `changes` applied.
     fn options(changes: &str) -> Result<Self::Options>;
 
-    /// Wraps a Raft message in this machine's message type. `note` is `(applied, settled)`: the sender has applied its
-    /// log up to `applied`, and knows that all puts up to `settled` were answered.
+    /// Wraps a Raft message in the message type of the system under test. `note` holds two piggybacked indices: how far
+    /// the sender has applied its log, and how far it knows all puts to be answered.
     fn letter(message: Message<Self::Command>, note: Option<(Index, Index)>) -> Self::Letter;
 
     /// Creates a dummy command for a log entry that a test script injects. If the command is a put, `named` is the
     /// replica that must answer the client.
     fn command(name: &str, at: LogId, named: Id) -> Self::Command;
 
-    /// Details for the command `status`.
+    /// Describes this replica's state, for the output of the script command `status`.
     fn state(&self) -> String;
 }
 

@@ -1,4 +1,4 @@
-//! Measures the memory for a million small keys.
+//! Measures how much memory a server needs to hold a million small keys.
 
 use std::thread;
 use std::time::Duration;
@@ -10,7 +10,8 @@ const KEYS: u64 = 1_000_000;
 /// How long to wait before measuring memory, so that the servers can finish their background work.
 const REST: Duration = Duration::from_secs(5);
 
-/// Fills each system with keys, and reports the memory of its largest server.
+/// Fills each system under test (leasekv, Redis, ...) with keys, and reports its memory use. For a cluster, the server
+/// that uses the most counts.
 pub(crate) fn measure(systems: &mut [System], table: &mut Table) {
     let before: Vec<u64> = systems.iter().map(largest).collect();
     for system in systems.iter_mut() {

@@ -75,8 +75,7 @@ fn run(plan: &Plan) -> Result<(), String> {
     Ok(())
 }
 
-/// Waits until all servers know the leader, at most five seconds. Status lines from before the election would be of no
-/// use.
+/// Waits up to five seconds until all servers know the leader. Before that, their status is not worth showing.
 fn await_leader(servers: &[Server], stop: &AtomicBool) {
     let until = Instant::now() + Duration::from_secs(5);
     let knows = |server: &Server| {
@@ -135,8 +134,8 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
     }
 }
 
-/// Formats a server's address, process ID, role and term. If stdout is not a terminal, each change of this text prints
-/// a new line. So the text omits values that change constantly.
+/// Formats a server's address, process ID, role and term. Fast-changing values are left out: when stdout is not a
+/// terminal, every change is printed as a new line.
 fn state(server: &mut Server, seen: &Seen) -> String {
     let (number, address, process) = (server.number, server.address, server.process());
     let begin = format!("{number}  {address}  process {process}");

@@ -35,8 +35,8 @@ impl Member {
                 for (request, args) in reads.each_read() {
                     self.serve(*request, &args);
                 }
-                // `serve` queues a read again if its key has expired since the last entry. Only a new entry can remove
-                // the key, so propose one.
+                // A read may have found its key expired but not yet removed. `serve` has put such reads back in the
+                // queue. Removing the key takes a log entry, so propose one.
                 if self.requests.gathered.needs_entry {
                     self.propose();
                 }
@@ -77,10 +77,10 @@ impl Member {
             && (self.consensus.is_up_to_date() || self.consensus.members().votes_alone())
     }
 
-    /// Whether this leader must create an entry to renew its lease. There are two reasons:
+    /// Whether this leader must create an entry to renew its lease. It must in either of these cases:
     ///
     /// - Clients are reading, and the lease ends soon. Without a new lease, their next reads would have to wait.
-    /// - No client has read for a few seconds. A renewal then shows whether a quorum still follows this leader.
+    /// - No client has read for a few seconds. The leader then renews to check that it still has a quorum.
     fn must_renew(&self) -> bool {
         let lease = self.consensus.lease();
         let left = self.consensus.lease_left();
@@ -100,11 +100,11 @@ impl Member {
         self.must_inform_successor() || self.ends_at_ms().is_some_and(is_due)
     }
 
-    /// Returns when the leader must next create an entry to expire keys, in milliseconds; `None` if no key has a TTL.
-    /// Even an idle leader needs such entries, because only their timestamps advance the expiry clock.
+    /// Returns the time, in milliseconds, at which the leader must next log a timestamp; `None` if no key has a TTL.
+    /// Keys expire by the timestamps in the log, so even an idle leader must create entries.
     ///
-    /// A peer that has just restarted needs a timestamp too, so the entry is then due sooner. If that peer were elected
-    /// without one, it would have to trust its own wall clock, which may be wrong.
+    /// If a peer has just restarted, the timestamp is due as soon as possible. Otherwise that peer, if elected, would
+    /// have to trust its own wall clock, which may be wrong.
     fn ends_at_ms(&self) -> Option<u64> {
         let keyspace = &self.store.keyspace;
         let next_end_ms = keyspace.next_end_ms()?;

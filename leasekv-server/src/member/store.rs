@@ -20,13 +20,12 @@ use leasekv::stored::opening::Rebuilt;
 /// Compaction takes no snapshot until the in-memory log exceeds 1/16 of the keyspace's size, even if the configured
 /// limit is lower. Snapshots of a large keyspace should be rare, because each one causes a lot of copy-on-write work.
 const SHARE_OF_KEYS: usize = 16;
-/// The number of tree branches that one call of `compact` frees. Collections are stored as trees, and deleted ones are
-/// freed gradually.
+/// Deleted collections are trees that are freed gradually. Each call of `compact` frees this many branches.
 const FREED_AT_ONCE: usize = 16;
 /// The number of requests whose keys are prefetched together.
 const FETCHED_AT_ONCE: usize = 16;
 
-/// The keyspace with all applied entries, and its snapshots.
+/// The Raft state machine: the keyspace and its snapshots.
 #[derive(Debug)]
 pub(super) struct Store {
     pub keyspace: Keyspace,
@@ -47,8 +46,8 @@ impl Store {
 
     /// Applies a batch and answers the clients that are waiting for it.
     ///
-    /// - `group` lists their requests in execution order: the batch's writes, and any reads between them.
-    /// - `now_ms` is the time from which reads calculate TTLs.
+    /// - `group` lists the clients' requests in execution order: the batch's writes, and any reads between them.
+    /// - `now_ms` is the current time, used to compute remaining TTLs.
     /// - `all` receives the replies.
     pub(super) fn run(&mut self, batch: &Batch, group: &Group, now_ms: u64, all: &mut Requests) {
         set_clock(&mut self.keyspace, batch);
@@ -110,7 +109,7 @@ pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
     });
 }
 
-/// Updates the keyspace's clock from a batch's timestamp and metadata records.
+/// Advances the keyspace's expiry clock to the batch's timestamp, and applies any clock metadata in the batch.
 fn set_clock(keyspace: &mut Keyspace, batch: &Batch) {
     let mut clock = keyspace.clock();
     batch.set(&mut clock);

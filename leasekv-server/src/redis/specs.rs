@@ -11,8 +11,8 @@ use super::table::Kind::{Connection, Read, Write};
 use super::table::{Command, Kind, Run, Spec};
 use super::types::{Hash, Set, SortedSet};
 
-/// Default fields for a command that the keyspace or the server runs directly. Such a command needs more than an
-/// ordinary handler function gets, which is the keys of one database.
+/// Default fields for a command that has no handler function. A handler sees only the keys of one database. If a
+/// command needs more, the keyspace or the server runs it directly.
 const fn special(command: Command, kind: Kind) -> Spec {
     let version = match kind {
         Connection => FIRST_VERSION,
@@ -787,7 +787,7 @@ pub(super) static SPECS: &[Spec] = &[
         key_flags: "RO access", categories: "slow scripting",
         group: "scripting", since: "7.0.0", syntax: "sha1 numkeys [key ...] [arg ...]",
         summary: "Run a script that only reads, by its SHA-1", ..special(EvalshaRo, Read) },
-    // Commands about connections, the server and the cluster, which do not use the keyspace.
+    // Connection, server and cluster commands. They do not use the keyspace.
     Spec { name: "asking", arity: 1, flags: "fast", keys: (0, 0, 0),
         key_flags: "", categories: "fast connection",
         group: "cluster", since: "3.0.0", syntax: "",

@@ -1,9 +1,9 @@
 //! The event loop. In each iteration, it waits for events and reads from all connections that have data. Then the
 //! member processes everything together, and messages and replies are sent.
 //!
-//! All writes that are read in one iteration become one log entry, which needs one append and one sync. Output that a
-//! connection does not accept stays in its buffer, and a separate thread writes to the disk. The loop blocks only if
-//! that thread's queue is full.
+//! All writes that are read in one iteration become one log entry, which needs one append and one sync. If a socket is
+//! full, its output is buffered. A separate thread writes to the disk. The loop blocks only if that thread's queue is
+//! full.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -39,10 +39,10 @@ const HTTP: Token = Token(3);
 const FIRST_LINK: usize = 4;
 const FIRST_CONNECTION: usize = 1_024;
 
-/// The highest number of connections that may wait to be accepted. The system may allow fewer.
+/// The backlog passed to `listen`. The operating system may lower it.
 const MAX_UNACCEPTED: i32 = 4_096;
-/// The number of extra connections allowed above the client limit, so that other members can still connect. A member
-/// cannot be told from a client until it has sent its first bytes.
+/// The number of extra connections allowed above the client limit, so that other members can still connect. Members and
+/// clients look alike until they send their first bytes.
 const SPARE_CONNECTIONS: usize = 32;
 /// The maximum number of bytes to read from one connection per iteration of the event loop.
 const READ_BYTES: usize = 256 << 10;
@@ -88,7 +88,7 @@ struct Server {
     tls: Option<Tls>,
     links: Links,
     shared: Shared,
-    /// The buffer for reads from all connections.
+    /// The read buffer, shared by all connections.
     buffer: Vec<u8>,
     /// The indices of connections that may have data to read.
     ready: Vec<usize>,
@@ -429,7 +429,7 @@ impl Server {
         }
         let count = match connection.stream.read(&mut self.buffer) {
             Ok(0) if connection.is_done() => return Err("it was closed".to_owned()),
-            // The other side sends nothing more, but may still read the pending replies.
+            // EOF. The other side may only have half-closed the connection, so still send the pending replies.
             Ok(0) => {
                 connection.is_ending = true;
                 return Ok(());
@@ -528,8 +528,8 @@ impl Server {
         }
     }
 
-    /// Copies the member's replies to the clients' output buffers. If this member has just lost leadership
-    /// (`is_replaced`), it disconnects clients instead of replying `MOVED`. [`dismiss`](Self::dismiss) explains why.
+    /// Copies the member's replies to the clients' output buffers. `is_replaced` means that this member has just lost
+    /// leadership. Clients are then disconnected instead of getting `MOVED`; see [`dismiss`](Self::dismiss).
     fn answer(&mut self, is_replaced: bool) {
         let Shared {
             node,
@@ -662,8 +662,8 @@ impl Server {
         while self.shared.connections.held.requests > limit
             && self.cut_off_largest(|connection| connection.counted.requests)
         {}
-        // If unsent replies exceed the memory limit, disconnect only a client that has not read for a while. Waiting is
-        // safe: the server has stopped reading requests, so no more replies pile up.
+        // If unsent replies exceed the memory limit, disconnect a client that has not read for a while. Other clients
+        // get time to catch up. That is safe: the server has stopped reading requests, so no more replies pile up.
         if self.shared.connections.held.replies > limit && now >= self.next_tick {
             let is_stuck = |since: Time| now.since(since) >= CROWDED_PATIENCE;
             self.cut_off_largest(|connection| match connection.stuck_since {

@@ -58,7 +58,7 @@ fn remove(trie: &mut Trie<Pair>, model: &mut Model, hash: u64, key: &[u8]) {
     assert_eq!(place.is_taken().then(|| trie.remove(&place)), old);
 }
 
-/// Checks that the trie's nodes are valid, and that iteration yields the model's items. Tries several start positions.
+/// Checks the trie's nodes, and compares its items with the reference map `model`. Iterates from several positions.
 fn check(trie: &Trie<Pair>, model: &Model) {
     check_node(&trie.root, 0, 0);
     assert_eq!(
@@ -129,7 +129,7 @@ fn it_holds_what_a_plain_map_holds_and_so_do_its_copies() {
         let mut random = SmallRng::seed_from_u64(seed as u64);
         let (mut trie, mut model) = (Trie::default(), Model::new());
         let mut copies: Vec<(Trie<Pair>, Model)> = Vec::new();
-        // The number of changes, and the share of removals among them.
+        // Grow and shrink the trie twice. Each phase is (number of changes, probability that a change is a removal).
         for (changes, removals) in [(20_000, 0.2), (30_000, 0.95), (10_000, 0.3), (60_000, 0.99)] {
             for _ in 0..changes {
                 let number = random.random_range(0..10_000);

@@ -126,7 +126,7 @@ fn next_reply<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     reply
 }
 
-/// Removes the parts of a reply that may differ: the order of a set, random members, times, and Redis' internals.
+/// Normalizes a reply for comparison with Redis. Sorts sets, and removes random members, times and Redis' internals.
 fn comparable<'a>(name: &str, mut reply: Vec<&'a str>) -> Vec<&'a str> {
     match name {
         "smembers" | "sunion" | "sinter" | "sdiff" | "spop" | "sscan" => reply.sort_unstable(),

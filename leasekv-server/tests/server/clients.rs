@@ -87,7 +87,8 @@ fn a_slow_reader_gets_everything_in_the_end() {
     });
 }
 
-/// All clients share one memory limit for unread replies. A client that exceeds it alone is disconnected.
+/// The buffered replies of all clients share one memory limit. If a single client exceeds it, that client is
+/// disconnected.
 #[test]
 fn a_client_that_never_reads_is_cut_off() {
     let cluster = Cluster::start(1, &["--max-buffers", "2000000"]);

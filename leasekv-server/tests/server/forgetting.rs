@@ -46,7 +46,7 @@ impl Three {
 
     fn empty(&self, place: usize) {
         let data = self.cluster.data(place);
-        // A running member may create a file while the directory is being removed.
+        // Retry, because a running member may create a file while the directory is being removed.
         while let Err(error) = fs::remove_dir_all(&data) {
             assert_eq!(error.kind(), ErrorKind::DirectoryNotEmpty);
         }
@@ -62,7 +62,7 @@ impl Three {
         response
     }
 
-    /// Waits until a member reports and logs that it is not ready, for the given reason.
+    /// Waits until a member's `/ready` endpoint fails with `reason`. Asserts that the member has logged `reason` too.
     fn await_refusal(&self, place: usize, reason: &str) {
         wait_until("a member says why it is not ready", || {
             let response = self.ready(place);
@@ -73,7 +73,7 @@ impl Three {
         assert!(log.contains(reason), "{log}");
     }
 
-    /// Asserts that a refused member does not answer reads.
+    /// Asserts that a member answers even `READONLY` reads with a `LOADING` error.
     fn assert_useless(&self, place: usize) {
         let mut client = self.cluster.client(place);
         client.ask(&["READONLY"]);
@@ -102,7 +102,7 @@ fn two_emptied_members_found_no_cluster_beside_one_with_data() {
             three.restart(place);
             three.await_refusal(place, "this directory is empty");
         }
-        // The emptied members must stay locked out, even if the only member with data goes down for a while.
+        // The two wiped members must stay out of service, even if the only member with data goes down for a while.
         three.cluster.terminate(survivor);
         std::thread::sleep(std::time::Duration::from_secs(1));
         three.restart(survivor);

@@ -1,4 +1,4 @@
-//! Tests of what an operator uses: HTTP probes, signals, and certificates that are renewed while the server runs.
+//! Tests of operational features: HTTP probes, signals, and certificate renewal without a restart.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -75,7 +75,7 @@ fn sighup_does_not_end_a_server() {
     assert_eq!(client.ask(&["SET", "a", "1"]), Value::ok());
 }
 
-/// In `/proc/net/tcp`, timer 2 of a connection is the one for keep-alive probes.
+/// The server must enable TCP keep-alive. `/proc/net/tcp` shows that as timer type 2.
 #[cfg(target_os = "linux")]
 #[test]
 fn idle_connections_are_probed() {
@@ -140,7 +140,8 @@ fn members_link_with_renewed_certificates() {
     for place in 0..2 {
         signal(&mut cluster.client(place), Signal::HUP);
     }
-    // Members 0 and 1 have reloaded their certificates. Restart member 2, so that it trusts only the new CA.
+    // Members 0 and 1 have reloaded their certificates. After a restart, member 2 trusts only the new CA. So it can
+    // connect only if they really use the new ones.
     cluster.kill(2);
     cluster.spawn(2, &[]);
     wait_until("it is linked to both", || {

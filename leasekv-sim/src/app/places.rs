@@ -9,9 +9,8 @@ use std::path::{Path, PathBuf};
 
 use crate::input;
 
-/// A file to be written. Before the first run, the program only checks whether it can write the file, so that a wrong
-/// path is noticed early. It creates the file when there is something to write. So a run that ends early leaves no
-/// empty file, and does not destroy an old one.
+/// An output file. Its path is checked before the first run, so that a wrong path is noticed early. But the file is
+/// created only when there is something to write. So an aborted run leaves no empty file, and destroys no old one.
 #[derive(Debug)]
 pub struct Target {
     /// The path as the user has written it, or a name for the standard output.
@@ -21,8 +20,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// Checks whether the file can be written. If the path is `-`, the contents of the file will go to the standard
-    /// output, and from now on everything else that the program prints goes to the standard error.
+    /// Checks that the file can be written. The path `-` means stdout; all other output is then redirected to stderr.
     ///
     /// # Errors
     ///
@@ -50,7 +48,7 @@ impl Target {
     ///
     /// # Errors
     ///
-    /// If the file cannot be written any more.
+    /// If the file cannot be opened for writing.
     pub fn open(&mut self) -> io::Result<File> {
         self.opened
             .take()
@@ -110,7 +108,7 @@ impl GrowingFile {
         }
     }
 
-    /// Appends complete lines.
+    /// Appends `lines`, which must end with a newline. A write error is recorded in `written`.
     pub fn add(&mut self, lines: &str, written: &mut Written) {
         if lines.is_empty() || self.is_broken {
             return;
@@ -133,7 +131,7 @@ impl GrowingFile {
         file.write_all(lines.as_bytes())
     }
 
-    /// Reports the file as written, if it is complete and not empty.
+    /// Adds the file to the list `written`, unless it is empty or a write has failed.
     pub fn end(self, what: &'static str, written: &mut Written) {
         if self.file.is_some() && !self.is_broken {
             written.note(what, Ok(self.is_file.then_some(self.target.path)));
@@ -159,7 +157,7 @@ impl Written {
         }
     }
 
-    /// Adds the results of writing other files.
+    /// Merges the files and errors of `other` into `self`.
     pub fn add(&mut self, other: Written) {
         self.trouble.extend(other.trouble);
         self.files.extend(other.files);
@@ -203,7 +201,7 @@ pub fn are_same(one: &Path, other: &Path) -> bool {
     one == other || resolved(one).is_some_and(|path| resolved(other) == Some(path))
 }
 
-/// Inserts a config's name before the extension of `path`.
+/// Inserts a config's name into `path`. For example, `out.json` becomes `out.simple-1.json`.
 pub fn with_name(path: &Path, name: &str) -> PathBuf {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     let named = match path.extension() {

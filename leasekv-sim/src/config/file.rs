@@ -80,7 +80,7 @@ pub struct Config {
     pub seed: Option<u64>,
     /// The events, in the order of time.
     pub events: Vec<PlannedEvent>,
-    /// Each metric's thresholds for bonus, full and partial credit, in the order of [`Metric::ALL`].
+    /// The grading thresholds `[bonus, full credit, partial credit]` for each metric in [`Metric::ALL`].
     pub benchmarks: [[f64; 3]; 4],
     /// The largest tolerated share of gets without an answer, from 0 to 1.
     pub maximum_get_fail_fraction: f64,
@@ -89,8 +89,8 @@ pub struct Config {
     /// The largest tolerated share of gets that turn into puts. A client sends a put instead of a planned get when it
     /// has no key to read yet.
     pub maximum_get_generation_fail_fraction: f64,
-    /// An allowance for batching. To pass, replicas must exchange a minimum number of messages, and 0.5 here halves
-    /// that minimum.
+    /// The share of messages that batching may save. A run fails if the replicas exchange too few messages to have
+    /// replicated the puts. A value of 0.5 halves the required number.
     pub maximum_appends_batched_fraction: f64,
 }
 
@@ -123,7 +123,7 @@ impl Config {
         Config::parse(&text, &shown, name)
     }
 
-    /// Parses a config. `file` is the name that errors show.
+    /// Parses a config. `file` is used only in error messages.
     ///
     /// # Errors
     ///

@@ -1,7 +1,7 @@
 //! Datagrams: decodes the messages of replicas and encodes the requests of clients.
 //!
-//! No input may cause a panic. Only those parts of a message are decoded that the university course's protocol defines.
-//! The rest of a message between replicas is passed on unread.
+//! No input may cause a panic. Only the fields in the university course's protocol are decoded. The rest of a message
+//! between replicas is passed on unread.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -29,8 +29,8 @@ pub enum Refused {
 /// Decodes and validates a datagram from a replica. A message to another replica keeps the raw datagram as its payload,
 /// for forwarding.
 ///
-/// An unknown destination or an invalid answer to a client is not an `Err`, as long as the header is valid. The result
-/// is then `Ok` with [`Body::Wrong`].
+/// If the header is valid, two problems yield `Ok` with [`Body::Wrong`] instead of an `Err`: an unknown destination,
+/// and an invalid answer to a client.
 ///
 /// # Errors
 ///
@@ -223,8 +223,8 @@ fn is_proper(id: &str) -> bool {
 #[serde(transparent)]
 struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// A JSON field that deserializes from any type. Only some kinds of message require a string there, so the type is
-/// checked later.
+/// A JSON field that should be a string, but deserializes from any type. The type is checked later, because it matters
+/// only for some kinds of message.
 #[derive(Default)]
 enum Loose<'a> {
     #[default]
@@ -255,8 +255,8 @@ impl<'a> Loose<'a> {
         let shown = quoted(&text);
         match is_proper(&text) {
             true => text.parse().map_err(|_| ()),
-            // An ID such as `000a` (instead of `000A`) is valid but refers to nobody. This matches the university
-            // course's simulator, which compares IDs as strings.
+            // Accept a misspelled ID, such as `000a` for `000A`, but treat it as an unknown participant. The university
+            // course's simulator does so too, because it compares IDs as strings.
             false if python::reads_as_id(&text) => Ok(Roster::STRANGER),
             false => Err(()),
         }

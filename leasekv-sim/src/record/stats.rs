@@ -21,12 +21,12 @@ pub struct Counters {
     pub lost: u64,
     /// The number of messages between replicas that were blocked by a partition or a cut link.
     pub cut: u64,
-    /// The number of messages between replicas by their `type`.
+    /// The number of messages between replicas, for each value of the `type` field.
     pub messages_by_type: BTreeMap<String, u64>,
     /// The number of requests and answers that were lost between clients and replicas.
     pub client_lost: u64,
-    /// A histogram of burst sizes. A burst is the requests sent in one round of the simulator's main loop. `3 => 10`
-    /// means 10 bursts of 3 requests. Empty rounds are not counted.
+    /// A histogram of how many requests the simulator sent per round of its main loop. `3 => 10` means that 10 rounds
+    /// sent 3 requests each. Empty rounds are not counted.
     pub bursts: BTreeMap<u32, u64>,
     /// Like `bursts`, but counts each round's events (such as faults) as well as its requests.
     pub bursts_with_events: BTreeMap<u32, u64>,
@@ -45,7 +45,7 @@ pub struct Counters {
     pub get_failures: u64,
     /// The number of `fail` answers to puts.
     pub put_failures: u64,
-    /// The number of invalid messages and wrong values.
+    /// The number of times that a replica sent an invalid message or returned a wrong value.
     pub incorrect: u64,
     /// The number of requests that were answered with `ok`.
     pub completed: u64,
@@ -87,7 +87,7 @@ pub fn median(times: &[Duration]) -> Option<Duration> {
     nth_smallest(times, times.len() / 2)
 }
 
-/// Returns the percentile `quantile` (0 to 1) of the times, by the nearest-rank method.
+/// Returns a nearest-rank percentile of `times`. For example, a `quantile` of 0.99 gives the 99th percentile.
 pub fn percentile(times: &[Duration], quantile: f64) -> Option<Duration> {
     let rank = (quantile * times.len() as f64).ceil() as usize;
     nth_smallest(times, rank.saturating_sub(1))

@@ -12,7 +12,7 @@ use crate::record::stats::{mean, percentile};
 use crate::verdict::costs;
 use crate::verdict::report::Report;
 
-/// The maximum length of each of the two lists: duplicate answers, and unanswered requests.
+/// The JSON results list at most this many duplicate answers, and at most this many unanswered requests.
 const MAX_LISTED: usize = 200;
 
 /// Returns the results of a run as one JSON object without line breaks.
@@ -21,7 +21,7 @@ const MAX_LISTED: usize = 200;
 /// milliseconds. Statistics about answers are `null` if there were no answers. The less obvious fields are:
 ///
 /// - `linearizable`: `null` if the history was not checked or the check took too long
-/// - `late`: delays caused by the host machine; `null` if none were found
+/// - `late`: signs that the host machine was overloaded, such as stalls; `null` if there were none
 /// - `reachable`: the best tiers (bonus, full or partial credit) that any replica could have reached in this run
 /// - `doomed`: the number of attempts whose replica was killed before it had time to answer
 /// - `bursts`: a histogram of the number of requests per round of the simulator's main loop
@@ -97,8 +97,8 @@ pub fn object(report: &Report) -> Value {
     object
 }
 
-/// Returns the line that `--json` writes for a run: its results, the conditions of the run, and its first violation.
-/// `command` is the command that repeats the run.
+/// Returns the line that `--json` writes for a run. `command` is the command line that reproduces the run, and
+/// `violation` describes the run's first violation.
 pub fn line(report: &Report, is_virtual: bool, command: &str, violation: Option<&str>) -> String {
     let mut object = object(report);
     object["virtual"] = json!(is_virtual);
@@ -138,7 +138,7 @@ fn duplicates(report: &Report) -> Value {
     all.collect()
 }
 
-/// Lists the client messages that got no answer, and where each was last seen.
+/// Lists the client requests that got no answer. Each item says whether the request reached a replica.
 fn unanswered(report: &Report) -> Value {
     let all = report.observed.unanswered.iter().take(MAX_LISTED);
     let all = all.map(|it| {

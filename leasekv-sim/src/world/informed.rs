@@ -21,13 +21,13 @@ pub struct Puts {
 #[derive(Debug)]
 struct Put {
     request: u32,
-    /// What each replica can know about who holds the put. `known[a]` is the set of holders that replica `a` could have
-    /// heard of. It is empty if the put cannot have reached `a`.
+    /// `known[a]` contains `b` if replica `a` could have learned that replica `b` has the put. The set is empty if the
+    /// put cannot have reached `a`.
     known: Vec<Replicas>,
 }
 
 impl Puts {
-    /// Notes that a replica receives a put from a client.
+    /// Records that the replica `to` has received a put from a client.
     pub fn ask(&mut self, request: u32, to: usize, replicas: usize) {
         let place = self.open.iter().position(|put| put.request == request);
         let place = place.unwrap_or_else(|| {
@@ -41,8 +41,8 @@ impl Puts {
         self.open[place].known[to] |= 1 << to;
     }
 
-    /// Records a message between two replicas. Its content is unknown, so assume that it carries all of the sender's
-    /// puts.
+    /// Records a message between two replicas. The content is opaque, so assume that it carries every put that the
+    /// sender knows of.
     pub fn pass_on(&mut self, from: usize, to: usize) {
         for put in &mut self.open {
             let known = put.known[from];
@@ -52,8 +52,8 @@ impl Puts {
         }
     }
 
-    /// Records that replica `by` acknowledges a put to the client. Returns the holders of the put that `by` could have
-    /// heard of, or `None` if the put is not tracked.
+    /// Records that replica `by` has acknowledged a put to the client. Returns the replicas that have the put, as far
+    /// as `by` can know. Returns `None` if the put is not tracked.
     pub fn acknowledge(&mut self, request: u32, by: usize) -> Option<Replicas> {
         let place = self.open.iter().position(|put| put.request == request)?;
         let put = self.open.remove(place)?;

@@ -1,4 +1,4 @@
-//! Tests of what a page says about the result of a run.
+//! Tests of how the HTML report presents the result of a run.
 
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! A cluster of real processes must survive `kill -9` at random moments. Usually one replica is killed, and every tenth
-//! time all of them. After the run, all replicas are restarted and every key is read. These values and the clients'
-//! history together must be linearizable, so no acknowledged put may be lost.
+//! time all of them. After the run, all replicas are restarted and every key is read. The clients' history, including
+//! these final reads, must be linearizable, so no acknowledged put may be lost.
 
 #[allow(dead_code, reason = "the other tests use the rest")]
 #[path = "../../../tests/net/mod.rs"]

@@ -30,8 +30,8 @@ fn temporary(bench: &Bench) -> usize {
     fs::read_dir(bench.path("temporary")).unwrap().count()
 }
 
-/// Starts the simulator in its own process group, with `WRAPPER` as the replica program. Waits until all processes are
-/// running.
+/// Starts the simulator in its own process group, with each replica wrapped in a shell script. Waits until all
+/// processes are running.
 fn start_wrapped(bench: &Bench) -> std::process::Child {
     let wrapper = bench.script("wrapper", WRAPPER);
     let mut command = bench.command(&wrapper);
@@ -43,7 +43,7 @@ fn start_wrapped(bench: &Bench) -> std::process::Child {
         .process_group(0);
     let child = command.spawn().unwrap();
     let name = wrapper.display().to_string();
-    // There are the simulator, five shells and five echo replicas.
+    // Expect 11 processes: the simulator, five wrapper shells and five replicas.
     wait_until("eleven processes", || processes_with(&name).len() == 11);
     assert_eq!(temporary(bench), 1);
     child
@@ -201,8 +201,8 @@ fn a_reader_that_goes_away_ends_the_run_without_a_panic() {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let first = lines.next().unwrap().unwrap();
     assert!(first.starts_with("# Running short.json with "), "{first}");
-    // The script starts printing `chat` after a second, when the replicas have stopped sending messages. Close the
-    // simulator's stdout only then. The simulator must notice even though no message wakes it.
+    // The simulator must notice a closed stdout even if no message wakes it. So close the pipe only when the replicas
+    // have gone quiet. That is after a second, when the replica script starts printing `chat`.
     lines.find(|line| line.as_ref().unwrap().ends_with("chat"));
     drop(lines);
     let begin = Instant::now();

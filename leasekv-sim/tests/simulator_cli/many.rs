@@ -1,4 +1,4 @@
-//! Tests of many runs: several at a time, repeated runs, comparisons with earlier runs, and merged results.
+//! Tests of commands that involve many runs: parallel runs, repeated runs, baseline comparisons and merged results.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,7 +11,7 @@ use crate::bench::{
     Bench, echo, ignores, processes_with, send_signal, simulator, stderr, stdout, wait_until,
 };
 
-/// Runs the short config with many seeds in virtual time.
+/// Runs the simulator on `short.json` in virtual time. `options` sets `LEASEKV_OPTIONS`.
 fn sweep(bench: &Bench, options: &str, arguments: &[&str]) -> Output {
     let mut command = Command::new(simulator());
     command.current_dir(bench.directory.path());
@@ -185,7 +185,7 @@ exit"#;
         let name = replica.display().to_string();
         // Expect the simulator plus 3 runs of 5 replicas. A replica that is started by a script takes two processes.
         let expected = if own { 16 } else { 31 };
-        // Counting processes is not enough: a replica's port appears in its command line only after `exec`.
+        // Wait for all 15 ports too. A forked replica shows its port in its command line only after `exec`.
         wait_until("all run", || {
             processes_with(&name).len() == expected && ports_of(&name).len() == 15
         });
@@ -292,7 +292,7 @@ fn merged_parts_are_the_whole() {
         let text = stdout(output);
         let (tables, last) = text.split_once("\n10 runs in ").expect("ten runs");
         assert!(last.contains(" failed, 0 with a violation.\n"), "{last}");
-        // Skip the first line. It names the replica, and merged results have no such line.
+        // Skip the heading with the replica program's name. The output of `--merge` does not have it.
         tables[tables.find("\ntotal_msgs").expect("a table")..].to_owned()
     };
     let merged = merge(&["b.jsonl", "a.jsonl", "--report", "merged.html"]);

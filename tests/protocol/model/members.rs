@@ -148,7 +148,7 @@ impl Cluster {
         replica
     }
 
-    /// Stores a replica's writes, and returns its messages.
+    /// Makes a replica's pending writes durable, and returns its outgoing messages.
     fn output(&mut self, id: Id) -> Vec<Envelope<Put>> {
         let now = self.now;
         let Replica { consensus, disk } = self.replica(id);
@@ -192,7 +192,7 @@ impl Cluster {
         }
     }
 
-    /// Takes a step; `None` if the budget does not allow it.
+    /// Applies one step of the model. Returns `None` to prune the step, for example after too many campaigns.
     fn take(&mut self, step: Step) -> Option<()> {
         let spend = |left: &mut u8| left.checked_sub(1).map(|rest| *left = rest);
         match step {
@@ -301,7 +301,7 @@ impl Model for Search {
     type State = Cluster;
     type Action = Step;
 
-    /// Replica 0 leads, and all replicas have its log.
+    /// Builds the initial state: replica 0 is the leader, and all replicas have its log.
     fn init_states(&self) -> Vec<Cluster> {
         let options = Options {
             members_change: true,

@@ -11,8 +11,7 @@ use leasekv::replica::View;
 
 use super::state::{number, puts};
 
-/// The requests that clients have sent, and what the clients have learnt from the answers. Requests are numbered by
-/// their index in `attempts`.
+/// The history of client requests and their outcomes. A request's number is its index in `attempts`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Past {
     attempts: Vec<Attempt>,
@@ -39,8 +38,7 @@ impl Past {
         self.attempts.len() - 1
     }
 
-    /// Records a get, and returns its number. Also notes the newest put that clients have observed so far, because the
-    /// get must not return anything older.
+    /// Records a get, and returns its number. The get must not return anything older than clients have already seen.
     pub(crate) fn get(&mut self) -> usize {
         let at_least = Some(self.known);
         self.attempts.push(Attempt::Get { at_least });
@@ -81,11 +79,11 @@ impl Past {
         Ok(())
     }
 
-    /// Checks that all puts up to the replica's `settled` index have really been answered. Replicas treat those puts as
-    /// done, so a client that had no answer yet would never get one.
+    /// A replica's `settled` index claims that all puts up to it have been answered. This function checks the claim. If
+    /// it were false, some client would never get an answer.
     ///
-    /// The replicas in `excused` are allowed to miss answers, so the puts assigned to them are not checked. If one of
-    /// them has taken over puts from another replica, nothing is checked.
+    /// A put is exempt if a replica in `excused` was to answer it. If such a replica has taken over answering for
+    /// another one, all puts are exempt.
     pub(crate) fn settled(&self, view: &View<'_>, excused: &[Id]) -> Result<(), Broken> {
         let settled = view.service().note().settled;
         let took_over = |entry: &Entry<Command>| match entry.command() {
@@ -115,8 +113,8 @@ impl Past {
     }
 }
 
-/// Returns the log index of the put with the message ID `mid`, or 0 if the replica has no such put. In this model, a
-/// put's value is its message ID. So passing a get's result finds the put that wrote it.
+/// Returns the log index of the put with the message ID `mid`, or 0 if the replica has no such put. `mid` may also be a
+/// get's result, because each put in this model writes its own message ID as the value.
 fn place(view: &View<'_>, mid: &str) -> Index {
     let mut puts = puts(view);
     let found = puts.find(|(_, put)| put.mid == mid);

@@ -1,4 +1,4 @@
-//! A cluster in virtual time without faults of the network, in which each machine's wall clock can be set.
+//! A test cluster in virtual time. The network is reliable, and a test can set each machine's wall clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ pub(super) const HOUR: Duration = Duration::from_secs(3_600);
 pub(super) struct Machine {
     member: Option<Member>,
     disk: Image<Batch>,
-    /// The time by which the wall clock is ahead of the true time, in milliseconds.
+    /// The error of this machine's wall clock, in milliseconds. Positive if the clock is ahead.
     pub(super) wall_offset_ms: i64,
 }
 

@@ -1,4 +1,4 @@
-//! What a member knows about its peers beyond Raft's own state. Three decisions depend on it:
+//! Tracks information about a member's peers that Raft itself does not keep. Three decisions depend on it:
 //!
 //! - **Versions.** The log may use the latest version that all members can read ([`Peers::version`]).
 //! - **Old copies.** A member that restarts with an older copy of its directory, or with an empty one, has lost votes
@@ -49,18 +49,18 @@ use storing::Storing;
 /// How long a starting member waits for its peers to accept or reject its handshake. A closed port is noticed
 /// immediately, but a machine that is switched off never responds.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Peers keep reporting their write counters ([`Moment`]). This member saves a report to disk after this delay.
-/// Exception: a peer's first report after a restart is saved at once.
+/// The delay before this member saves a peer's reported write counter ([`Moment`]) to disk. A peer's first report after
+/// a restart is saved without delay.
 const STORING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What this member knows about its peers, such as their addresses, versions and connection states.
+/// This member's view of its peers: their addresses, versions, connection states and so on.
 #[derive(Debug)]
 pub struct Peers {
     /// The highest log format version that this member advertises. With `--hold-version`, it can be lower than what the
     /// program supports.
     version: u32,
-    /// A record of this member's process starts, each with a write counter. Peers use it to detect that the data
-    /// directory was replaced by an older copy.
+    /// The data directory's history: one record, with a write counter, for each time this member was started. Peers use
+    /// it to detect that the directory was replaced by an older copy.
     history: History,
     /// The status that this member reports to its peers: whether it has a log, and whether its disk is nearly full.
     state: State,
@@ -138,8 +138,8 @@ pub type Kept = BTreeMap<u8, Vec<u8>>;
 
 /// The storage key for the fields `history` and `is_founded` of [`Peers`].
 const HISTORY: u8 = 3;
-/// The storage key for the write counter in `history`. The counter has its own key because it changes more often than
-/// the rest of `history`.
+/// The storage key for the counter of disk writes. The counter is part of `history`, but is stored separately because
+/// it changes more often.
 const COUNT: u8 = 4;
 /// The storage key for the peers' last reported write counters ([`Moment`]).
 const MOMENTS: u8 = 5;
@@ -186,7 +186,7 @@ impl Peers {
         })
     }
 
-    /// Adds this process start to the data directory's history. `mark` is a random ID for the start.
+    /// Records in the data directory's history that the member has started. `mark` is a random ID for this run.
     ///
     /// Before contacting any peer, the caller must call [`to_keep`](Self::to_keep) and make the result durable.
     pub fn begin(&mut self, mark: u32) {
@@ -206,7 +206,7 @@ impl Peers {
         }
     }
 
-    /// Copies the membership, the end of the log and the followers' acknowledgements from consensus.
+    /// Updates this struct from the Raft state: the membership, the last log index and the followers' match indices.
     pub(super) fn follow(&mut self, consensus: &Consensus<Batch>) {
         let (log, members) = (consensus.log(), consensus.members());
         self.is_configured = log.configuration().is_some();
@@ -234,13 +234,12 @@ impl Peers {
         }
     }
 
-    /// The members to which this member needs connections, in ascending order.
+    /// The IDs of all peers, in ascending order. This member needs a connection to each.
     pub fn ids(&self) -> impl Iterator<Item = Id> {
         self.peers.keys().copied()
     }
 
-    /// Whether `id` is one of the peers in [`ids`](Self::ids). If not, the caller must close its connections to `id`
-    /// and ignore their events.
+    /// Whether `id` is a current peer. If not, the caller must close and ignore any connections to `id`.
     pub fn knows(&self, id: Id) -> bool {
         self.peers.contains_key(&id)
     }
@@ -263,7 +262,7 @@ impl Peers {
         &self.address
     }
 
-    /// The address that each member has announced, including this one, and whether the address is known to work.
+    /// Yields (ID, announced address, whether that address is known to work) for the peers and for this member.
     pub fn announced(&self) -> impl Iterator<Item = (Id, &str, bool)> {
         let others = self.peers.iter().filter_map(|(id, peer)| {
             let address = peer.address.as_deref()?;
@@ -290,12 +289,12 @@ impl Peers {
         self.state = state;
     }
 
-    /// Sets the end of this member's log.
+    /// Records this member's last log index and current term.
     pub fn set_log(&mut self, log: LogEnd) {
         self.log = log;
     }
 
-    /// Records the match index of the follower `by`. `log` holds that index and this leader's term.
+    /// Records that the follower `by` has acknowledged all entries up to `log.index`. `log.term` is this leader's term.
     pub fn note_acknowledged(&mut self, by: Id, log: LogEnd) {
         self.peer(by).acknowledged = log;
     }
@@ -324,7 +323,7 @@ impl Peers {
     /// Returns the reason to refuse a member; `None` if it is accepted.
     fn judge(&self, from: Id, its: &Introduction) -> Option<Refusal> {
         let peer = self.peers.get(&from)?;
-        // If both logs are empty, there was no data to lose.
+        // If neither this member nor the peer has any log entries, the peer had no data to lose.
         if !self.state.has_log && !its.state.has_log {
             return None;
         }
@@ -410,14 +409,13 @@ impl Peers {
         self.peers.get(&peer).is_some_and(Peer::is_reachable)
     }
 
-    /// Whether this member and the reachable ones are a majority.
+    /// Whether this member and its reachable peers form a majority.
     pub fn reaches_majority(&self) -> bool {
         self.members
             .is_quorum(|id| id == self.members.own() || self.is_reachable(id))
     }
 
-    /// Helps to explain a missing majority: returns a peer that this member has rejected. `None` if there is no such
-    /// peer, or if a majority is reachable.
+    /// If no majority is reachable, looks for a possible cause: a peer whose handshake this member has rejected.
     pub fn missed(&self) -> Option<Id> {
         let mut peers = self.peers.iter();
         let refused = peers.find(|(_, peer)| peer.is_refused);
@@ -452,10 +450,10 @@ impl Peers {
         other.or((self.version < version).then_some(self.members.own()))
     }
 
-    /// Whether members with empty logs may elect a leader: see [`Consensus::allow_founding`].
+    /// Whether members with empty logs may bootstrap a new cluster; see [`Consensus::allow_founding`].
     ///
-    /// All reachable members must have reported that they have no data. If any peer is known to have had data in the
-    /// past, all members must also be reachable.
+    /// Every reachable peer must have reported an empty log. Unreachable peers are ignored, unless some peer is known
+    /// to have had data in the past.
     pub fn may_found(&self, now: Time) -> bool {
         self.awaited(now).is_none()
     }
@@ -514,10 +512,10 @@ impl Peers {
         peers.find_map(|(id, peer)| Some(Problem::Refused(*id, peer.refusal?)))
     }
 
-    /// Whether this member may send and accept Raft messages. It may not in two cases:
+    /// Whether this member may send and accept Raft messages. The result is `false` in two cases:
     ///
-    /// - A peer rejects it. Its directory then lacks votes or entries that the others rely on.
-    /// - It has just started, and a peer that may be reachable has not accepted it yet. This wait has a time limit.
+    /// - This member has lost data or was removed from the cluster, so a peer has rejected its handshake.
+    /// - This member has just started, and is waiting (for a limited time) for its peers to accept its handshake.
     pub fn takes_part(&self, now: Time) -> bool {
         let is_awaited = |peer: &Peer| matches!(peer.link, Link::Sought | Link::Silent);
         let awaits_answer = self.has_patience(now) && self.peers.values().any(is_awaited);
@@ -556,15 +554,14 @@ impl Peers {
         kept
     }
 
-    /// Records that the last result of [`to_keep`](Self::to_keep) is safely on disk. Its values must not be reported to
-    /// peers before this call.
+    /// Records that the values last returned by [`to_keep`](Self::to_keep) are now on disk. Only then may they be
+    /// reported to peers.
     pub fn note_durable(&mut self, now: Time) {
         self.started_at.get_or_insert(now);
         self.history.count(self.storing.note_durable(now));
     }
 
-    /// Returns a status update to send to all peers; `None` if nothing has changed and no connection has opened since
-    /// the last one.
+    /// Returns the status update for all peers, if one is due. It is due when the status changes or a connection opens.
     pub fn notice(&mut self, now: Time) -> Option<Notice> {
         let notice = Notice {
             moment: self.history.now().filter(|_| self.takes_part(now)),

@@ -42,8 +42,8 @@ fn an_old_copy_of_a_directory_is_refused() {
     world.cluster.start(old);
     world.run_for(2 * SECOND);
     assert!(!world.cluster.nodes[old].takes_part(world.cluster.now));
-    // Crashing the leader leaves one up-to-date member and the outdated one. The outdated member's vote must not count,
-    // so no leader can be elected.
+    // After the leader crashes, two members are left, and one has an outdated disk. Its vote must not count, so no
+    // leader can be elected.
     let leader = world.cluster.leader();
     world.cluster.crash(leader);
     world.run_for(3 * SECOND);

@@ -63,7 +63,7 @@ pub(super) fn is_second(arg: &[u8], words: [&str; 2]) -> Result<bool, Error> {
         .ok_or(Error::SYNTAX)
 }
 
-/// Takes the value that must follow an option.
+/// Consumes an option's value, such as the `5` in `COUNT 5`. Fails if `rest` is empty.
 pub(super) fn value<'a>(rest: &mut &[&'a [u8]]) -> Result<&'a [u8], Error> {
     rest.split_off_first().copied().ok_or(Error::SYNTAX)
 }

@@ -16,7 +16,7 @@ pub(super) struct Arguments<'a> {
     values: Vec<Value>,
 }
 
-/// The bytes of a string, or of a number that was converted to one.
+/// The bytes of a Lua string, or of a number formatted as a string.
 pub(super) enum Text {
     Lua(BorrowedBytes),
     Own(Vec<u8>),
@@ -101,7 +101,7 @@ impl<'a> Arguments<'a> {
         Ok(truncated(self.number(number)?))
     }
 
-    /// Returns the lowest 32 bits of an integer argument, for functions in which Lua uses C's `int`.
+    /// Returns an integer argument truncated to 32 bits, like a cast to `int` in Lua's C code.
     pub(super) fn int(&self, number: usize) -> Result<i64> {
         Ok((self.integer(number)? as i32).into())
     }

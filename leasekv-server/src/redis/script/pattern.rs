@@ -11,7 +11,7 @@ const MAX_DEPTH: usize = 200;
 
 const ESCAPE: u8 = b'%';
 
-/// What a parenthesized group in a Lua pattern has matched. For example, `(%d+)` captures `42` in `a42`.
+/// A capture group's result in a Lua pattern match. For example, `(%d+)` captures `42` in `a42`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Capture {
     /// The bytes between two positions.

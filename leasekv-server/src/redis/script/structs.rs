@@ -199,7 +199,7 @@ fn unpack(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(values)
 }
 
-/// `struct.size(format)`.
+/// Implements Lua's `struct.size(format)`: the length of the packed data, in bytes.
 fn size(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let mut end = 0;
     for field in fields(args, host)? {

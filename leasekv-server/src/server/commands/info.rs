@@ -14,7 +14,7 @@ const DATABASES: [&str; redis::database::DATABASES] = [
     "db13", "db14", "db15",
 ];
 
-/// Returns the sections that the arguments name, or all sections if they name none.
+/// Builds the reply to `INFO [section ...]`. Without arguments, all sections are included.
 pub(super) fn text(args: &[&[u8]], shared: &Shared) -> String {
     const ALL: [&str; 3] = ["all", "default", "everything"];
     let wanted: Vec<String> = args[1..]

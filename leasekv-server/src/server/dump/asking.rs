@@ -13,8 +13,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The maximum number of redirects to follow while looking for the leader.
 const MAX_LEADERS: usize = 8;
 
-/// Downloads all keys from a running server, and writes them to `to`. It asks the server that uses the directory
-/// `settings.data`, or the leader if that server is a follower.
+/// Downloads all keys from the server that is running on `settings.data`, and writes them to `to`. If that server is a
+/// follower, the keys come from its leader.
 ///
 /// # Errors
 ///

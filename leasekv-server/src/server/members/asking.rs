@@ -12,7 +12,7 @@ use leasekv::disk::header::LATEST_FORMAT;
 use leasekv::disk::real::RealFiles;
 use leasekv::disk::{self, Directory, DirectoryOwner};
 
-/// The pause between two attempts.
+/// The pause before a membership request is retried.
 const PAUSE: Duration = Duration::from_millis(40);
 /// The longest wait for a connection or a reply, after which another member is tried.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -118,7 +118,7 @@ struct Cluster<'s> {
     /// The members' addresses, in the order in which they are tried. Never empty.
     addresses: VecDeque<String>,
     settings: &'s Settings,
-    /// The time at which to give up.
+    /// The deadline for the request, including all retries.
     until: Instant,
     /// Whether to keep retrying when no member is reachable. For an operator's command this is `false` until some
     /// member has replied, so that a mistyped address fails at once.
@@ -172,8 +172,8 @@ impl Cluster<'_> {
         }
     }
 
-    /// Makes `address` the next one to try. Called after a reply: the cluster evidently exists, so connection failures
-    /// are retried from now on.
+    /// Makes `address` the next one to try. Also turns on retries for failed connections: this is called only after a
+    /// member has replied, so the cluster is known to exist.
     fn prefer(&mut self, address: &str) {
         self.is_patient = true;
         self.addresses.retain(|other| other != address);

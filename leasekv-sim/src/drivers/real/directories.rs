@@ -21,8 +21,7 @@ pub struct Directories {
 }
 
 impl Directories {
-    /// Creates a run's temporary directory, which will hold one subdirectory per replica. It is placed under the
-    /// simulator's temporary root (see [`all_of`]).
+    /// Creates a temporary directory for one run, inside [`all_of`]. It will hold one subdirectory per replica.
     ///
     /// # Errors
     ///

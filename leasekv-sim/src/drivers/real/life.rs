@@ -27,7 +27,7 @@ pub(super) struct Life {
     child: Child,
     /// The process group that the child leads.
     group: Pid,
-    /// A unique text in the environment of the process and its descendants, by which they can be found.
+    /// A unique tag, set as an environment variable. Descendants inherit it, which lets the simulator find them.
     mark: Mark,
     phase: Phase,
     said: Said,
@@ -43,25 +43,25 @@ enum Phase {
     Asked(Instant),
     /// The process got SIGKILL with no SIGTERM first, and has not exited yet.
     Killed,
-    /// The process has ended by itself at this time. Its last output may still arrive.
+    /// The process exited on its own at the given time. Some of its output may still be unread.
     Ended(Instant),
     /// The process is gone, and there is nothing more to report about it.
     Over,
 }
 
-/// An event concerning the exit of a replica's process.
+/// A report on how a replica's process has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
     /// The process has ended by itself. Contains its exit status.
     Died(String),
-    /// The last lines on stderr, if any. Follows [`Ending::Died`].
+    /// The last lines that the process printed on stderr, if any. Reported after [`Ending::Died`].
     LastWords(Vec<String>),
     /// The process was asked to exit, did not do so in time, and was killed.
     HadToBeKilled,
 }
 
 impl Life {
-    /// Starts the process. Call [`listen`](Self::listen) afterwards.
+    /// Starts the process. The caller must then call [`listen`](Self::listen) to read its output.
     pub(super) fn begin(mut command: Command, mark: Mark, watchdog: &Watchdog) -> io::Result<Life> {
         command.env(strays::VARIABLE, mark.to_string());
         guard(&mut command, watchdog.pipe());
@@ -151,8 +151,8 @@ impl Life {
         self.said.may_have_more()
     }
 
-    /// Checks whether the process has exited, and returns any news. A crash is reported at once as `Died`. `LastWords`
-    /// follows when the remaining output has been read.
+    /// Polls the process, and reports if it has ended. A crash is reported in two parts: `Died` at once, and
+    /// `LastWords` when the remaining output has been read.
     pub(super) fn look_after(&mut self, now: Instant, watchdog: &Watchdog) -> Vec<Ending> {
         let mut endings = Vec::new();
         let ended = match self.phase {
@@ -166,8 +166,8 @@ impl Life {
                 self.hunt_strays();
             }
             (phase, Some(status)) => {
-                // Did the process ignore SIGTERM and need SIGKILL? Only the exit status can tell, because the SIGKILL
-                // may have come from the `hunt` thread.
+                // Report a process that ignored SIGTERM and needed SIGKILL. Check the exit status for this, because the
+                // background thread (`hunt`) may have sent the SIGKILL.
                 let was_killed = status.signal() == Some(Signal::KILL.as_raw());
                 if was_killed && matches!(phase, Phase::Asked(_)) {
                     endings.push(Ending::HadToBeKilled);

@@ -45,7 +45,7 @@ pub struct Reader {
     pub own: Id,
     /// The time at which the run began.
     pub began: Instant,
-    /// The destination of ordinary output.
+    /// The destination for the lines that the replica prints, except for collected state reports.
     pub output: OutputOf,
     /// The channel for the state reports that the replica prints; `None` if they are not collected.
     pub states: Option<StateSender>,

@@ -28,8 +28,7 @@ pub(super) struct Sockets {
 struct Line {
     /// The socket in use. `None` while the replica is down, whether temporarily or for good.
     socket: Option<UdpSocket>,
-    /// The socket while the replica is down. It stays open so that its port is still reserved when the replica
-    /// restarts.
+    /// The socket, parked here while the replica is down. Keeping it open reserves its port for the restart.
     kept: Option<UdpSocket>,
     port: u16,
     /// The address from which the replica sent its first message, `hello`. `None` before that.

@@ -50,8 +50,8 @@ pub enum Word {
 
 const RECORD_BYTES: usize = 5;
 
-/// Encodes a message for the pipe. It is short enough to be written atomically. It needs no heap memory, because a
-/// process must not allocate between fork and exec.
+/// Encodes a message to the watchdog. The result is short enough for an atomic write to a pipe. This function must not
+/// allocate, because it runs between fork and exec.
 pub fn record(word: Word, group: i32) -> [u8; RECORD_BYTES] {
     let [a, b, c, d] = group.to_le_bytes();
     [word as u8, a, b, c, d]
@@ -101,21 +101,21 @@ impl Watchdog {
         self.pipe.clone()
     }
 
-    /// Returns the mark that identifies this simulator's replica processes. It is a tag in their environment.
+    /// Returns the tag that identifies this simulator's replica processes. They carry it in an environment variable.
     pub fn mark(&self) -> &Mark {
         &self.mark
     }
 
-    /// Creates a mark (a tag in the environment) for a new run's processes. The marks of all runs share a prefix, which
-    /// the watchdog searches for.
+    /// Creates the tag that identifies a new run's processes. All runs' tags share a prefix, so the watchdog can find
+    /// the processes of every run.
     pub fn mark_of_next_run(&self) -> Mark {
         self.mark.run(self.runs.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Reports that a process group is gone.
+    /// Tells the watchdog that a process group is gone, and need not be killed.
     pub fn forget(&self, group: Pid) {
         if let Some(pipe) = &self.pipe {
-            // An error means that the watchdog itself is gone, and can be ignored.
+            // Ignore an error: it only means that the watchdog has exited.
             let _ = rustix::io::write(pipe, &record(Word::Forget, group.as_raw_nonzero().get()));
         }
     }
@@ -169,8 +169,7 @@ impl Watchdog {
         (watchdog, told)
     }
 
-    /// Reads the pipe `told` until it closes. Returns the process groups that were reported as started, but not as
-    /// gone.
+    /// Reads watchdog messages from a pipe until it closes. Returns the process groups that a watchdog would then kill.
     pub(crate) fn groups_left(told: OwnedFd) -> HashSet<Pid> {
         listen(&mut std::fs::File::from(told))
     }

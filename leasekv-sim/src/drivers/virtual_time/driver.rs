@@ -50,14 +50,14 @@ const MAX_WAITING: usize = 300;
 /// The maximum number of datagrams that a replica handles in one batch. The real event loop has this limit too.
 const MAX_RECEIVED_AT_ONCE: usize = 512;
 
-/// The maximum number of steps in a run. It keeps a cluster that never becomes idle from holding up the other runs.
+/// The maximum number of steps in a run. Without it, a cluster that never becomes idle would block the other runs.
 const MAX_STEPS: u64 = 20_000_000;
 
 /// A run with disks ends by restarting all replicas. They must recover within this time, which is long enough for
 /// several elections.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A message in flight to a replica: (receiver's index, message, message's number in the run's journal).
+/// A message in flight to a replica: (receiver's index, message, sequence number within the run).
 struct Parcel(usize, CoreInput, Number);
 
 pub(super) struct Driver {
@@ -66,7 +66,7 @@ pub(super) struct Driver {
     cores: Vec<Core>,
     /// The cached result of `Driver::next_core`. It is cleared when a replica takes a step, pauses or dies.
     next_core: Option<(Duration, usize)>,
-    /// The cached result of `Driver::next_disk`. It is cleared when a disk gets work or completes some.
+    /// The cached result of `Driver::next_disk`. It is cleared when a disk operation starts or finishes.
     next_disk: Option<(Duration, usize)>,
     queue: Queue<Parcel>,
     inboxes: Inboxes<Output>,
@@ -83,7 +83,7 @@ pub(super) struct Driver {
     pub(super) steps: u64,
     pub(super) checks: Checks,
     pub(super) trace: Transcript,
-    /// Records the data for a trace, if one is needed.
+    /// The trace recorder; `None` if no trace is needed.
     pub(super) recorder: Option<Recorder>,
 }
 
@@ -188,7 +188,8 @@ impl Driver {
         self.fire();
     }
 
-    /// Returns the time at which the simulator wakes up if no datagram arrives: its next deadline plus any latency.
+    /// Returns the time at which the simulator wakes up if no datagram arrives. Like a real process, it may oversleep
+    /// its deadline.
     fn wait_ends_at(&self) -> Duration {
         let deadline = self.simulation.next_deadline();
         match &self.waits {
@@ -260,7 +261,7 @@ impl Driver {
         }
     }
 
-    /// Records what happens to an arriving message, if there is a recorder.
+    /// Records in the trace, if there is one, whether an arriving message is delivered, queued or dropped.
     fn note_arrival(&mut self, to: usize, number: Number) {
         if let Some(recorder) = &mut self.recorder {
             let core = &self.cores[to];
@@ -369,8 +370,8 @@ impl Driver {
         self.carry_out();
     }
 
-    /// Records a replica's last outputs after it has broken an invariant. The run ends before they reach the simulator,
-    /// so they would otherwise be missing from the journal.
+    /// Adds a replica's last messages to the trace after it has broken an invariant. They would otherwise be missing,
+    /// because the run ends before they reach the simulator.
     fn note_unheard(&mut self, index: usize, outputs: &[Output]) {
         let (from, now) = (self.roster.replica(index), self.now);
         let Some(journal) = self.simulation.journal() else {
@@ -411,7 +412,7 @@ impl Driver {
                     FaultKind::Resume { .. } => self.resume(replica),
                     _ => unreachable!("not a fault of a process"),
                 },
-                // A note only goes into the transcript, which was done above.
+                // Nothing to do: `trace.action` above has already logged the note.
                 Action::Note(_) => {}
             }
         }
@@ -419,7 +420,7 @@ impl Driver {
 
     // The next functions simulate the disks, and stop and restart replicas.
 
-    /// Returns the time of the next event of any disk, and the index of its replica.
+    /// Returns the earliest pending disk event, as (time, replica index).
     fn next_disk(&mut self) -> (Duration, usize) {
         *self.next_disk.get_or_insert_with(|| {
             let disks = self.cores.iter().enumerate();
@@ -488,7 +489,8 @@ impl Driver {
         self.next_disk = None;
     }
 
-    /// Restarts a replica with its disk, or with an empty one. The replica stays down if its disk cannot be used.
+    /// Restarts a replica from its disk. If `wiped`, erases the disk first. The replica stays down if the disk is
+    /// unusable.
     fn start_again(&mut self, index: usize, wiped: bool) {
         let now = self.now;
         self.next_disk = None;
@@ -528,8 +530,8 @@ impl Driver {
     // The next functions are the final check of a run with disks. All replicas restart from their disks. They must then
     // recover all committed entries, without clients or other help.
 
-    /// Restarts all replicas from their disks, in a network without faults. Does nothing unless a majority of the
-    /// replicas have a disk that was never wiped.
+    /// Restarts all replicas from their disks, in a network without faults. Does nothing if half or more of the disks
+    /// were wiped during the run.
     pub(super) fn start_once_more(&mut self) {
         let has_disks = self.cores.iter().all(|core| core.disk.is_some());
         let kept = self.cores.iter().filter(|core| !core.is_wiped).count();
@@ -553,8 +555,8 @@ impl Driver {
 
     /// Runs the cluster until every replica has all committed entries.
     ///
-    /// If a disk was wiped, a majority is enough. Peers ignore a replica once they notice that it has lost its state.
-    /// So if the wiped replica becomes the leader, those peers never catch up.
+    /// If a replica's disk was wiped, waits only for a majority. The wiped replica may become the leader. Any peer that
+    /// has noticed the data loss ignores that leader, and so never catches up.
     fn come_to_rest(&mut self) {
         let (through, end) = (self.checks.committed(), self.now + PATIENCE);
         while !self.checks.have_failed() && !self.enough_hold(through) {
@@ -610,7 +612,7 @@ impl Driver {
     }
 }
 
-/// Returns a replica's hello message. In virtual time, it arrives immediately.
+/// Builds the `hello` that a replica sends to the simulator at startup. In virtual time, it arrives immediately.
 fn hello<P>(id: Id) -> Envelope<'static, P> {
     Envelope {
         src: id,

@@ -1,5 +1,5 @@
-//! Records the data for a trace of a run in virtual time: when messages were sent and arrived, and how each step
-//! changed the state of its replica. There is a recorder only if a trace is needed. It must never influence the run.
+//! Collects trace data in virtual time: send times, arrival times, and the replicas' state changes. The recorder is
+//! optional, and must never influence the run.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,19 +11,19 @@ use crate::trace::State;
 use leasekv::course::state::StateWatch;
 use leasekv::replica::View;
 
-/// The largest number of changes of state that are kept.
+/// The maximum number of replica state changes in a trace. Later ones are dropped.
 const MAX_STATES: usize = 2_000_000;
 
-/// Collects what a trace needs beyond the simulation's message journal: send times and the replicas' state changes.
+/// Collects send times and replica state changes for a trace. The messages themselves are recorded by the simulation.
 #[derive(Debug)]
 pub(super) struct Recorder {
     roster: Roster,
     watches: Vec<StateWatch>,
     /// The send times of messages that are still on their way to the simulator: one FIFO queue per sending replica.
     sent: Vec<VecDeque<Duration>>,
-    /// For each replica, the messages that wait while it is paused.
+    /// For each paused replica, the sequence numbers of its queued messages.
     waiting: Vec<VecDeque<Number>>,
-    /// The incoming messages that trigger the next recorded step.
+    /// The messages delivered since the last step. The trace lists them as the causes of the next step.
     causes: Vec<Number>,
     states: Vec<State>,
 }
@@ -41,8 +41,7 @@ impl Recorder {
         }
     }
 
-    /// Records that a killed replica has restarted in the state `view`. Its in-flight messages are lost, in both
-    /// directions.
+    /// Records that a killed replica has restarted; `view` is its new state. Messages in flight to or from it are lost.
     pub(super) fn starts_again(
         &mut self,
         (replica, now): (usize, Duration),
@@ -89,8 +88,8 @@ impl Recorder {
         }
     }
 
-    /// Records a replica's step. `outputs` is the number of messages that it sent. `passed_until` converts a reading of
-    /// the replica's clock to the time since the run began.
+    /// Records a replica's step, in which it sent `outputs` messages. `passed_until` converts the replica's local time
+    /// to simulation time.
     pub(super) fn stepped(
         &mut self,
         (replica, now): (usize, Duration),
@@ -117,7 +116,7 @@ impl Recorder {
         }
     }
 
-    /// Notes that a replica's next message reaches the simulator. Returns the time at which it was sent.
+    /// Records that the simulator has received a replica's next message. Returns the message's send time.
     pub(super) fn heard(&mut self, replica: usize) -> Option<Duration> {
         self.sent[replica].pop_front()
     }

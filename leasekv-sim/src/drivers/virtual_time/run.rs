@@ -1,4 +1,4 @@
-//! Makes one run in virtual time and returns its results.
+//! Runs one simulation in virtual time and returns its results.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -27,7 +27,7 @@ pub struct Run {
     pub snapshots: (u64, u64),
 }
 
-/// Makes a run. The run ends early if a replica breaks an invariant.
+/// Runs one simulation. It ends early if a replica breaks an invariant.
 pub fn run(order: &Order) -> Run {
     let mut driver = Driver::new(order);
     driver.play();

@@ -11,8 +11,7 @@ fn parse(text: &str) -> Result<Envelope<'_, &[u8]>, String> {
     })
 }
 
-/// Parses a message and returns its error text. The message must be well-formed but invalid, for example because its
-/// destination is unknown.
+/// Parses a message that is expected to yield `Body::Wrong`, such as one to an unknown destination. Returns the reason.
 fn wrong(text: &str) -> String {
     match parse(text).unwrap().body {
         Body::Wrong(why) => why,

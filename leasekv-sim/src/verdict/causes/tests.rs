@@ -27,8 +27,8 @@ struct Scene {
     linearizability: Linearizability,
 }
 
-/// Applies `change` to a flawless run, and returns the failure causes that are then diagnosed. The run lasts 30 s, and
-/// all 5 replicas send their hello after 3 ms.
+/// Builds a flawless run, lets `change` add a problem, and returns the diagnosis. The run lasts 30 s, and all 5
+/// replicas start up in 3 ms.
 fn after(change: impl Fn(&mut Scene)) -> Vec<Cause> {
     let mut scene = Scene {
         counters: Counters {
