@@ -138,6 +138,11 @@ impl Options {
                 .ok_or_else(|| format!("{setting:?}: expected name=value, or prompt"))?;
             self.set(name.trim(), value.trim())?;
         }
+        if !text.contains("answerer_doubt") {
+            let timing = &mut self.kv.timing;
+            let doubt = timing.answerer_doubt.max(timing.answerer_patience);
+            timing.answerer_doubt = doubt.min(timing.answerer_return);
+        }
         if self.check().is_err() && !text.contains("heartbeat_interval") {
             let interval = &mut self.consensus.timing.heartbeat_interval;
             *interval = FALLBACK_HEARTBEAT.min(*interval);
@@ -420,6 +425,16 @@ mod tests {
             assert_eq!(timing.heartbeat_interval, Duration::from_millis(1_500));
             assert!(Options::from_text(&format!("{text},heartbeat_interval=1900ms")).is_err());
         }
+    }
+
+    #[test]
+    fn the_default_of_answerer_doubt_stays_between_its_bounds() {
+        for (text, seconds) in [("answerer_return=2s", 2), ("answerer_patience=5s", 5)] {
+            let timing = Options::from_text(text).expect(text).kv.timing;
+            assert_eq!(timing.answerer_doubt, Duration::from_secs(seconds));
+            assert!(Options::from_text(&format!("{text},answerer_doubt=4s")).is_err());
+        }
+        assert!(Options::from_text("answerer_return=2s,answerer_patience=5s").is_err());
     }
 
     #[test]
