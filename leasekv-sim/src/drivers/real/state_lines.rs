@@ -2,7 +2,7 @@
 //! hidden from the replica's other output. A replica does not have to print any.
 
 use std::collections::HashMap;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -29,15 +29,14 @@ struct Life {
 /// Collects the state reports that the replicas print on stderr.
 #[derive(Debug)]
 pub(in crate::drivers) struct StateLines {
-    sender: Sender<Line>,
-    lines: Receiver<Line>,
+    lines: Arc<Mutex<Vec<Line>>>,
 }
 
 /// The destination for the reports of one replica's process.
 #[derive(Clone, Debug)]
 pub struct StateSender {
     life: Life,
-    sender: Sender<Line>,
+    lines: Arc<Mutex<Vec<Line>>>,
 }
 
 impl StateSender {
@@ -46,7 +45,7 @@ impl StateSender {
         let Some(text) = line.strip_prefix(LINE_START) else {
             return false;
         };
-        let _ = self.sender.send((self.life, came, Some(text.to_owned())));
+        self.push(came, Some(text.to_owned()));
         true
     }
 
@@ -54,8 +53,15 @@ impl StateSender {
     pub(in crate::drivers) fn of_next_life(&self, now: Duration) -> StateSender {
         let mut next = self.clone();
         next.life.number += 1;
-        let _ = next.sender.send((next.life, now, None));
+        next.push(now, None);
         next
+    }
+
+    fn push(&self, came: Duration, text: Option<String>) {
+        let mut lines = self.lines.lock().expect("no thread panics with the lock");
+        if lines.len() < MAX_LINES {
+            lines.push((self.life, came, text));
+        }
     }
 }
 
@@ -68,15 +74,16 @@ struct Told {
 
 impl StateLines {
     pub(in crate::drivers) fn new() -> StateLines {
-        let (sender, lines) = channel();
-        StateLines { sender, lines }
+        StateLines {
+            lines: Arc::default(),
+        }
     }
 
     /// Returns the sender for the state reports of a replica's first process.
     pub(in crate::drivers) fn sender(&self, replica: usize) -> StateSender {
         StateSender {
             life: Life { replica, number: 0 },
-            sender: self.sender.clone(),
+            lines: Arc::clone(&self.lines),
         }
     }
 
@@ -87,7 +94,8 @@ impl StateLines {
     pub(in crate::drivers) fn into_states(self, roster: &Roster) -> Vec<State> {
         let mut told: Vec<(Life, u64, Told)> = Vec::new();
         let mut states = Vec::new();
-        for (life, came, text) in self.lines.try_iter().take(MAX_LINES) {
+        let mut lines = self.lines.lock().expect("no thread panics with the lock");
+        for (life, came, text) in std::mem::take(&mut *lines) {
             let came = nanoseconds(came);
             match text {
                 Some(text) => {
@@ -139,6 +147,16 @@ impl StateLines {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reports_beyond_the_limit_take_no_memory() {
+        let collected = StateLines::new();
+        let sender = collected.sender(0);
+        for _ in 0..=MAX_LINES {
+            assert!(sender.take(Duration::ZERO, LINE_START));
+        }
+        assert_eq!(collected.lines.lock().unwrap().len(), MAX_LINES);
+    }
 
     #[test]
     fn what_is_told_is_put_on_the_runs_clock_and_the_rest_is_output() {
