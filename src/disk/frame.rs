@@ -326,6 +326,24 @@ mod tests {
     }
 
     #[test]
+    fn the_page_of_the_format_has_the_sizes_and_marks_of_a_frame() {
+        let page = include_str!("../../docs/disk.md");
+        let table = page
+            .split("\n\n")
+            .find(|it| it.starts_with("| bytes |"))
+            .expect("the table");
+        let sizes = table
+            .lines()
+            .filter_map(|it| it.split(' ').nth(1)?.parse::<usize>().ok());
+        assert_eq!(sizes.sum::<usize>(), OVERHEAD_BYTES);
+        let marks = table
+            .lines()
+            .filter_map(|it| it.strip_prefix("| 1 | `")?.bytes().next());
+        assert_eq!(marks.collect::<Vec<_>>(), [BEGIN, BODY_FOLLOWS, END]);
+        assert!(table.contains(&format!(" {} MiB at most", MAX_BODY_BYTES >> 20)));
+    }
+
+    #[test]
     fn frames_are_read_back_in_order() {
         let file = file(&[b"one", b"", &[0; 5_000]]);
         let first = read(&file, OWNER, 0, None).unwrap().unwrap();

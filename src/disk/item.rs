@@ -315,6 +315,19 @@ mod tests {
     }
 
     #[test]
+    fn the_page_of_the_format_lists_each_kind_with_its_number() {
+        let page = include_str!("../../docs/disk.md").replace(' ', "");
+        for item in all() {
+            let mut bytes = Vec::new();
+            item.write(&mut bytes);
+            let shown = format!("{item:?}").to_lowercase();
+            let name = shown.split([' ', '(']).next().expect("a name");
+            let row = format!("\n|{}{name}|", bytes[0]);
+            assert!(page.contains(&row), "{name} has the number {}", bytes[0]);
+        }
+    }
+
+    #[test]
     fn items_are_read_back() {
         let mut body = Vec::new();
         all().iter().for_each(|item| item.write(&mut body));

@@ -71,6 +71,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_page_of_the_format_lists_all_names() {
+        let page = include_str!("../../docs/disk.md");
+        for name in [LOCK, HEADER, &segment(1), &snapshot(40), &temporary("…")] {
+            assert!(page.contains(&format!("\n| `{name}`")), "{name}");
+        }
+    }
+
+    #[test]
     fn names_are_read_back() {
         for number in [0, 1, 999_999_999_999, u64::MAX] {
             assert_eq!(kind(&segment(number)), Kind::Segment(number));

@@ -1,9 +1,12 @@
-//! Checks the table of commands in `docs/commands.md` against the server's own table.
+//! Checks the reference pages in `docs/` against the server: commands, options and limits.
 
 use std::collections::BTreeMap;
+use std::process::Command;
 use std::{env, fs};
 
 use leasekv_server::redis::table;
+use leasekv_server::server::settings::{Purpose, Settings};
+use leasekv_server::server::words::{Said, WORDS};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/commands.md");
 const HEAD: &str = "| group | commands |\n| --- | --- |\n";
@@ -31,5 +34,130 @@ fn the_page_lists_all_commands() {
     match env::var_os("UPDATE_GOLDENFILES") {
         Some(_) => fs::write(PAGE, [before, HEAD, &rows, after].concat()).expect("a writable page"),
         None => assert_eq!(present, rows, "run this test with UPDATE_GOLDENFILES=1"),
+    }
+}
+
+/// Reads a file, given by its path in the repository.
+fn read(path: &str) -> String {
+    fs::read_to_string(format!("{}/../{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
+}
+
+/// Formats a number as the pages do, for example "10,000".
+fn count(number: usize) -> String {
+    match number {
+        ..1_000 => number.to_string(),
+        _ => format!("{},{:03}", count(number / 1_000), number % 1_000),
+    }
+}
+
+/// Formats a size as the pages do, for example "16 MiB".
+fn size(bytes: usize) -> String {
+    match bytes.trailing_zeros() {
+        20.. => format!("{} MiB", bytes >> 20),
+        10.. => format!("{} KiB", bytes >> 10),
+        _ => format!("{} bytes", count(bytes)),
+    }
+}
+
+/// Returns the description of an option in `docs/server.md`. The option must have exactly one row there.
+fn description(option: &str) -> String {
+    let page = read("docs/server.md");
+    let rows = page
+        .lines()
+        .filter_map(|it| it.strip_prefix("| ")?.split_once(" | "));
+    let rows: Vec<_> = rows
+        .filter(|it| it.0.contains(&format!("`--{option}")))
+        .collect();
+    assert_eq!(rows.len(), 1, "docs/server.md: the rows of --{option}");
+    rows[0].1.to_owned()
+}
+
+#[test]
+fn the_page_lists_all_options_with_their_defaults() {
+    let described: BTreeMap<_, _> = WORDS
+        .iter()
+        .map(|it| (it.name, description(it.name)))
+        .collect();
+    let mut said = Said::default();
+    said.in_file("config", b"data = d").expect("a valid file");
+    let defaults = Settings::read(said, |_| None, Purpose::Serve).expect("enough options");
+    for (option, default) in [
+        ("listen", defaults.listen.to_string()),
+        ("max-clients", count(defaults.max_clients)),
+        ("max-request", size(defaults.max_request_bytes)),
+        ("max-buffers", size(defaults.max_buffer_bytes)),
+    ] {
+        let is_stated = described[option].contains(&format!("({default})"));
+        assert!(
+            is_stated,
+            "docs/server.md: --{option} defaults to {default}"
+        );
+    }
+}
+
+#[test]
+fn the_page_lists_all_commands_for_members() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
+    let help = command
+        .args(["member", "--help"])
+        .output()
+        .expect("it starts");
+    let help = String::from_utf8_lossy(&help.stdout);
+    let offered = help
+        .lines()
+        .filter_map(|it| it.strip_prefix("  ")?.split("  ").next());
+    let offered: Vec<_> = offered
+        .filter(|it| it.starts_with(char::is_alphabetic))
+        .collect();
+    let page = read("docs/members.md");
+    let listed = page
+        .lines()
+        .filter_map(|it| Some(it.strip_prefix("| `")?.split_once("` |")?.0));
+    assert!(offered.contains(&"list"), "{help}");
+    assert_eq!(listed.collect::<Vec<_>>(), offered);
+}
+
+/// Reads a private constant from the server's source. Its value may be a number, a product or a left shift.
+fn constant(module: &str, name: &str) -> usize {
+    let source = read(&format!("leasekv-server/src/{module}.rs"));
+    let (_, rest) = source.split_once(&format!("const {name}: ")).expect(name);
+    let value = rest.split(['=', ';']).nth(1).expect(name);
+    let (factors, shift) = value.split_once("<<").unwrap_or((value, "0"));
+    let number = |text: &str| text.trim().replace('_', "").parse::<usize>().expect(value);
+    factors.split('*').map(number).product::<usize>() << number(shift)
+}
+
+/// The documented limits: page, phrase, module and constant. In the phrase, `#` stands for the constant's value.
+#[rustfmt::skip]
+const LIMITS: &[[&str; 4]] = &[
+    ["commands", "at most # members", "redis/keyspace/tables", "MAX_REPEATED"],
+    ["commands", "subscribe to # names", "server/commands/channels", "MAX_NAMES"],
+    ["commands", "names of up to #", "server/commands/channels", "MAX_NAME_BYTES"],
+    ["commands", "has # of unread messages", "server/commands/channels", "MAX_UNREAD_BYTES"],
+    ["commands", "limited to **# steps", "redis/script/budget", "MAX_STEPS"],
+    ["commands", "up to # extra steps", "redis/script/budget", "MAX_CREDIT"],
+    ["commands", "up to # levels of tables", "redis/script/replies", "MAX_DEPTH"],
+    ["commands", "reads up to #.", "redis/script/msgpack", "MAX_UNPACKED_DEPTH"],
+    ["commands", "returns up to # values", "redis/script/strings", "MAX_RESULTS"],
+    ["guarantees", "the last # tokens", "redis/keyspace/tokens", "MAX_TOKENS"],
+    ["guarantees", "replies take more than #", "redis/keyspace/tokens", "MAX_BYTES"],
+    ["guarantees", "reply was longer than #", "redis/keyspace/tokens", "MAX_REPLY_BYTES"],
+    ["guarantees", "token has up to #", "redis/keyspace/limits", "MAX_TOKEN_BYTES"],
+    ["guarantees", "stream has up to #", "redis/keyspace/limits", "MAX_VALUE_BYTES"],
+    ["guarantees", "a reply up to #", "redis/keyspace/limits", "MAX_REPLY_BYTES"],
+    ["guarantees", "up to # commands", "server/commands/transactions", "MAX_COMMANDS"],
+    ["guarantees", "up to # together", "server/commands/transactions", "MAX_WATCHED_BYTES"],
+    ["guarantees", "more than # keys of a database", "redis/keyspace/watched", "MAX_WATCHED"],
+    ["guarantees", "database with more than # keys", "redis/keyspace/scans", "MAX_KEYS"],
+];
+
+#[test]
+fn the_pages_state_the_real_limits() {
+    for [page, phrase, module, name] in LIMITS {
+        let format = if name.ends_with("BYTES") { size } else { count };
+        let phrase = phrase.replace('#', &format(constant(module, name)));
+        let text = read(&format!("docs/{page}.md"));
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(text.contains(&phrase), "docs/{page}.md must say: {phrase}");
     }
 }

@@ -74,21 +74,3 @@ fn a_config_file_has_the_same_words() {
     );
     assert_eq!(status, Some(2));
 }
-
-#[test]
-fn every_word_is_in_the_page_of_the_server() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/server.md");
-    let page = std::fs::read_to_string(page).expect("the page");
-    for word in leasekv_server::server::words::WORDS {
-        let name = format!("`--{}", word.name);
-        let names = page
-            .lines()
-            .filter_map(|line| line.strip_prefix("| ")?.split(" | ").next());
-        let rows = names.filter(|names| names.contains(&name));
-        assert_eq!(
-            rows.count(),
-            1,
-            "docs/server.md: expected one row for {name}`"
-        );
-    }
-}

@@ -30,6 +30,8 @@ const MOST_STATES: usize = 40_000_000;
 
 /// The result of a search.
 struct Found {
+    /// The size of the search, as cells of the table in `docs/model-check.md`.
+    cells: String,
     is_complete: bool,
     broken: Option<Broken>,
 }
@@ -45,6 +47,12 @@ fn check(name: &str, bounded: Bounded) {
         assert!(bounded.seen.has(*event), "{name}: {event:?} never happens");
     }
     assert!(found.is_complete, "{name}: not all was searched");
+    let page = include_str!("../../../docs/model-check.md").replace(',', "");
+    assert!(
+        page.contains(&found.cells),
+        "{name}: update its row in docs/model-check.md to {}",
+        found.cells
+    );
 }
 
 /// Like [`check`], but for large searches, which may end before they are complete.
@@ -99,7 +107,9 @@ fn search(name: &str, bounded: &Bounded, threads: usize, most_time: Duration) ->
         println!("{last:?}");
         last.broken.expect("that is the property")
     });
+    let (states, different) = (checker.state_count(), checker.unique_state_count());
     Found {
+        cells: format!("| {states} | {different} | {} |", checker.max_depth()),
         is_complete,
         broken,
     }
