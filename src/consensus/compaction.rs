@@ -145,7 +145,6 @@ impl<S: Restorable> Compactor<S> {
         if let Err(problem) = parts.items.iter().try_for_each(|it| new.take_in(it)) {
             error!("refusing a snapshot through {}: {problem}", parts.last);
             core.incoming = None;
-            self.free_gradually(&new);
             return None;
         }
         if !parts.are_last {
