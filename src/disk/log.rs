@@ -42,7 +42,7 @@ pub(super) struct Log {
     pub(super) segments: Vec<Segment>,
     /// The last hard state.
     pub(super) hard_state: Option<HardState>,
-    /// The latest value of each metadata slot; see [`Batch::keep`](super::Batch::keep).
+    /// The latest value of each metadata key; see [`Batch::keep`](super::Batch::keep).
     pub(super) kept: BTreeMap<u8, Vec<u8>>,
     /// An upper bound on the log's last index.
     pub(super) last_index: u64,

@@ -725,7 +725,8 @@ impl<P: Clone> Simulation<P> {
                 let other = self.find(Who::Random, self.roster.replica_index(self.leader), rng);
                 other.filter(|_| self.standings.count_alive() > 1)
             }
-            Who::Random | Who::All => {
+            Who::All => unreachable!("not a single replica"),
+            Who::Random => {
                 let mut order = self.random_order(rng).into_iter();
                 order.find(|replica| lives(replica) && Some(*replica) != not)
             }
