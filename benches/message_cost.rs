@@ -17,11 +17,11 @@ use leasekv::replica::{Input, Options, Output, Replica};
 
 const REPLICAS: u16 = 5;
 const CLIENT: Id = Id(0x20);
-/// Every Nth request is a get, and the others are puts. The tests of the university course have similar shares of gets.
+/// One in every `GET_EVERY` requests is a get; the rest are puts. The university course's tests use a similar mix.
 const GET_EVERY: u64 = 4;
 
-/// The number of warm-up requests. The measured requests continue their numbering, because a request's number is also
-/// its message ID (`MID`). A put that reused an ID would get no answer.
+/// The number of warm-up requests. The measured requests are numbered from here, so that no message ID is used twice. A
+/// put with a reused ID would get no answer.
 const WARM_UP: u64 = 1_000;
 
 /// A phase of handling a message.

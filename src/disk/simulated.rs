@@ -115,8 +115,8 @@ impl File {
         self.dirty.extend(changed);
     }
 
-    /// Simulates a partial or complete sync, and sets the durable length to `length`. For each dirty sector, `reaches`
-    /// decides whether it reaches the disk. Either way, the sector is no longer dirty.
+    /// Simulates a sync that sets the durable length to `length`. Each dirty sector is written only if `reaches()`
+    /// returns `true`, but all are marked clean.
     fn settle(&mut self, length: usize, mut reaches: impl FnMut() -> bool) {
         self.durable.resize(length, 0);
         for sector in std::mem::take(&mut self.dirty) {
@@ -159,7 +159,7 @@ impl SimulatedDisk {
         SimulatedDisk(Arc::new(Mutex::new(disk)))
     }
 
-    /// Sets the planned faults, and restarts the count of calls.
+    /// Sets the faults to inject, and resets the call counter that triggers them.
     pub fn set_faults(&self, faults: Faults) {
         let mut disk = self.disk();
         disk.faults = faults;
@@ -239,7 +239,7 @@ impl SimulatedDisk {
         let file = disk.names[name];
         let file = disk.files.get_mut(&file).expect("it has a name");
         file.seen[byte] ^= bits;
-        // The byte may not be durable yet.
+        // Flip the durable copy too, if this byte has one.
         if let Some(byte) = file.durable.get_mut(byte) {
             *byte ^= bits;
         }
@@ -298,7 +298,7 @@ impl Disk {
         Ok(Carried::Wholly)
     }
 
-    /// Changes file names, completely or not at all.
+    /// Atomically creates, renames or removes a directory entry.
     fn change(&mut self, change: Change) -> io::Result<()> {
         let carried = self.call()?;
         let is_made = matches!(carried, Carried::Wholly) || self.chance.random();
@@ -433,8 +433,8 @@ impl Files for SimulatedDisk {
             // The machine stopped during the sync. The sectors stay dirty, and may or may not survive a power loss.
             Carried::InPart(_) if *is_stopped => {}
             Carried::InPart(_) => {
-                // A failed sync does not change the durable length, so the last sector could be written only in part.
-                // Skip it, because sector writes must be atomic. A partial sector would show once the file grows.
+                // After a failed sync, the file keeps its old durable length, which may end in mid-sector. Skip that
+                // sector: writing only its first part would break the rule that sector writes are atomic.
                 it.dirty.remove(&(it.durable.len() / SECTOR_BYTES));
                 it.settle(it.durable.len(), || chance.random());
             }

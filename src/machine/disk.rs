@@ -36,22 +36,22 @@ const STUCK_SYNC: Millis = 1_000.0..=4_000.0;
 const STARTS_AGAIN: Millis = 100.0..=500.0;
 /// The range of log segment sizes, in bytes. Small segments ensure that a run creates and removes many of them.
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 2_000..=60_000;
-/// How many bytes of committed entries recovery keeps in the log. Older entries are compacted into the store. The value
-/// is small, so that recovery compacts most entries.
+/// The limit for committed entries that stay in the log after recovery, in bytes. It is small, so that recovery
+/// compacts most entries into the store.
 const LOG_BYTES: usize = 500;
-/// The probability that a start is interrupted by another crash.
+/// The probability that a replica crashes again during recovery.
 const INTERRUPTED: f64 = 0.1;
 
-/// The probabilities of simulated disk faults, per sync or per replica start.
+/// The probabilities of simulated disk faults. Each applies to one sync or to one startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct DiskFaults {
     /// The share of syncs that take 5 to 60 ms.
     pub slow: f64,
     /// The share of syncs that take 1 to 4 s.
     pub stuck: f64,
-    /// The share of syncs in which a write or the sync itself fails. The replica then ends.
+    /// The share of syncs that hit an I/O error, while writing or syncing. The replica then exits.
     pub fail: f64,
-    /// The share of syncs that find the disk full. The replica then ends.
+    /// The share of syncs that find the disk full. The replica then exits.
     pub full: f64,
     /// The probability that a replica reads a flipped bit at startup. It then fails to start.
     pub flip: f64,
@@ -70,7 +70,7 @@ pub enum Work<C> {
     Raise(u32),
 }
 
-/// A disk with the directory of one replica.
+/// A simulated disk that holds one replica's data directory.
 #[derive(Debug)]
 pub struct Disk<C> {
     files: SimulatedDisk,
@@ -90,7 +90,7 @@ pub struct Disk<C> {
     format: u32,
     /// The data that is certainly durable.
     sure: Image<C>,
-    /// The work that was unfinished at the last crash. The next start may find any prefix of this list on the disk.
+    /// The writes that were pending at the last crash. Any prefix of this list may have reached the disk.
     perhaps: Vec<Work<C>>,
 }
 
@@ -167,14 +167,14 @@ impl<C: Recorded> Disk<C> {
         self.faults = faults;
     }
 
-    /// Sets the usual duration of a sync, which then varies by 20 %.
+    /// Makes a normal sync take `sync`, plus or minus 20 %.
     pub fn slow_down(&mut self, sync: Duration) {
         let ms = sync.as_secs_f64() * 1e3;
         self.sync_ms = ms * 0.8..=ms * 1.2;
     }
 
-    /// Queues a replica's `write` for the next sync. Also queues the snapshot that `snapshot` returns, but calls it
-    /// only if no other snapshot is waiting or being synced.
+    /// Queues a replica's `write` for the next sync. Unless a snapshot is already pending, also calls `snapshot` and
+    /// queues the result.
     pub fn take(
         &mut self,
         now: Duration,
@@ -313,7 +313,7 @@ impl<C: Recorded> Disk<C> {
         works
     }
 
-    /// Crashes the replica or the whole machine. Any prefix of the unfinished work may have become durable.
+    /// Crashes the replica or the whole machine. Any prefix of the pending writes may survive.
     pub fn crash(&mut self, rng: &mut impl Rng) {
         self.starts_at = None;
         let (_, mut works) = self.under_way.take().unwrap_or_default();
@@ -324,7 +324,7 @@ impl<C: Recorded> Disk<C> {
                 stop_at: Some(rng.random_range(1..=calls)),
                 ..Faults::default()
             });
-            // Ignore any error: the simulated crash strikes during this work or right after it.
+            // An error is expected here: the simulated crash may interrupt these writes.
             let _ = self.carry_out(&works);
             self.perhaps = works;
         }
@@ -482,7 +482,7 @@ fn is_same<C: Recorded>(image: &Image<C>, found: Option<&Restored<C>>) -> bool {
     image.restored().as_ref() == found
 }
 
-/// Updates an image as if all of this work had reached the disk.
+/// Applies `works` to `image`, the model of the disk's expected contents.
 fn note<C: Recorded>(image: &mut Image<C>, works: &[Work<C>]) {
     for work in works {
         match work {

@@ -27,7 +27,7 @@ pub(crate) enum Answer {
 
 /// The client's side of a protocol on one connection.
 pub(crate) trait Language: Send {
-    /// Appends the bytes that a client sends first.
+    /// Appends the protocol's opening bytes, such as the HTTP/2 preface.
     fn open(&mut self, to: &mut Vec<u8>);
 
     /// Appends a request that sets a key to [`VALUE`].

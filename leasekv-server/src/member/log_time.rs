@@ -10,8 +10,8 @@ use leasekv::id::Id;
 
 /// The tolerance for comparing two clocks. Readings are whole milliseconds, so rounding alone can make them differ.
 const ROUNDING_MS: u64 = 1;
-/// The threshold for a large jump of the leader's wall clock. The leader normally logs a clock change with the next
-/// write. After a large jump, it does not wait for a write, unless no key has a TTL.
+/// The threshold above which a change of the leader's wall clock counts as a jump. Smaller changes are logged with the
+/// next write. A jump gets a log entry of its own if any key has a TTL.
 const JUMP_MS: u64 = 1_000;
 
 /// A clock's reading, and the monotonic time at which it was taken.
@@ -30,14 +30,14 @@ impl Reading {
     }
 }
 
-/// A member's estimate of the replicated clock by which keys expire. Log entries set this clock. Between entries, it
-/// advances with the machine's own clocks.
+/// A member's estimate of the expiry clock, which decides when keys expire. Each log entry sets the estimate. Between
+/// entries, the member extrapolates from its local clocks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogTime {
     /// The replicated expiry clock, as of the last applied entry. On a leader, it is as of the last appended entry.
     clock: Clock,
-    /// The latest reading of the expiry clock, from which the current time is extrapolated. `None` until this member
-    /// becomes leader or applies a newly received entry.
+    /// The base for extrapolating the expiry clock: its latest reading. `None` until this member becomes leader or
+    /// applies an entry that it received after startup.
     log: Option<Reading>,
     /// The time of day of this machine.
     day: Reading,
@@ -45,10 +45,10 @@ pub(super) struct LogTime {
     term: Option<Term>,
     /// The last log entry that this member restored from disk at startup.
     restored: LogId,
-    /// For each peer, the highest log index that the peer may have restored from disk in a restart. Restored entries
-    /// have stale timestamps, so the peer needs a later entry to learn the current time.
+    /// For each peer, the last log index that it may have reloaded from disk. Reloaded entries have stale timestamps,
+    /// so the peer needs a later entry to learn the current time.
     ///
-    /// The value is set to our last log index when the peer disconnects, and when this member becomes leader.
+    /// We use our own last index, taken when the peer disconnects or when we become leader.
     restored_by_peers: BTreeMap<Id, Index>,
 }
 
@@ -75,19 +75,19 @@ impl LogTime {
         }
     }
 
-    /// Whether this machine's wall clock has jumped, so that the new time should be logged soon. Commands such as
-    /// `EXPIREAT` rely on the logged wall-clock time.
+    /// Whether this machine's wall clock has jumped. If so, the new time should be logged soon, because commands such
+    /// as `EXPIREAT` take the wall-clock time from the log.
     pub(super) fn has_day_jumped(&self, now: Time) -> bool {
         self.is_off(now, JUMP_MS)
     }
 
-    /// Whether this machine and the log disagree about the wall-clock time by more than `tolerated_ms`.
+    /// Whether this machine's wall clock is more than `tolerated_ms` away from the time derived from the log.
     fn is_off(&self, now: Time, tolerated_ms: u64) -> bool {
         let told = self.clock.since_1970(self.ms_at(now));
         self.version() > FIRST_VERSION && told.abs_diff(self.day.ms_at(now)) > tolerated_ms
     }
 
-    /// Sets this member's expiry clock to `clock`, the time according to `entry`. The entry arrived at `held_since`.
+    /// Adopts `clock`, which is the expiry clock as of `entry`. `held_since` is the time at which the entry arrived.
     fn hear(&mut self, clock: Clock, entry: LogId, held_since: Time) {
         self.clock = clock;
         self.log = (entry > self.restored).then_some(Reading {
@@ -96,10 +96,10 @@ impl LogTime {
         });
     }
 
-    /// Creates the next timestamped batch from encoded write requests. Up to two records precede the writes:
+    /// Wraps encoded write requests in a timestamped batch. If needed, the batch starts with these records:
     ///
-    /// - a switch to `version`, if the log still has an older format;
-    /// - this machine's wall-clock time, if the log disagrees with it.
+    /// - an upgrade of the log format to `version`;
+    /// - this machine's wall-clock time, to correct the one in the log.
     pub(super) fn stamp(&mut self, now: Time, version: u32, writes: &[u8]) -> Batch {
         let mut requests = Vec::new();
         if version > self.version() {
@@ -125,14 +125,14 @@ impl LogTime {
         batch
     }
 
-    /// Notes that the connection from `peer` has broken. The peer may be restarting, and then needs a fresh timestamp.
+    /// Records that `peer` has disconnected. It may be restarting, in which case it will need a fresh timestamp.
     pub(super) fn note_loss(&mut self, consensus: &Consensus<Batch>, peer: Id) {
         self.restored_by_peers
             .insert(peer, consensus.log().last_index());
     }
 
-    /// Whether some peer may have restarted and still needs a fresh timestamp for its expiry clock. Always `false` if
-    /// this member does not lead.
+    /// Whether any peer may have restarted and has not acknowledged a new entry since. Such a peer needs an entry to
+    /// learn the current time. Always `false` unless this member leads.
     pub(super) fn has_uninformed_peer(&self, consensus: &Consensus<Batch>) -> bool {
         let is_uninformed = |(peer, matched)| Some(&matched) <= self.restored_by_peers.get(&peer);
         self.version() > FIRST_VERSION && consensus.matched().any(is_uninformed)
@@ -183,8 +183,8 @@ impl LogTime {
         }
     }
 
-    /// Sets a follower's expiry clock to `clock` after `entry` was applied. Does nothing on a leader, because the
-    /// leader creates the timestamps.
+    /// Updates a follower's expiry clock after it has applied `entry`. Does nothing on a leader, which is the source of
+    /// the timestamps.
     pub(super) fn note_applied(
         &mut self,
         consensus: &Consensus<Batch>,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::batch::Batch;
 use leasekv::consensus::{Consensus, Index, Time};
 
-/// The limit for outliers: a latency sample is capped at four times the average plus this duration.
+/// The margin for outliers: a latency sample is capped at `4 * average + LONGEST_STALL`.
 const LONGEST_STALL: Duration = Duration::from_millis(80);
 /// The minimum lease duration, as a multiple of the average commit latency.
 const COMMITS_PER_LEASE: u32 = 4;
@@ -44,8 +44,8 @@ impl Pace {
         }
     }
 
-    /// Chooses a lease duration that suits the commit latency. `present` is the current duration. To avoid oscillation,
-    /// the lease shrinks only if the shorter duration would also suit twice the latency.
+    /// Chooses a lease duration for the measured commit latency. `present` is the current duration. To avoid
+    /// oscillation, a shorter lease is chosen only if it would still be long enough at twice the latency.
     pub(super) fn lease(
         &self,
         present: Duration,

@@ -37,8 +37,7 @@ impl Replies {
         self.ends.push((to, Some(self.bytes.len())));
     }
 
-    /// Passes the last reply to `is_withheld`, and discards the reply if the result is `true`. `start` is the reply's
-    /// offset in the buffer.
+    /// Discards the last reply if `is_withheld(reply)` is true. `start` is the reply's offset in the buffer.
     pub(super) fn withhold(&mut self, start: usize, is_withheld: impl FnOnce(&[u8]) -> bool) {
         if is_withheld(&self.bytes[start..]) {
             self.bytes.truncate(start);

@@ -18,7 +18,7 @@ pub struct Channels {
     pub named: Subscribers,
     /// The `PSUBSCRIBE` subscribers, by pattern.
     pub patterns: Subscribers,
-    /// Undelivered messages, as (channel, payload). Messages without subscribers are not kept.
+    /// Published messages that await delivery, as (channel, payload). Messages without subscribers are dropped.
     pub messages: Vec<(Vec<u8>, Vec<u8>)>,
 }
 

@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-/// Splits `line` into words. Each word's bytes are appended to `words`, and `found` gets their range in that buffer.
+/// Splits `line` into words. Appends each word's bytes to the buffer `words`, and its range in that buffer to `found`.
 /// The line must not contain zero bytes.
 ///
-/// Returns `false` if a quote is not closed, or is closed before the end of a word.
+/// Returns `false` if a quote is never closed, or is closed in mid-word, as in `"a"b`.
 pub(super) fn split(line: &[u8], words: &mut Vec<u8>, found: &mut Vec<Range<usize>>) -> bool {
     let mut rest = line;
     loop {
@@ -24,8 +24,8 @@ pub(super) fn split(line: &[u8], words: &mut Vec<u8>, found: &mut Vec<Range<usiz
     }
 }
 
-/// Reads one word and returns the rest of the line. The word also ends after a closing quote. Returns `None` if the
-/// quotes are invalid.
+/// Reads one word, which ends at whitespace or a closing quote. Returns the rest of the line, or `None` if the quotes
+/// are invalid.
 fn word<'a>(mut rest: &'a [u8], words: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         rest = match rest {
@@ -44,7 +44,7 @@ fn closed(behind: &[u8]) -> Option<&[u8]> {
     matches!(behind, [] | [b' ' | b'\t'..=b'\r', ..]).then_some(behind)
 }
 
-/// Reads the rest of a word in double quotes, in which several escapes are possible. Returns the rest of the line.
+/// Reads up to the closing double quote, decoding escapes such as `\n`. Returns the rest of the line.
 fn double<'a>(mut rest: &'a [u8], words: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         let (byte, behind) = match rest {
@@ -73,8 +73,7 @@ fn double<'a>(mut rest: &'a [u8], words: &mut Vec<u8>) -> Option<&'a [u8]> {
     }
 }
 
-/// Reads the rest of a word in single quotes, in which only the single quote can be escaped. Returns the rest of the
-/// line.
+/// Reads up to the closing single quote. The only escape is `\'`. Returns the rest of the line.
 fn single<'a>(mut rest: &'a [u8], words: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         let (byte, behind) = match rest {

@@ -54,8 +54,7 @@ impl Signals {
         Ok(Signals { pipe, end, reload })
     }
 
-    /// Returns the actions that were requested since the last call. The request to stop is returned by every later
-    /// call, too.
+    /// Returns the actions that signals have requested since the last call. Once a stop is requested, `end` stays set.
     pub fn take(&mut self) -> Asked {
         while matches!(self.pipe.read(&mut [0; 64]), Ok(count) if count > 0) {}
         Asked {

@@ -162,9 +162,10 @@ fn databases(program: &'static str, script: &'static str, is_there: bool) -> Tri
     Trial::test(name, test).with_ignored_flag(!is_there)
 }
 
-/// Creates a test that stops the leader in the middle of a script. The script's arguments are the ports of two
-/// followers and then the leader. The script prints "ready" and waits. The test then calls `stop` on the leader, and
-/// closes the script's stdin to let it continue.
+/// Creates a test that stops the leader while a client script runs. The script prints "ready" and waits. The test then
+/// stops the leader with `stop`, and closes the script's stdin to let it continue.
+///
+/// The script gets three ports as arguments, with the leader's last.
 fn interrupted(
     program: &'static str,
     script: &'static str,

@@ -1,4 +1,4 @@
-//! Tests of backups: `--dump` for running servers and for their files, and restoring the result.
+//! Tests of backups: dumping running and stopped servers with `--dump`, and restoring the dumps.
 
 use std::collections::BTreeMap;
 use std::fs;

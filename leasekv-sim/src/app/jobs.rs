@@ -47,7 +47,7 @@ pub struct Made {
     pub task: Task,
     /// The run's report.
     pub report: Report,
-    /// The first invariant that a replica has violated, if any. Invariants are checked only for embedded replicas.
+    /// The first invariant violation, if any. Invariants are checked only for replicas that run in-process.
     pub broken: Option<Violation>,
     /// All violations found in the run, including `broken`, earliest first.
     pub found: Vec<trace::Violation>,
@@ -139,8 +139,8 @@ pub fn make_all(
     })
 }
 
-/// Executes runs until no task is left or a stop is requested. The lock `starts` lets only one run start its replicas
-/// at a time.
+/// Takes tasks from `queue` and runs them, until none is left or a stop is requested. The `starts` mutex keeps two
+/// threads from launching replicas at the same time.
 fn make_some(
     queue: &Mutex<vec::IntoIter<(usize, Task)>>,
     starts: &Mutex<()>,

@@ -14,8 +14,8 @@ use leasekv::id::Id;
 /// The largest number of messages that are kept. Further messages are only counted.
 const MAX_MESSAGES: usize = 1_000_000;
 
-/// The number of a message in the journal, starting at 0. A message gets a number even if the journal is too full to
-/// keep it.
+/// A message's sequence number within a run, starting at 0. All messages are numbered, even if there are too many to
+/// record.
 pub type Number = usize;
 
 /// The messages of a run, in the order in which the simulation processed them.
@@ -68,7 +68,7 @@ pub struct Message<D = Box<RawValue>> {
     pub data: D,
 }
 
-/// The content of a message while a run is played.
+/// The content of a message, before it is encoded for a trace.
 #[derive(Clone, Debug)]
 pub enum Data<P> {
     /// The payload of a message between replicas.
@@ -85,8 +85,8 @@ pub enum Data<P> {
 }
 
 impl<D> Message<D> {
-    /// Creates a message of type `kind` that the simulation processes at `time`. Its number is set when it is added to
-    /// the journal.
+    /// Creates the record of a message that the simulation processes at `time`. `Journal::note` assigns its number
+    /// later.
     pub fn new(time: Duration, (from, to): (Id, Id), kind: &str, fate: Fate, data: D) -> Self {
         Message {
             number: 0,
@@ -143,7 +143,7 @@ pub enum Fate {
     NotReady,
     /// Too many messages were waiting for the paused receiver.
     Overflow,
-    /// Nothing has stopped the message, but it has not arrived yet.
+    /// The message is still in flight.
     UnderWay,
 }
 
@@ -190,7 +190,7 @@ impl<P> Journal<P> {
         self.messages.len() + self.left_out
     }
 
-    /// Sets the send time of one sender's messages, starting at message number `first`.
+    /// Sets the send time of all messages that `from` sent and that are numbered `first` or higher.
     pub fn sent(&mut self, first: Number, from: Id, time: Duration) {
         for message in self.messages.iter_mut().skip(first) {
             if message.from == from {
@@ -199,7 +199,7 @@ impl<P> Journal<P> {
         }
     }
 
-    /// Notes a message's arrival.
+    /// Records that a message arrived at `time`.
     pub fn arrived(&mut self, number: Number, time: Duration) {
         if let Some(message) = self.messages.get_mut(number) {
             message.arrived_ns = Some(nanoseconds(time));
@@ -224,7 +224,7 @@ impl<P> Journal<P> {
         self.messages
     }
 
-    /// Notes the effect of an answer on its client.
+    /// Records how a client reacted to the answer with this message number.
     pub fn note_effect(&mut self, number: Number, effect: Effect) {
         if let Some(message) = self.messages.get_mut(number) {
             message.effect = Some(effect);

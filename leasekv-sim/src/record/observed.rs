@@ -110,11 +110,11 @@ pub struct SeenReplica {
     pub hello: Option<Duration>,
     /// A description of the first message that the replica sent before its `hello`, if it sent any.
     pub no_greeting: Option<String>,
-    /// Set if the replica was sent a message before its `hello`: the time and the sender of the first such message.
+    /// The first message that was addressed to the replica before it had sent `hello`, as (time, sender).
     pub too_early: Option<(Duration, Id)>,
     /// The replica's death, if it was not caused by a planned event.
     pub death: Option<Death>,
-    /// The time at which a planned event killed the replica. `None` if the replica has restarted since.
+    /// When a scheduled fault killed the replica. `None` if it was never killed, or has restarted since.
     pub killed: Option<Duration>,
     /// The first time that the replica ignored SIGTERM and had to be killed.
     pub stubborn: Option<Duration>,
@@ -170,7 +170,7 @@ pub struct Death {
     pub last_words: Vec<String>,
 }
 
-/// How much a replica has printed, or may print.
+/// An amount of replica output, in lines and bytes. Also used as a limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Printed {
     /// The number of lines on stdout and stderr.
@@ -203,7 +203,7 @@ pub struct Redirects {
     pub first_to_the_dead: Option<(Duration, u32)>,
 }
 
-/// How long replicas get to notice that a peer has died. Redirects to the dead peer are reported only after this time.
+/// The grace period after a replica's death. Redirects to the dead replica are reported only after this period.
 pub const KNOWN_DEAD: Duration = Duration::from_secs(1);
 
 /// A request that was redirected repeatedly.
@@ -264,7 +264,7 @@ pub struct EarlyAnswer {
     pub by: Id,
     /// The request's number.
     pub request: u32,
-    /// The replicas that may have stored the put, as far as `by` could know from the messages exchanged.
+    /// The replicas that could have confirmed the put before its `ok`, judging by the messages exchanged.
     pub had: Vec<Id>,
 }
 
@@ -281,7 +281,7 @@ pub struct WrongValue {
     pub origin: Origin,
     /// The request number of the put that wrote the expected value.
     pub current: u32,
-    /// When the put `current` was acknowledged, and by which replica. `None` if it was never acknowledged.
+    /// The acknowledgement of the put that wrote the expected value, as (time, replica). `None` if there was none.
     pub acknowledged: Option<(Duration, Id)>,
     /// The `leader` field of the answer.
     pub named: Id,
@@ -328,7 +328,7 @@ pub struct Deposed {
     pub from: Id,
     /// The new leader.
     pub to: Id,
-    /// The time since the old leader had last claimed to lead in a message to a peer.
+    /// How long the old leader had been silent: the time since it last told a peer that it was the leader.
     pub silence: Duration,
 }
 
@@ -339,7 +339,7 @@ pub struct TwoLeaders {
     pub time: Duration,
     /// The replica that claimed the leadership first, and later again.
     pub one: Id,
-    /// The replica that claimed the leadership between two claims of `one`.
+    /// The rival of `one`: the second replica that claimed to lead.
     pub other: Id,
 }
 

@@ -1,5 +1,5 @@
-//! A sample report for tests, and its expected text. All numbers in the report differ, so a test notices if two values
-//! are mixed up.
+//! A sample report for tests, and its expected text. No two numbers in the report are equal, so a test notices if two
+//! values are mixed up.
 
 use serde_json::json;
 

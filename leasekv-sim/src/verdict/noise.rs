@@ -9,8 +9,7 @@ use std::f64::consts::FRAC_1_SQRT_2;
 /// The result of a statistical test.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Difference {
-    /// The probability of a difference at least as large as the measured one if both sets come from the same
-    /// distribution.
+    /// The p-value: the probability that chance alone produces a difference at least this large.
     pub p: f64,
     /// Whether the values of the second set tend to be larger than those of the first.
     pub rose: bool,
@@ -25,7 +24,7 @@ pub fn of_pairs(pairs: &[(f64, f64)]) -> Difference {
     let ranks = ranks(&sizes);
     let risen = differences.iter().zip(&ranks);
     let sum = risen.filter(|(it, _)| **it > 0.0).map(|(_, rank)| rank);
-    // If there is only noise, each rank belongs to a positive difference with probability 1/2.
+    // Under the null hypothesis, each difference is equally likely to be positive or negative.
     let mean = ranks.iter().sum::<f64>() / 2.0;
     let variance = ranks.iter().map(|rank| rank * rank).sum::<f64>() / 4.0;
     difference(sum.sum::<f64>() - mean, variance)
@@ -44,8 +43,8 @@ pub fn of_groups(before: &[f64], now: &[f64]) -> Difference {
     difference(sum - drawn * mean, variance)
 }
 
-/// Returns the fewest (before, now) pairs with which `of_pairs` can reach a p-value below `level`. This assumes the
-/// best case, in which all pairs change in the same direction.
+/// Returns the minimum sample size at which `of_pairs` can give a p-value below `level`. It assumes the best case: all
+/// pairs change in the same direction.
 pub fn pairs_needed(level: f64) -> usize {
     let mut rising = Vec::new();
     while rising.len() < 1_000 && of_pairs(&rising).p >= level {
@@ -92,14 +91,14 @@ mod tests {
 
     #[test]
     fn the_p_values_are_those_of_the_textbook() {
-        // scipy.stats.wilcoxon(range(1, 21), mode="approx", correction=True): W = 0.
+        // The expected p-value is that of `scipy.stats.wilcoxon(range(1, 21), mode="approx", correction=True)`.
         let pairs: Vec<(f64, f64)> = (1..=20).map(|it| (0.0, f64::from(it))).collect();
         let found = of_pairs(&pairs);
         assert!((found.p - 9.569e-5).abs() < 1e-7 && found.rose, "{found:?}");
         let falling: Vec<(f64, f64)> = pairs.iter().map(|&(a, b)| (b, a)).collect();
         assert!((of_pairs(&falling).p - found.p).abs() < 1e-12);
         assert!(!of_pairs(&falling).rose);
-        // scipy.stats.mannwhitneyu([1..10], [11..20], method="asymptotic"): U = 0.
+        // The expected p-value is that of `scipy.stats.mannwhitneyu([1..10], [11..20], method="asymptotic")`.
         let values: Vec<f64> = (1..=20).map(f64::from).collect();
         let found = of_groups(&values[..10], &values[10..]);
         assert!(

@@ -33,7 +33,7 @@ pub struct Arrival {
 }
 
 impl Transit {
-    /// Creates the generators for a run's seed.
+    /// Creates one random number generator for each kind of fault, all derived from `seed`.
     pub fn new(faults: Faults, seed: u64) -> Self {
         Transit {
             faults,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// The longest wait for something that usually happens immediately. On a busy machine, it can take long.
+/// The timeout for things that usually happen at once. It is generous, because the machine may be busy.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 pub(crate) fn simulator() -> PathBuf {
@@ -29,7 +29,7 @@ pub(crate) fn echo() -> PathBuf {
     echo
 }
 
-/// A temporary directory with a short config.
+/// A test fixture: a temporary directory with the config for a short run.
 pub(crate) struct Bench {
     pub(crate) directory: TempDir,
 }

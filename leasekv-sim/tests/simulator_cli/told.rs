@@ -221,7 +221,7 @@ fn the_configs_to_begin_with_each_teach_one_thing_and_are_passed() {
         let output = run.wait_with_output().unwrap();
         assert_eq!(output.status.code(), Some(0), "{}", stdout(&output));
     }
-    // Even the first of these configs, `election`, must fail if the replicas never elect a leader.
+    // The `election` config must fail if the replicas never elect a leader.
     let bench = Bench::new(json!({}));
     let election = configs().join("start/election.json");
     fs::copy(election, bench.path("short.json")).unwrap();

@@ -101,7 +101,7 @@ impl Replicator {
         self.followers.binary_search_by_key(&id, |(id, _)| *id).ok()
     }
 
-    /// The time before which nothing may be committed in this term.
+    /// The earliest time at which this leader may commit. Until then, a deposed leader may still have a lease.
     pub(crate) fn commits_from(&self) -> Time {
         self.commits_from
     }
@@ -142,8 +142,8 @@ impl Replicator {
         late.min(timing.overdue()).max(timing.retry_min)
     }
 
-    /// The time at which the leader will suspect that it has lost its quorum. That happens once it has waited
-    /// `quorum_doubt` for a quorum to respond. `None` if a quorum has already responded.
+    /// When the leader will suspect that it has lost its quorum: after waiting `quorum_doubt` for responses. `None` if
+    /// a quorum has already responded.
     pub(in crate::consensus) fn doubts_from<C: Command>(&self, core: &Core<C>) -> Option<Time> {
         let due = self.voters(core);
         let due = due.map(|progress| progress.contact.awaiting.unwrap_or(Time::NEVER));
@@ -292,11 +292,10 @@ impl Replicator {
         core.send(id, Body::Snapshot(part));
     }
 
-    /// Handles an append response. If the append was forwarded along a chain of followers, the last one responds for
-    /// all of them.
+    /// Handles an append response. If followers forwarded the append along a chain, the last one responds for all.
     ///
-    /// That follower may commit before the leader does. Returns its commit index if that is plausible and ahead of the
-    /// leader's; otherwise 0.
+    /// The last follower sees the quorum first, so it may commit before the leader. Returns the follower's commit index
+    /// if the leader should adopt it, and 0 otherwise.
     pub(in crate::consensus) fn on_response<C: Command>(
         &mut self,
         core: &mut Core<C>,
@@ -367,28 +366,26 @@ impl Replicator {
         self.round_trips.note(core.now.since(response.sent_at));
     }
 
-    /// Records that a follower is alive, because its vote response has arrived after the election was won.
+    /// Records that a follower is alive. Called when its vote response arrives after the election is already won.
     pub(crate) fn note_present(&mut self, id: Id) {
         if let Some(progress) = self.find_mut(id) {
             progress.contact.missing = false;
         }
     }
 
-    /// Records that a follower does not know this leader: it has sent a pre-vote request, or a request from an old
-    /// term. Instead of a rejection, the follower will get an append, which announces the leader and carries missing
-    /// entries.
+    /// Records that a follower does not know this leader, as shown by a pre-vote request or a request with an old term.
+    /// The leader will reply with an append instead of a rejection, so the follower also gets its missing entries.
     pub(crate) fn note_seeks_leader(&mut self, id: Id) {
         if let Some(progress) = self.find_mut(id) {
             progress.contact.seeks_leader = true;
         }
     }
 
-    /// Returns a follower's commit index `told` if the leader should adopt it; otherwise zero.
+    /// Validates `told`, the commit index that a follower has reported. Returns it if it is new and plausible, and zero
+    /// otherwise. For example, it is implausible if the leader has not sent that entry to a quorum.
     ///
     /// Unlike in Raft, a follower can commit before the leader. An append collects acknowledgements as followers
     /// forward it, so the last follower sees the quorum first. Those acknowledgements may never reach the leader.
-    ///
-    /// The leader ignores an impossible index, such as that of an entry which it has not sent to a quorum.
     fn committed_as_told<C: Command>(&self, core: &Core<C>, from: Id, told: Index) -> Index {
         if told <= core.log.commit() {
             return Index::ZERO;

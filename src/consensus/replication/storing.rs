@@ -31,8 +31,7 @@ pub(crate) fn take_append<C: Command>(core: &mut Core<C>, leader: Id, append: Ap
         };
         // Do not commit beyond `matched`: later entries in this log may differ from the leader's.
         core.commit_at_least(append.commit.min(matched));
-        // A replica that started empty may have lost earlier state, so it must not vote. Once it has all committed
-        // entries, voting is safe again.
+        // A replica that started empty may have lost its data, so it must not vote until it has all committed entries.
         core.is_newcomer &= append.commit > matched;
         if append.response_wanted && core.log.last() == last_before {
             receipts::report_if_syncing(core, leader, append.sent_at);

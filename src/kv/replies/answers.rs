@@ -65,13 +65,12 @@ pub(in crate::kv) struct Replies {
     /// For each restarted peer, its last log index at the restart. The peer no longer knows whether it has answered the
     /// puts up to that index.
     forgotten: BTreeMap<Id, Index>,
-    /// The last index of this replica's log at its restart. The replica does not know which puts up to this index it
-    /// answered before the restart.
+    /// This replica's last log index when it restarted. It may already have answered any put up to this index.
     own_forgotten: Index,
     leads: bool,
     /// The index at which this replica's most recent term as leader began.
     opening: Index,
-    /// Whether `settle` must look for answered puts again, for example because a replica's applied index has advanced.
+    /// Whether more puts may have been answered since `settle` last ran.
     has_news: bool,
 }
 
@@ -126,18 +125,18 @@ impl Replies {
         self.applied_by(duty.whose) >= duty.since
     }
 
-    /// Whether this replica is due to answer the put `item`, but an uncommitted [`TakeOver`] entry would reassign it.
-    /// `since` is the index of the committed entry that assigned the put to this replica.
+    /// Whether this replica may be about to lose its duty to answer the put `item`. The committed entry at `since` gave
+    /// it that duty, but an uncommitted [`TakeOver`] entry would reassign it.
     fn is_contested(&self, item: &Item, since: Index, commit: Index) -> bool {
         let decided = item.duty_as_of(commit);
         decided.whose == self.own && decided.since == since && item.duty() != decided
     }
 
-    /// Whether this replica must wait before it applies the entry at `since`, which tells it to answer the put `item`.
-    /// It waits in any of these cases:
-    /// - An uncommitted entry may reassign the put to another replica.
-    /// - The entry at `since` is not yet durable on this replica.
-    /// - This replica is not the leader and may have answered before a restart. The leader will answer instead.
+    /// Whether it is too early to answer the put `item`. `since` is the index of the entry that assigned the put to
+    /// this replica. Applying that entry sends the answer, so the replica must wait if:
+    /// - an uncommitted entry may reassign the put to another replica;
+    /// - the entry at `since` is not yet durable on this replica; or
+    /// - this replica is not the leader and may have answered before a restart. The leader will answer instead.
     fn is_item_open(
         &self,
         log: &Log<Command>,
@@ -170,8 +169,8 @@ impl Replies {
             })
     }
 
-    /// Whether replica `from` may still owe a client the answer to a put. A put counts only if a log entry in the range
-    /// `(after, through]` assigned it to `from`.
+    /// Whether replica `from` may still have a put to answer. Considers only puts that were assigned to it at a log
+    /// index in `(after, through]`.
     fn is_owed(
         &self,
         consensus: &Consensus<Command>,
@@ -215,19 +214,20 @@ impl Replies {
         (forgotten, own_forgotten).hash(hasher);
         taken.fingerprint(hasher);
         ledger.fingerprint(hasher);
-        // Both indices mean "all puts up to here are answered", so only the higher one matters.
+        // `settled_through()` and `told_settled` both mean "all puts up to here are answered", so hash only the higher.
         let told_settled = self.settled_through().max(*told_settled);
         (applied, told_settled, has_news).hash(hasher);
-        // Only a leader uses `opening`, which is set again whenever a replica starts to lead.
+        // Hash `opening` only on a leader. Other replicas never read it, and overwrite it when they are elected.
         leads.then_some(opening).hash(hasher);
     }
 }
 
 impl Replies {
-    /// Tells the leader which replica should answer the next put's client. While puts are pending, the same replica
-    /// keeps answering, so that answers stay in order.
+    /// Returns the replica that should answer the next put. To keep answers in order, this is the replica that answers
+    /// the last pending put.
     ///
-    /// Returns `None` if the leader is free to choose: no put is pending, or that replica has never responded to it.
+    /// Returns `None` if no put is pending, or if that replica has never responded to this leader. The leader may then
+    /// choose any replica.
     pub(in crate::kv) fn answerer(
         &self,
         consensus: &Consensus<Command>,
@@ -251,16 +251,16 @@ impl Replies {
         self.has_news = true;
     }
 
-    /// Updates the table of unanswered puts after the log has changed. `truncated_after` is the last index kept if the
-    /// log was truncated; see [`Consensus::take_truncation`].
+    /// Updates the table of unanswered puts after the log has changed. If the log was truncated, `truncated_after` is
+    /// the last surviving index; see [`Consensus::take_truncation`].
     pub(in crate::kv) fn follow(
         &mut self,
         consensus: &Consensus<Command>,
         truncated_after: Option<Index>,
     ) {
         self.leads = consensus.leads();
-        // Lower `own_forgotten` to the truncation point. Any puts after that point are new, so this replica cannot have
-        // answered them before its restart.
+        // `own_forgotten` marks the end of the entries from before the restart. A truncation may remove some of them,
+        // so move the mark back.
         self.own_forgotten =
             truncated_after.map_or(self.own_forgotten, |kept| self.own_forgotten.min(kept));
         self.ledger.follow(consensus.log(), truncated_after);
@@ -274,7 +274,7 @@ impl Replies {
         self.told_settled = settled;
     }
 
-    /// Handles another replica's report of how far it has applied the log and answered clients' puts.
+    /// Handles a peer's progress report: its applied index, and the index up to which all puts are answered.
     pub(in crate::kv) fn hear(&mut self, from: Id, note: Note) {
         if note.settled > note.applied {
             return error!(
@@ -291,7 +291,7 @@ impl Replies {
         self.told_settled = self.told_settled.max(note.settled);
     }
 
-    /// This replica's report on answered puts, which is attached to every message to another replica.
+    /// Builds the progress report that this replica attaches to every peer message. It shows which puts are answered.
     pub(in crate::kv) fn note(&self) -> Note {
         let applied = self.applied_by(self.own);
         let has_passed = applied >= self.own_forgotten;
@@ -306,8 +306,8 @@ impl Replies {
         }
     }
 
-    /// Whether this replica must wait before it applies the committed entry at `index`. Applying an entry can send
-    /// answers to clients, and that may not be safe yet: see `is_item_open`.
+    /// Whether applying the committed entry at `index` must wait, because it would answer a client too early.
+    /// `is_item_open` lists the cases.
     pub(in crate::kv) fn is_open(&self, log: &Log<Command>, index: Index) -> bool {
         match log.entry(index).and_then(|entry| entry.command()) {
             None => false,
@@ -374,8 +374,7 @@ impl Replies {
     /// Records that a snapshot from the leader was installed. All entries in the snapshot now count as applied.
     pub(in crate::kv) fn installed(&mut self, log: &Log<Command>) {
         let base = log.base().index;
-        // A snapshot covers only puts that are known to have been answered, so this replica need not answer any of
-        // them.
+        // Puts are compacted only after they have been answered. So nothing in the snapshot still needs an answer.
         self.told_settled = self.told_settled.max(base);
         self.applied.insert(self.own, base);
         self.has_news = true;
@@ -388,13 +387,12 @@ impl Replies {
         self.taken.take_overwritten(log)
     }
 
-    /// The index that this replica must apply before it answers a get of `key`: that of the latest put to the key.
-    /// Another replica may already have sent `ok` for that put, so the get must see it.
+    /// Returns the index of the latest put to `key`, or zero if that put is already applied. A get of `key` must wait
+    /// for this index, because another replica may already have acknowledged the put.
     pub(in crate::kv) fn needed_for_get(&self, key: &str) -> Index {
         let last = self.ledger.of_key(key).next_back();
         let last = last.map_or(Index::ZERO, |(index, _)| index);
-        // If the put is already applied, there is nothing to wait for. Always return zero then, so that the model
-        // checker has fewer distinct states.
+        // An applied index needs no waiting. Map it to zero, so that the model checker sees fewer distinct states.
         match last > self.applied_by(self.own) {
             true => last,
             false => Index::ZERO,
@@ -407,8 +405,8 @@ impl Replies {
         self.ledger.has_open(client, key)
     }
 
-    /// Tells the leader which follower still has to answer clients' puts, if any. Also returns the log index of the
-    /// first of those puts.
+    /// Returns the follower that should answer the pending puts, and the log index of its first one. `None` if the
+    /// leader is not waiting for a follower to answer.
     pub(in crate::kv) fn awaited(
         &self,
         consensus: &Consensus<Command>,
@@ -421,8 +419,8 @@ impl Replies {
         Some((awaited, from))
     }
 
-    /// Lets the leader step in for a replica that still owes clients answers, but has restarted or seems dead. Returns
-    /// the [`TakeOver`] entry that the leader must append, if any.
+    /// Looks for a replica that still has puts to answer, but has restarted or seems dead. If there is one, returns a
+    /// [`TakeOver`] entry, which the leader must append to answer those puts itself.
     pub(in crate::kv) fn take_over(
         &self,
         consensus: &Consensus<Command>,
@@ -499,8 +497,8 @@ impl Replies {
     }
 }
 
-/// How long the leader waits for a silent replica before it answers that replica's clients itself. This applies to puts
-/// of the current term. Returns `None` while message loss could still explain the silence.
+/// How long the leader waits before it answers this term's puts in place of an unresponsive replica. Returns `None`
+/// while the missing responses could still be due to message loss.
 fn patience(silence: Silence, timing: &Timing) -> Option<Duration> {
     let patience = match silence.may_have_heard {
         true => timing.answerer_doubt,

@@ -68,7 +68,7 @@ pub struct Raft<C> {
     replicas: Vec<Known>,
     leaders: BTreeMap<Term, Id>,
     entries: Entries<C>,
-    /// The cluster's committed log. Each entry is recorded from the first replica that commits it.
+    /// The cluster's committed log. An entry is added as soon as any replica commits it.
     committed: Vec<(Term, Chain)>,
     /// The indices of the committed configurations.
     configured: Vec<Index>,
@@ -126,7 +126,7 @@ impl<C: Command> Raft<C> {
         self.committing_term
     }
 
-    /// Returns a replica's term and commit index as of its last step. The term is `None` unless it was the leader.
+    /// Returns `(term, commit index)` as of a replica's last step. The term is `Some` only for a leader.
     pub(super) fn last_seen(&self, id: Id) -> (Option<Term>, Index) {
         let known = &self.replicas[usize::from(id.0)];
         (known.leading.map(|(term, _)| term), known.commit)
@@ -153,8 +153,8 @@ impl<C: Command> Raft<C> {
         self.follow_log(replica)?;
         self.check_leader(replica)?;
         self.check_commit(replica, step.applied)?;
-        // A lease is violated when a leader of a later term commits. So a new violation is possible only if this
-        // replica holds a lease, or if `committing_term` has just risen.
+        // A lease is violated if an entry of a later term commits while the lease is valid. So check only if this
+        // replica holds a lease, or has just made the first commit of a new term.
         if replica.lease_left().is_some() || self.committing_term > committing {
             self.check_leases(step.time)?;
         }
@@ -356,8 +356,8 @@ impl<C: Command> Raft<C> {
                 .expect("what is committed is in the log");
             self.committed.push(entry);
         }
-        // Unlike in standard Raft, a follower can commit before the leader. Followers pass an append along a chain, so
-        // the last one is the first to know that a quorum has the entries.
+        // Count commits by followers too. Unlike in standard Raft, a follower can commit before the leader: appends
+        // travel along a chain of followers, and the last one sees the quorum first.
         self.committing_term = self.committing_term.max(own.0);
         if commit > through {
             self.check_quorum(replica, at)?;
@@ -406,15 +406,14 @@ impl<C: Command> Raft<C> {
 
     /// Hashes the recorded history for the model checker. Leaves out whatever cannot affect a later check.
     ///
-    /// That includes old entries that are no longer in any log. They could only reveal a leader that creates two
-    /// different entries at one index. But that leader would first have to truncate its own log, and another check
-    /// catches that.
+    /// Entries that are no longer in any log are left out too. Their only use is to catch a leader that replaces one of
+    /// its own entries, and the check that a leader never truncates its log already covers that.
     pub fn fingerprint(&self, hasher: &mut impl Hasher) {
         let Raft {
             // Not hashed: this is a copy of the replicas' state, which the model checker already hashes.
             replicas: _,
             leaders,
-            // Not hashed: this only assigns arbitrary IDs to log prefixes.
+            // Not hashed: `entries` is only a lookup table for comparing logs, and its IDs are arbitrary.
             entries: _,
             committed,
             // Not hashed: this can be derived from `committed`.
@@ -445,8 +444,8 @@ fn check_loyalty<C: Command>(
 ) -> Checked {
     let heard_ago = sender.leader_heard_ago();
     let limit = sender.options().timing.suspected_stickiness;
-    // If the leader's message and the pre-vote request arrived in the same step, the request may have come first, and
-    // granting it was fine. So only consider leader messages from earlier steps.
+    // Ignore a message from the leader that arrived in this same step. The replica may have granted the pre-vote before
+    // it saw that message.
     let was_heard_before = |ago: Duration| !ago.is_zero() && sender.now() <= before + ago;
     let is_loyal = heard_ago.is_some_and(|ago| ago < limit && was_heard_before(ago));
     match &message.body {

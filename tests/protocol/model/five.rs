@@ -121,8 +121,8 @@ fn answerer_returns() -> Bounded {
     }
 }
 
-/// Two followers each owe a client the `ok` for a put, but are unreachable. One of the puts is from an earlier term.
-/// Both followers may reconnect, in any order.
+/// Two followers should each answer a put, but both are unreachable. One of the puts is from an earlier term. The
+/// followers may reconnect in any order.
 fn two_answerers_return() -> Bounded {
     let scene = |first, second| two_answerers_absent(&batched(), first, second);
     Bounded {
@@ -148,8 +148,8 @@ fn two_answerers_return() -> Bounded {
     }
 }
 
-/// Replica 2 owes a client the `ok` for a put, but is unreachable. It then reconnects and becomes the leader, and may
-/// fail again before it commits anything.
+/// Replica 2 should answer a put, but is unreachable. It then reconnects, becomes the leader, and may fail again before
+/// it commits anything.
 fn absent_answerer_leads() -> Bounded {
     let scene = |reached| answerer_absent(&batched(), reached).returned(0).begin();
     Bounded {
@@ -165,8 +165,8 @@ fn absent_answerer_leads() -> Bounded {
     }
 }
 
-/// An unreachable follower owes a client an `ok`. The leader appends an entry to take over that duty, and then fails.
-/// The entry has reached at most one other replica, so the next leader may overwrite it.
+/// A follower should answer a put, but is unreachable. The leader appends a take-over entry in order to answer the put
+/// itself, and then fails. At most one other replica has that entry, so the next leader may overwrite it.
 fn take_over_is_overwritten() -> Bounded {
     let scene = |reached, hops| taking_over(&batched(), reached, hops);
     Bounded {

@@ -8,7 +8,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of process runs in a history. Older runs are dropped, and can no longer be checked.
+/// The maximum number of records in a history. Each startup adds one. Older records are dropped, so they can no longer
+/// be used to detect a rollback.
 pub const MAX_STARTS: usize = 200;
 
 /// The record of one run of the member's process.
@@ -16,23 +17,23 @@ pub const MAX_STARTS: usize = 200;
 struct Start {
     /// A random ID for this run of the process.
     mark: u32,
-    /// A counter that increases during this run as the member writes to its data directory.
+    /// The write counter, which grows as the member writes to its data directory.
     count: u64,
 }
 
 /// A point in a data directory's history, such as "the third run of the process, with the write counter at 17".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moment {
-    /// The number of the process run, starting at 1.
+    /// The number of times that the member has been started, including this time.
     start: u64,
     /// The random ID that was chosen when the process started.
     mark: u32,
-    /// The write counter. It starts at 0 in each run, and grows as the member writes to its data directory.
+    /// The write counter. It is 0 at startup, and grows as the member writes to its data directory.
     count: u64,
 }
 
 impl Moment {
-    /// Whether both moments belong to the same run of the member's process.
+    /// Whether both moments come from the same process, with no restart in between.
     pub fn is_of_same_start(&self, other: &Moment) -> bool {
         (self.start, self.mark) == (other.start, other.mark)
     }
@@ -56,14 +57,14 @@ impl History {
         self.starts.push(Start { mark, count: 0 });
     }
 
-    /// Updates the write counter of the running process. The counter begins at 0 with each process start.
+    /// Sets the current write counter. The counter begins at 0 after every restart.
     pub fn count(&mut self, count: u64) {
         if let Some(last) = self.starts.last_mut() {
             last.count = count;
         }
     }
 
-    /// The current position in this history; `None` if no process start is recorded yet.
+    /// The current position in this history; `None` if the history is empty.
     pub fn now(&self) -> Option<Moment> {
         let last = self.starts.last()?;
         Some(Moment {
@@ -73,7 +74,8 @@ impl History {
         })
     }
 
-    /// Whether this history has reached `moment`. Also `true` if `moment` is too old to be checked.
+    /// Whether `moment` is a past or present point of this history. Also `true` if its record is so old that it has
+    /// been dropped.
     pub fn includes(&self, moment: &Moment) -> bool {
         if moment.start <= self.forgotten {
             return true;

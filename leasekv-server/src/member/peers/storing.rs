@@ -2,15 +2,15 @@
 //!
 //! A member's *write counter* grows as the member writes to its data directory. If the directory is replaced by an old
 //! copy, the counter goes back, and the peers notice. Each member saves:
-//! - its own *history*: a list of its process starts, each with a write counter
-//! - each peer's *moment*: the process start and the write counter that the peer last reported
+//! - its own *history*: one record per startup, each with a write counter
+//! - each peer's *moment*: the latest such record that the peer has reported
 
 use std::time::Duration;
 
 use leasekv::consensus::Time;
 
-/// The minimum interval between increments of the write counter. Peers recognise an old copy of a data directory by its
-/// lower counter. So they cannot recognise a copy that was made after the last increment.
+/// The minimum interval between increments of the write counter. Peers detect a rolled-back data directory by its lower
+/// counter, so a rollback within one interval can go unnoticed.
 const COUNTING_INTERVAL: Duration = Duration::from_millis(100);
 /// Saving the write counter may use at most one tenth of the disk's time. For example, if a save takes 50 ms, saves are
 /// at least 500 ms apart.
@@ -19,14 +19,14 @@ const COUNTING_SHARE: u32 = 10;
 /// The schedule for saving this member's write counter and the counters of its peers.
 #[derive(Debug)]
 pub(super) struct Storing {
-    /// Whether the member's `History` (its list of process starts) must be saved. Set at startup, and when the member
-    /// first learns that a peer has data.
+    /// Whether the member's `History` must be saved. Set at startup, and when the member first learns that a peer has
+    /// data.
     pub(super) has_new_history: bool,
     /// Whether the member has written to its directory since the last increment of `count`.
     pub(super) has_written: bool,
     /// The deadline for saving the peers' write counters; `None` if there is nothing new to save.
     moments_at: Option<Time>,
-    /// The data directory's write counter, including an increment that is not durable yet.
+    /// This member's write counter. The latest increment may not be on disk yet.
     count: u64,
     /// The earliest time at which `count` may be incremented again.
     counts_at: Time,
@@ -34,7 +34,7 @@ pub(super) struct Storing {
     under_way_since: Option<Time>,
 }
 
-/// The values that must be written to disk now.
+/// The parts of the member's state that are due to be saved.
 #[derive(Debug)]
 pub(super) struct Due {
     pub(super) history: bool,
@@ -60,7 +60,7 @@ impl Storing {
         self.moments_at = Some(self.moments_at.map_or(at, |before| before.min(at)));
     }
 
-    /// Returns the values to write to disk now. Returns `None` if nothing is due, or if a write is still in progress.
+    /// Decides which state to save now. Returns `None` if nothing is due, or if a save is still in progress.
     pub(super) fn due(&mut self, now: Time) -> Option<Due> {
         if self.under_way_since.is_some() {
             return None;
@@ -81,7 +81,7 @@ impl Storing {
         is_any.then_some(due)
     }
 
-    /// Records that the disk write requested by `due` has finished. Returns the write counter, which is now durable.
+    /// Records that the pending save has finished. Returns the write counter, which is now durable.
     pub(super) fn note_durable(&mut self, now: Time) -> u64 {
         if let Some(since) = self.under_way_since.take() {
             let pause = COUNTING_SHARE * now.since(since);

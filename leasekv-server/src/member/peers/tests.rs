@@ -149,8 +149,8 @@ fn an_older_copy_is_refused_and_knows_why() {
     assert_eq!(refused_by(&two), None);
 }
 
-/// Member 2 runs for a while on an outdated copy of its directory. Member 3 accepts it, because member 3 has never seen
-/// the newer state. When member 2 switches back to its real directory, member 3 must still accept it.
+/// Member 2 runs for a while on an outdated copy of its directory. Member 3 has never seen the newer state, so it does
+/// not notice. When member 2 switches back to its real directory, member 3 must not refuse it.
 #[test]
 fn the_latest_directory_is_welcome_also_where_an_older_copy_was_accepted_before() {
     for is_refused_first in [false, true] {
@@ -187,9 +187,8 @@ fn a_member_takes_part_once_all_that_it_reaches_have_accepted_it() {
     assert!(one.peers.takes_part(NOW));
 }
 
-/// A handshake includes the sender's write counter, and a counter that goes down normally means rolled-back data. But
-/// two members have two connections, one in each direction, so their handshakes can arrive out of order. A late
-/// handshake must not be mistaken for a rollback.
+/// Two members have one connection in each direction, so handshakes can arrive out of order. A late handshake carries
+/// an old write counter. The receiver must not conclude that the sender's data was rolled back.
 #[test]
 fn an_introduction_that_arrives_late_is_no_older_copy() {
     let mut one = Member::start(1, &Kept::new(), 1).with_log();
@@ -202,8 +201,8 @@ fn an_introduction_that_arrives_late_is_no_older_copy() {
     assert_eq!(answer.expect("it is new").refusal, None);
 }
 
-/// A member is restored from a backup that is too recent for the usual rollback check to notice. The leader must still
-/// refuse the member if its log lacks an entry that it had acknowledged.
+/// A member is restored from a very recent backup, so its write counter does not reveal the rollback. But its log lacks
+/// an entry that it had acknowledged, so the leader must refuse it.
 #[test]
 fn a_leader_refuses_a_member_that_lacks_what_it_has_acknowledged() {
     let mut leader = Member::start(1, &Kept::new(), 1).with_log();
@@ -243,7 +242,7 @@ fn empty_members_do_not_found_a_cluster_beside_one_with_data() {
     assert!(meet(&mut two, &mut three));
     two.peers.note_link(one.id, Link::Absent);
     assert!(!two.peers.may_found(after(10)));
-    // Member 1 comes back without its data. Now a new cluster cannot destroy anything, so member 2 may bootstrap one.
+    // Member 1 comes back empty. There is no data left to lose, so member 2 may bootstrap a new cluster.
     let mut one = Member::start(1, &Kept::new(), 6);
     assert!(meet(&mut two, &mut one));
     assert!(two.peers.may_found(NOW));
@@ -287,8 +286,8 @@ fn room_is_lacking_if_a_member_is_short_of_it_and_no_majority_has_some() {
         has_log: true,
         lacks_room,
     };
-    // The columns: whether this member's disk is full, whether each peer's disk is full (`None` if the peer is
-    // unreachable), and whether the cluster should count as out of space.
+    // `own` and `others` say whose disk is full; `None` is an unreachable peer. `is_lacking` is the expected result:
+    // whether the cluster is out of space.
     for (own, others, is_lacking) in [
         (false, [None, None], false),
         (false, [Some(false), None], false),

@@ -99,8 +99,8 @@ fn members_agree(world: &World) -> Result<(), String> {
         if *states.entry(through).or_insert_with(|| state.clone()) != state {
             return Err(format!("different keyspaces through {through}"));
         }
-        // A member that has lost its data directory may never catch up, because peers that notice the loss may ignore
-        // its Raft messages. So leave it out of the lag check.
+        // Do not check the lag of a member that has lost its data directory. Its peers may ignore it, and then it never
+        // catches up.
         if !node.has_forgotten {
             applied.push(through.0);
         }
@@ -149,7 +149,8 @@ fn lists_are_right(world: &World) -> Result<(), String> {
     }
     // For each connection and list: the position of the latest element that was appended.
     let mut last: BTreeMap<(Connection, &str), usize> = BTreeMap::new();
-    // For each connection: its first lost push (no reply, and not in the list). No later push may have taken effect.
+    // The first lost push of each connection. A push is lost if it got no reply and is not in the list. Later pushes on
+    // that connection must not take effect.
     let mut ended: BTreeMap<Connection, &str> = BTreeMap::new();
     for it in pushed() {
         let Pushed {
@@ -162,7 +163,7 @@ fn lists_are_right(world: &World) -> Result<(), String> {
         match (fate, place) {
             (Fate::Done, None) => return Err(format!("{element} was acknowledged and is gone")),
             (Fate::NotDone, Some(_)) => return Err(format!("{element} was refused and is there")),
-            // A lock protects this list, so the push may have been refused rather than lost.
+            // Clients need a lock to push to this list. So a missing element may have been refused rather than lost.
             (Fate::Unknown, None) if locks::is_guarded(list) => {}
             (Fate::Unknown, None) => {
                 ended.entry(*connection).or_insert(element);

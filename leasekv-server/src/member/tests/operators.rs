@@ -60,7 +60,7 @@ impl Operators {
         cluster.after(pause, Event::Operates { operator });
     }
 
-    /// Asks a random member who leads, and sends the membership request there. That leader may already be deposed.
+    /// Sends a membership request to the leader. The leader's ID comes from a random member, so it may be outdated.
     pub(super) fn attempt(&mut self, cluster: &mut Cluster, goal: &Goal) -> Result<Id, Unreached> {
         let first = cluster.ready_member();
         let leader = cluster.nodes[first]

@@ -1,6 +1,7 @@
-//! The *log's clock*, or expiry clock: a replicated clock that is advanced by the timestamps of log entries and decides
-//! when keys expire. Its reading, the *log's time*, is the same on all members. This module also defines the versions
-//! of the log format.
+//! The *expiry clock*, which decides when keys expire, and the versions of the log format.
+//!
+//! The timestamps of log entries advance the clock, so it is the same on all members. It is also called the *log's
+//! clock*, and its reading the *log's time*.
 
 /// The oldest version of the log format. In this version, key expiry follows the leader's wall clock. In later
 /// versions, it is independent of wall clocks.

@@ -18,21 +18,20 @@ use crate::trie::{Place, Trie};
 /// The length of a key's hash in bits. SCAN uses hashes as cursors, and some clients read cursors as floating-point
 /// numbers, which are exact only up to 53 bits.
 const HASH_BITS: u32 = 48;
-/// A flushed database is freed gradually. Each write frees this many leaves of the old trie.
+/// The number of trie leaves freed per write after FLUSHDB or FLUSHALL. The old keys are freed gradually.
 const DISMANTLED_AT_ONCE: usize = 8;
-/// A flushed database is freed gradually. Each write frees this many elements of the old expiry index.
+/// The number of expiry times freed per write after FLUSHDB or FLUSHALL.
 const ENDS_FORGOTTEN_AT_ONCE: usize = 256;
 
-/// The sample size for estimating the average expiry time. This many keys are sampled from each end of the expiry
-/// index. With no more expiring keys than this, the average is exact.
+/// The sample size for the average expiry time: only the N earliest and the N latest times are averaged. The result is
+/// exact for up to N expiring keys.
 const AVERAGED: usize = 50_000;
 
 #[derive(Debug)]
 pub(crate) struct Items {
     /// The seed for hashing keys. It keeps clients from crafting hash collisions.
     seed: u64,
-    /// The replicated time of the last write. A key that has expired by then counts as missing, even if it is still
-    /// stored.
+    /// The expiry clock, as of the last write. Expired keys count as missing, even if they are still stored.
     pub(super) clock: Clock,
     /// All items, indexed by key hash. A hash uses only the top `HASH_BITS` bits of its `u64`.
     trie: Trie<Item>,
@@ -40,18 +39,18 @@ pub(crate) struct Items {
     bytes: usize,
     /// The expiry index: a sorted set of `(expiry time, key hash)`. Two keys may share a pair if their hashes collide.
     ends: Ends,
-    /// The keys that clients `WATCH` and that have not changed since.
+    /// The keys under `WATCH` that are still unchanged.
     pub(super) watched: Watched,
     /// Items and expiry times that were cleared and are not freed yet.
     cleared: Vec<(Trie<Item>, Ends)>,
-    /// The key hashes of the collections that the current log entry has changed. They are used to wake blocked clients.
-    /// An element `None` stands for all keys.
+    /// The key hashes of the collections changed by the current log entry, for waking blocked clients. `None` means
+    /// that any key may have changed.
     pub(super) changed: Vec<Option<u64>>,
     /// The counter from which random numbers are derived. Before each write, all members set it to the same value, so
     /// they draw the same numbers.
     pub(super) draws: AtomicU64,
-    /// A running total of the work that commands have spent examining elements. A script is charged for the increase
-    /// that its commands cause. The unit is one step of the script's budget.
+    /// The total work that commands have spent examining elements, in steps. Lua scripts have a step limit, and the
+    /// work of their commands counts towards it.
     pub(super) visits: AtomicUsize,
 }
 
@@ -120,7 +119,7 @@ impl Items {
         self.trie.find(self.hash(key), key)
     }
 
-    /// Prefetches the memory that searches for these keys will read: see [`Trie::prefetch`].
+    /// Warms the CPU cache for looking up these keys: see [`Trie::prefetch`].
     pub(super) fn touch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         self.trie.prefetch(keys.map(|key| self.hash(key)));
     }
@@ -338,8 +337,8 @@ impl Items {
             % end as u64) as usize
     }
 
-    /// Records that a command has examined `element`, so that a calling script can be charged for the work. A command
-    /// may examine many elements even if its request and reply are short.
+    /// Records that a command has examined `element`. If a Lua script called the command, this counts towards the
+    /// script's step limit. Even a command with a short request and reply can examine many elements.
     pub(super) fn note_visit(&self, element: &[u8]) {
         self.visits.store(
             self.visits

@@ -215,8 +215,8 @@ fn matches(
     from_right: bool,
     most: usize,
 ) -> impl Iterator<Item = usize> {
-    /// A Lua script's execution budget is charged once per 16 elements scanned. Scanning 16 elements takes about as
-    /// long as one set lookup.
+    /// The number of scanned elements that count as one visit towards a Lua script's step limit. Scanning them takes
+    /// about as long as one set lookup.
     const PER_VISIT: usize = 16;
     let seen = list.iter().directed(from_right).take(most).enumerate();
     let found = seen.filter(move |(at, it)| {

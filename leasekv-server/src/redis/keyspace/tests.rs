@@ -308,8 +308,7 @@ fn scan_sees_every_key_that_is_there_all_the_time() {
         if cursor == "0" {
             break;
         }
-        // During the scan, odd numbers are deleted, new keys are added, and the keyspace is replaced by a copy from a
-        // snapshot.
+        // Disturb the scan: delete an odd-numbered key, add new keys, and reload the keyspace from a snapshot.
         run(&mut keyspace, &format!("del {}", changes * 2 + 1));
         run(
             &mut keyspace,
@@ -624,7 +623,8 @@ fn a_script_runs_in_transactions_and_once_for_a_token() {
     assert_eq!(write(spec, &unknown, Protocol::Resp2), "*2 :3 $-1 ");
 }
 
-/// An older release (commit 3f83848) reads version 1 of the log, but cannot run scripts. So scripts need version 2.
+/// Scripts require version 2 of the log format, because a server that only knows version 1 (commit 3f83848) cannot run
+/// them.
 #[test]
 fn scripts_wait_for_the_second_version_of_the_log() {
     for name in ["eval", "evalsha"] {

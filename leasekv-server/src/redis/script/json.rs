@@ -51,7 +51,7 @@ fn change(args: &Arguments, place: usize, range: (i64, i64), setting: &mut usize
     let number = args.int_or(place, *setting as i64)?;
     if !(low..=high).contains(&number) {
         let problem = format!("expected integer between {low} and {high}");
-        // As in Redis, the error always names the first argument.
+        // As in Redis, the error message blames argument 1, whichever argument is wrong.
         return Err(args.wrong(1, &problem));
     }
     *setting = number as usize;

@@ -12,7 +12,7 @@ use crate::redis::reply::{Protocol, Reply};
 
 /// The maximum nesting depth of tables in a script's result.
 const MAX_DEPTH: usize = 100;
-/// A script may run for a limited number of steps. Converting one value between RESP and Lua costs this many.
+/// The cost of converting one value between RESP and Lua. It counts towards the script's step limit.
 const PART_STEPS: usize = 10;
 
 /// Creates `{err = text}`, the Lua form of an error reply.

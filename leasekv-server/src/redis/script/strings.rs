@@ -1,4 +1,4 @@
-//! The functions of Lua's `string` library. They charge each new string to the script's budget.
+//! The functions of Lua's `string` library. Creating a string counts towards the script's step limit.
 
 use mlua::{IntoLuaMulti, MultiValue, Result, Value};
 
@@ -34,7 +34,7 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
 /// The Rust helpers with which `library.lua` implements `string.gsub` and `string.gmatch`.
 pub(super) const PARTS: &[(&str, Function)] = &[("gsub", gsub), ("gmatch", gmatch)];
 
-/// Returns `text` as a Lua string, and charges its length to the script's budget.
+/// Returns `text` as a Lua string. Its length counts towards the script's step limit.
 pub(super) fn made(args: &Arguments, host: &Host, text: &[u8]) -> Result<MultiValue> {
     host.budget.make(text.len())?;
     args.lua.create_string(text)?.into_lua_multi(args.lua)

@@ -111,7 +111,7 @@ impl Set {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hash {
     pub fields: Table<Field>,
-    /// The sequence number for the next new field.
+    /// The number that the next new field will get. Fields are numbered in the order of creation.
     pub(super) next_number: u64,
 }
 

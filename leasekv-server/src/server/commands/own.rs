@@ -49,8 +49,8 @@ fn authenticate(
     Ok(())
 }
 
-/// Replies to `HELLO [version [AUTH user password] [SETNAME name]]`. An error leaves the protocol and the name
-/// unchanged, but a successful `AUTH` before the invalid option remains in effect.
+/// Replies to `HELLO [version [AUTH user password] [SETNAME name]]`. On an error, the protocol and the name stay
+/// unchanged. But if `AUTH` had already succeeded, the client stays logged in.
 pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     let protocol = match args.get(1) {
         None => caller.client.protocol,

@@ -20,10 +20,10 @@ use leasekv::consensus::Time;
 /// The maximum total size of a transaction's commands, in bytes. It equals the maximum size of one value, so a
 /// transaction fits into a message just as any other write does.
 const MAX_BYTES: usize = MAX_VALUE_BYTES;
-/// The maximum number of queued commands of a client. They are run in one step, during which other clients wait.
+/// The maximum number of commands in a transaction. All other clients wait while a transaction runs.
 const MAX_COMMANDS: usize = 100_000;
-/// The maximum total length of one client's watched keys, in bytes. It keeps a single client from filling a database's
-/// whole table of watches.
+/// The maximum total length of one client's watched keys, in bytes. A database has limited room for watched keys, and
+/// one client must not use it all.
 const MAX_WATCHED_BYTES: usize = 65_536;
 
 /// The reply to `EXEC` after a command could not be queued. The text must match Redis exactly, because some clients
@@ -33,8 +33,8 @@ const ABORTED: Error =
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
 const NESTED: Error = Error::constant("ERR MULTI calls can not be nested");
 const NO_WATCH_INSIDE: Error = Error::constant("ERR WATCH inside MULTI is not allowed");
-/// The error for `SELECT` in a transaction after `WATCH`. Whether such a transaction runs is known only once it is
-/// applied. But the server needs to know the selected database earlier, for the next pipelined request.
+/// The error for `SELECT` in a transaction after `WATCH`. Such a transaction may still abort when it is applied. Until
+/// then, the server would not know which database the client's next pipelined request is for.
 const NO_SELECT_AFTER_WATCH: Error =
     Error::constant("ERR SELECT is not allowed in a transaction after WATCH");
 
@@ -46,8 +46,8 @@ pub struct Transaction {
     count: usize,
     /// The database that will be selected once the queued commands have run.
     database: usize,
-    /// Whether the transaction must go through the log, because it contains a write or a `SELECT`. `SELECT` counts
-    /// because reads that bypass the log can handle key expiry in only one database.
+    /// Whether the transaction must go through the log: it contains a write or a `SELECT`. With `SELECT`, it may read
+    /// several databases, but a read outside the log can handle key expiry in only one.
     needs_entry: bool,
     /// Whether any command could not be queued. `EXEC` then runs nothing.
     is_aborted: bool,
@@ -172,8 +172,8 @@ pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<b
     if client.transaction.is_some() {
         return Err(NO_WATCH_INSIDE);
     }
-    // Skip a `WATCH` that adds no keys. Version 1 of the log format does not support `WATCH`, so there the request must
-    // go on and get its error.
+    // Skip a `WATCH` that adds no new keys, except with version 1 of the log format. There, `WATCH` is unsupported, and
+    // skipping it would hide the error.
     if shared.node.member.has_switched() && watches_all(client, &args[1..]) {
         return Ok(false);
     }
@@ -199,8 +199,8 @@ fn watches_all(client: &Client, keys: &[&[u8]]) -> bool {
     keys.iter().all(|key| watched.contains(key))
 }
 
-/// Releases a client's watches when the client will send no `EXEC`. Watches are replicated, so this submits an empty
-/// transaction, which releases them on all members. Pass [`Client::watches`] as `watches`.
+/// Releases a client's watches without running its transaction. Watches are replicated, so this submits an empty
+/// `EXEC`, which releases them on all members. Pass [`Client::watches`] as `watches`.
 pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
     if watches.is_empty() {
         return;
@@ -292,23 +292,23 @@ pub fn abort(
     error
 }
 
-/// Wraps `error` in the `EXECABORT` reply for a refused `EXEC`.
+/// Builds the `EXECABORT` reply, with `error` as the reason.
 pub fn discarded(error: &Error) -> Error {
     let reason = error.text();
     let reason = reason.strip_prefix(b"ERR ").unwrap_or(reason);
     Error::new([b"EXECABORT Transaction discarded because of: ", reason].concat())
 }
 
-/// Notes that the command `name` was refused because too many replies are unread. If it was a `WATCH` or part of a
-/// transaction, the client's next `EXEC` must abort.
+/// Records that the command `name` was refused because the client is not reading its replies. If the command was a
+/// `WATCH` or part of a transaction, the client's next `EXEC` must abort.
 pub fn note_refusal(client: &mut Client, name: &[u8]) {
     let ends = name.eq_ignore_ascii_case(b"exec") || name.eq_ignore_ascii_case(b"discard");
     match &mut client.transaction {
         Some(_) if ends => client.transaction = None,
         Some(transaction) => transaction.abort(),
         None if name.eq_ignore_ascii_case(b"watch") => {
-            // Make the next `EXEC` abort by adding a watch that was never registered (ID 0). To `EXEC`, it looks like a
-            // watched key that has changed.
+            // Make the next `EXEC` abort: add a fake watch with ID 0. `EXEC` treats an unknown watch like a changed
+            // key.
             let mut unknown = Vec::new();
             pack(&[b"watch", b"", &[0; 8]], &mut unknown);
             if !client.watches.ends_with(&unknown) {

@@ -45,7 +45,7 @@ pub struct Arguments {
 #[derive(Debug)]
 pub struct Children<'w> {
     watchdog: &'w Watchdog,
-    /// A unique tag in the environment of all processes of this run, by which they can be found and killed.
+    /// A unique tag for this run. Every process has it in its environment, so leftovers can be found and killed.
     mark: Mark,
     /// The replicas' directories, if they have any.
     directories: Option<Directories>,
@@ -190,7 +190,7 @@ impl<'w> Children<'w> {
         endings
     }
 
-    /// Returns how soon [`Children::look_after`] must be called again. `None` if it is enough to wait for SIGCHLD.
+    /// The time until the next poll with [`Children::look_after`] is due. `None` if waiting for SIGCHLD is enough.
     pub fn look_again_in(&self) -> Option<Duration> {
         let mut all = self.replicas.iter();
         all.any(|replica| !(replica.life.is_running() || replica.life.is_over()))
@@ -201,12 +201,12 @@ impl<'w> Children<'w> {
     /// that had already died by themselves.
     pub fn stop_all(&mut self) -> Vec<(usize, Ending)> {
         let begin = Instant::now();
-        // Check before the first signal: a replica that is already dead has died by itself.
+        // Poll before sending any signal, to find the replicas that have died by themselves.
         let mut endings = self.look_after(begin);
         for replica in &mut self.replicas {
             replica.life.terminate(begin);
         }
-        // The loop has a time limit: a process that does not die of SIGKILL is stuck in the kernel.
+        // Wait only for a limited time, because a process that is stuck in the kernel survives even SIGKILL.
         while self.look_again_in().is_some() && begin.elapsed() < GRACE + LAST_WORDS {
             endings.extend(self.look_after(Instant::now()));
             thread::sleep(LOOK_EVERY);

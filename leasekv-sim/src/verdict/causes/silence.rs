@@ -10,15 +10,15 @@ use leasekv::id::Id;
 
 /// A replica must leave at least this many requests unanswered before it is reported as having stopped answering.
 const MANY_WAIT: usize = 3;
-/// A replica may stop answering clients but keep messaging its peers. The report mentions this if it goes on for longer
-/// than this time.
+/// The threshold for reporting that a replica ignores clients but still talks to its peers. It applies to the time from
+/// the replica's last answer to its last peer message.
 const STILL: Duration = Duration::from_secs(1);
 
 /// Reports answers that a replica sent to itself instead of to clients.
 pub(super) fn misdirected(seen: &Seen<'_>) -> Option<Cause> {
     let first = seen.observed.misdirected.as_ref()?;
     let all = &seen.observed.replicas;
-    // A replica may use `ok`, `redirect` or `fail` for its own internal messages. So assume a wrong address only if the
+    // A replica may send itself an `ok`, `redirect` or `fail` on purpose. So report a misaddressed answer only if the
     // replica has never answered a client.
     let answers = all.iter().any(|it| it.id == first.by && it.answers > 0);
     if answers || !seen.failed() {
@@ -102,8 +102,8 @@ fn no_put_since(
     Some(Cause::new("no_recovery", text).shown_by(evidence.into_iter(), 0))
 }
 
-/// Finds the live replica with the most unanswered requests, if there are too many. Replicas that are cut off from the
-/// majority are excused.
+/// If too many requests went unanswered, blames the live replica that ignored the most. Replicas that are cut off from
+/// the majority are not blamed.
 pub(super) fn unanswered(seen: &Seen<'_>) -> Option<Cause> {
     if !seen.has_few_answers() {
         return None;

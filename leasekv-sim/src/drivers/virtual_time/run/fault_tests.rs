@@ -83,7 +83,7 @@ fn between(trace: &str, from: f64, to: f64) -> Vec<&str> {
         .collect()
 }
 
-/// Finds the first line of `trace` that contains the text `beginning`. Returns that line's last word, which is an ID.
+/// Returns the ID at the end of the first line in `trace` that contains `beginning`.
 fn noted<'t>(trace: &'t str, beginning: &str) -> &'t str {
     let line = trace.lines().find(|line| line.contains(beginning));
     line.and_then(|line| line.split_whitespace().last())
@@ -203,7 +203,7 @@ fn with_duplicate_1_every_message_arrives_twice() {
             && line.contains(" 000")
     };
     let arrived = trace.lines().filter(between_replicas).count();
-    // Messages that are sent just before the end arrive after it, so they are not counted.
+    // Allow for a few messages that are still in flight when the run ends.
     assert!(
         sent > 300 && (2 * sent - 20..=2 * sent).contains(&arrived),
         "{sent} {arrived}"
