@@ -1,9 +1,9 @@
 //! Compaction: taking snapshots of a store, removing the log entries that they cover, and installing snapshots from the
 //! leader (Raft §7).
 //!
-//! The service that applies the commands owns the store, and calls a [`Compactor`] in each step. The work is spread over
-//! many short calls. An entry is removed only if it is committed and covered by the snapshot. Entries that a
-//! live follower still lacks are kept for longer, up to a limit.
+//! The store's owner calls a [`Compactor`] in each step, and each call does only a little work. An entry is removed
+//! only if it is committed and covered by the snapshot. Entries that a live follower still lacks are kept for longer,
+//! up to a limit.
 
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ use super::role::Role;
 use super::snapshot::{Incoming, Restorable, Snapshot, State};
 use super::types::Index;
 
-/// The maximum number of entries removed in one step, so that a step stays short. It is at least the maximum number of
-/// entries in an append, so that removal can keep up with new entries.
+/// The maximum number of entries that compaction removes in one step, to keep steps short. It must be at least the
+/// number of entries in a full append, or the log could grow faster than it is compacted.
 const MAX_AT_ONCE: usize = 512;
 
-/// While live followers lack entries, the log may grow to this multiple of its normal size limit.
+/// The log may exceed its size limit by this factor, to keep entries that a lagging follower still needs.
 const FOR_FOLLOWERS: usize = 3;
 
 /// Takes, installs and frees the snapshots of a store of type `S`.
@@ -121,17 +121,16 @@ impl<S: Restorable> Compactor<S> {
         }
     }
 
-    /// Decodes newly received parts of the leader's snapshot. When the snapshot is complete, installs it in place of
-    /// the log and `store`, and returns the old store. The snapshot is discarded if this replica has meanwhile caught
-    /// up without it.
+    /// Decodes newly received parts of the leader's snapshot. Once the snapshot is complete, it replaces the log and
+    /// `store`, and the old store is returned. A snapshot that is no longer needed is discarded.
     pub fn install<C: Command>(
         &mut self,
         consensus: &mut Consensus<C>,
         store: &mut S,
     ) -> Option<S> {
         let core = &mut consensus.core;
-        // Abandon a partly received snapshot if this replica has already committed everything in it. A new leader may
-        // have sent the missing entries as ordinary appends.
+        // Abandon a partly received snapshot if this replica has caught up without it, for example through appends from
+        // a new leader.
         let commit = core.log.commit();
         core.incoming
             .take_if(|it| it.last().index <= commit && it.whole().is_none());
@@ -158,8 +157,8 @@ impl<S: Restorable> Compactor<S> {
         Some(std::mem::replace(store, new))
     }
 
-    /// Call this before dropping `store`, to avoid a long pause. It keeps a second reference to the keys, so that the
-    /// drop is cheap. `compact` later frees the keys a few at a time.
+    /// Call this before dropping `store`, because freeing all its keys at once would stall the replica. This keeps the
+    /// keys alive in a shared copy, which `compact` later frees a little at a time.
     fn free_gradually(&mut self, store: &S) {
         self.copy(store);
     }

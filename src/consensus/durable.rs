@@ -1,13 +1,14 @@
 //! The state that must be on stable storage, and the messages that wait for it.
 //!
-//! The *driver* is the code that does I/O for consensus. After each step, it takes the next [`Write`], if there is one.
-//! Writes are numbered. The driver stores them in order, and reports the number of the last durable one. After a crash,
-//! the driver passes the stored state back as [`Restored`]. A crash may leave only a prefix of a write on disk. That is
-//! safe, because no message that depends on this write has been sent.
+//! Consensus does no I/O itself. Its caller, the *driver*, has these duties:
+//! - After each step, take the next [`Write`], if there is one.
+//! - Store the writes in order, and report the sequence number of the last durable one.
+//! - After a crash, pass the stored state back as [`Restored`].
 //!
-//! Votes, vote requests and acknowledgements enter the outbox only when the state behind them is durable. So the driver
-//! may send everything in the outbox immediately. A leader sends entries before it has stored them, but its own copy
-//! counts towards a quorum only once it is durable. So does a follower's copy.
+//! Consensus holds back votes, vote requests and acknowledgements until their data is durable. So the driver may send
+//! all outgoing messages immediately. A write that a crash cuts short is harmless: it was never acknowledged.
+//!
+//! A leader sends entries before it has stored them. But only durable copies count towards a quorum.
 //!
 //! This module must not depend on files, storage formats or roles.
 
@@ -33,10 +34,11 @@ pub struct HardState {
     /// A random number, drawn whenever the replica starts without stored state. If it changes, the peers know that this
     /// replica has lost its data.
     pub incarnation: Incarnation,
-    /// Whether the replica started empty and has not caught up yet. Such a replica may have voted before and forgotten.
+    /// Whether the replica started with an empty disk and has not caught up yet. Its voting is then restricted, because
+    /// the record of an earlier vote may have been lost with the disk.
     pub is_newcomer: bool,
-    /// Each peer's incarnation: a random number that changes if the peer loses its data. A peer that returns with a
-    /// different number is ignored.
+    /// Each peer's incarnation: a random number that changes if the peer loses its data. Such a peer has forgotten its
+    /// votes, so its messages are ignored.
     pub known: Vec<(Id, Incarnation)>,
 }
 
@@ -46,7 +48,8 @@ pub struct HardState {
 /// 2. the new entries
 /// 3. the hard state
 ///
-/// The hard state comes last, so that a crash cannot leave it on disk without the entries that it relies on.
+/// The hard state comes last because it can record that the replica has caught up. After a crash, that record must not
+/// exist without the entries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Write<C> {
     /// The number of this write. Numbers start at 1 and have no gaps.
@@ -67,8 +70,8 @@ pub struct Write<C> {
 /// The stored state found at a restart: all durable writes, and possibly a prefix of the writes after them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Restored<C> {
-    /// The last stored hard state. A replica that crashed before storing one is not restored at all. It can safely
-    /// start afresh, because it has sent no messages.
+    /// The last stored hard state. There always is one: a replica that crashes before its first write starts as a new
+    /// replica instead. That is safe, because it cannot have sent any messages yet.
     pub hard_state: HardState,
     /// The snapshot that replaces the beginning of the log, if there is one.
     pub snapshot: Option<Snapshot>,
@@ -169,7 +172,7 @@ impl Extent {
         self.durable
     }
 
-    /// Hashes the log's storage progress for the model checker. Write numbers affect nothing, so they are left out.
+    /// Hashes this state for the model checker. States that differ only in their writes' sequence numbers hash alike.
     pub(super) fn fingerprint(&self, hasher: &mut impl std::hash::Hasher) {
         use std::hash::Hash;
         let Extent {
@@ -213,8 +216,7 @@ impl Extent {
         self.is_replaced || self.cut_after.is_some() || self.handed < last
     }
 
-    /// Starts write `number`, which stores the log up to index `last`. Returns what has changed since the previous
-    /// write.
+    /// Records the start of a disk write that stores the log up to index `last`. Returns the changes to write.
     pub(super) fn begin_write(&mut self, number: u64, last: Index) -> News {
         let first = self.handed.next();
         self.handed = last;
@@ -254,15 +256,15 @@ pub(super) struct OwedReceipt {
     pub leader: Id,
     /// The index through which this log equals the leader's.
     pub matched: Index,
-    /// The other followers' acknowledgements. An append can be forwarded along a chain of followers, and the last one
-    /// responds for all. Empty unless this follower is the last.
+    /// Followers can forward an append along a chain, and the last one responds for all. If this follower is the last,
+    /// these are the other followers' acknowledgements. Otherwise the list is empty.
     pub receipts: Vec<Receipt>,
-    /// Whether this follower may commit the entries without waiting for the leader, unlike in standard Raft. It does so
-    /// only if `receipts` and its own copy prove that a quorum has the entries.
+    /// Whether this follower may count acknowledgements and commit the entries once a quorum has them. In standard
+    /// Raft, only the leader does that.
     pub counts: bool,
     /// Whether the leader requires a response even if the append succeeded.
     pub response_wanted: bool,
-    /// The time on the leader's clock at which it sent the append, or the last part of the snapshot.
+    /// When the leader sent the message that is being acknowledged, by the leader's clock.
     pub sent_at: Time,
 }
 
@@ -317,8 +319,8 @@ impl Port {
         }
     }
 
-    /// Whether this replica's identity, which is part of the hard state, is durable. Until then, the replica must not
-    /// send messages: after a crash, it would return with a new identity, and its peers would ignore it.
+    /// Whether this replica's incarnation, a random number drawn at its first start, is on disk. Until then, it must
+    /// not send messages. A crash would make it draw a new number, and peers that saw the old one would ignore it.
     pub(super) fn has_identity(&self) -> bool {
         self.was_here || self.durable > 0
     }
@@ -328,8 +330,8 @@ impl Port {
         self.written != Some(present)
     }
 
-    /// The number of the write that will make the current state durable; `None` if the state is durable already.
-    /// `is_behind` means that some changes have not been submitted to storage yet.
+    /// The sequence number of the disk write to wait for until the current state is durable; `None` if it already is.
+    /// Set `is_behind` if some changes have not been submitted to storage yet.
     pub(super) fn last_write(&self, is_behind: bool) -> Option<u64> {
         match is_behind {
             true => Some(self.handed + 1),
@@ -354,7 +356,7 @@ impl Port {
     ///
     /// # Panics
     ///
-    /// If write `number` has not been submitted yet. Accepting it could release a vote that is not on disk.
+    /// If write `number` has not been submitted yet. Trusting such a report could send a vote before it is on disk.
     pub(super) fn note_durable(&mut self, now: Time, number: u64) {
         assert!(
             number <= self.handed,
@@ -385,7 +387,8 @@ impl Port {
         Some(owed)
     }
 
-    /// Hashes the state of the writes for the model checker. Writes are numbered relative to the last durable one.
+    /// Hashes this state for the model checker. Sequence numbers are hashed as offsets from the last durable write, so
+    /// that equivalent states hash alike.
     pub(super) fn fingerprint(&self, measure: Measure, hasher: &mut impl std::hash::Hasher) {
         use std::hash::Hash;
         let Port {
@@ -435,7 +438,7 @@ mod tests {
         assert_eq!(extent.begin_write(1, Index(5)), news(None, 1));
         extent.truncate_after(Index(3));
         assert!(extent.is_behind(Index(3)));
-        // The second write stores a different entry at index 4. So the first write no longer makes index 4 durable.
+        // Write 1 contains the old entry 4, which was truncated. The new entry 4 is durable only after write 2.
         assert_eq!(extent.begin_write(2, Index(4)), news(Some(3), 4));
         extent.note_durable(1);
         assert_eq!(extent.durable(), Index(3));

@@ -12,8 +12,8 @@ use super::types::{Index, Term};
 /// A command for the replicated state machine. The Raft code stores, sends and compares commands, but never interprets
 /// them.
 pub trait Command: Clone + Debug + PartialEq + Eq + Hash {
-    /// An upper bound for the command's encoded size in a message, in bytes. The leader adds up these bounds to decide
-    /// how many entries fit into an append, so it need not know the encoding.
+    /// An upper bound for the command's encoded size in a message, in bytes. It lets the leader decide how many entries
+    /// fit into an append without encoding them.
     fn size_bound(&self) -> usize;
 
     /// Validates a command received from another replica: could a correct leader have put it at `index`?

@@ -18,8 +18,8 @@ pub enum Mistake {
     NoDriftMargin,
     /// Measuring the lease from when a quorum acknowledges an entry, instead of from when the leader created the entry.
     LeaseFromAnswer,
-    /// Committing on a follower without a quorum. Followers relay appends along a chain, and a follower may commit an
-    /// entry by itself only once the chain has reached a majority.
+    /// Committing on a follower before a quorum has the entry. (Unlike in standard Raft, followers can see each other's
+    /// acknowledgements and commit by themselves.)
     RouteIsNoQuorum,
     /// Granting every pre-vote.
     NoPreVoteRefusal,
@@ -37,7 +37,8 @@ pub enum Mistake {
     ReceiptBeforeSync,
     /// Counting the leader's own copy of an entry before it is on stable storage.
     LeaderCountsUnsynced,
-    /// Continuing as the leader after a restart, with a lease.
+    /// Treating the entries on disk as very old after a restart. A new leader uses the entries' age to tell when the
+    /// old leader's lease expires, so it would commit too early.
     LeaseSurvivesRestart,
     /// Treating the entries on disk as very old after a restart. If the replica then becomes leader, it wrongly
     /// concludes that the old leader's lease has expired, and commits too early.
@@ -48,9 +49,9 @@ pub enum Mistake {
     ChangeBeforeOwnCommit,
     /// Changing the configuration before the previous change is committed.
     OverlappingChanges,
-    /// Using a longer lease duration before the log entry that sets it is committed.
+    /// Applying an increase of the lease duration too early: before the log entry with the new setting is committed.
     LongerLeaseTooEarly,
-    /// Using a shorter lease duration only once the log entry that sets it is committed. The shorter duration must
-    /// apply as soon as the entry is appended.
+    /// Applying a decrease of the lease duration too late: when the log entry with the new setting is committed,
+    /// instead of when it is appended.
     ShorterLeaseTooLate,
 }

@@ -2,8 +2,8 @@
 
 use super::types::{Index, LogId, Term};
 
-/// The maximum number of terms in [`Spans`]. Beyond that, the oldest term is dropped. The limit is low because the list
-/// must fit into one message together with a snapshot part.
+/// The maximum number of terms in [`Spans`]. Beyond that, the oldest term is dropped. The list is sent along with a
+/// snapshot's last chunk, and both must fit into one message.
 pub const MAX_SPANS: usize = 32;
 
 /// The ID of the first entry of each recent term, in ascending order. For example, if term 2 starts at index 5 and term

@@ -1,4 +1,4 @@
-//! Distinct types for terms, log indices, log IDs and incarnations, so that they cannot be confused.
+//! Newtypes for terms, log indices and other identifiers, so that they cannot be confused.
 
 use std::fmt;
 

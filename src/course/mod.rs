@@ -59,6 +59,6 @@ pub const MAX_DATAGRAM_BYTES: usize = 65_507;
 /// The maximum value of a term or an index. Some JSON parsers would round larger numbers.
 pub const MAX_NUMBER: u64 = (1 << 53) - 1;
 
-/// The maximum length of a request ID (`MID`), in bytes. The course's clients use 16. An answer repeats the ID, and
-/// must fit into a datagram even with the longest value.
+/// The maximum length of a request ID (`MID`), in bytes. The limit ensures that an answer, which contains the ID and a
+/// value, fits into a datagram. The course's clients use 16 bytes.
 pub const MAX_MID_BYTES: usize = 256;

@@ -1,4 +1,4 @@
-//! The JSON forms of log entries, log IDs and receipts, as types that serde can deserialize.
+//! The JSON forms of log entries, log IDs and responses to appends, as types that serde can deserialize.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -18,7 +18,7 @@ pub struct RealFiles {
 }
 
 impl RealFiles {
-    /// Opens a directory for this process alone, until the returned value is dropped. Creates the directory if it does
+    /// Opens a directory and locks it exclusively until the returned value is dropped. Creates the directory if it does
     /// not exist.
     ///
     /// # Errors
@@ -59,7 +59,7 @@ impl RealFiles {
     }
 }
 
-/// Creates a directory like `mkdir -p`. Syncs the parent of each new directory, so that it survives a crash.
+/// Creates a directory like `mkdir -p`. Syncs the parent of each new directory, so that the new one survives a crash.
 fn make(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -101,7 +101,7 @@ impl Files for RealFiles {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let names = fs::read_dir(&self.path)?.map(|entry| {
-            // A name that is not valid Unicode cannot belong to this program, so replacing its characters does no harm.
+            // Lossy conversion is harmless, because all our own files have valid Unicode names.
             Ok(entry?.file_name().to_string_lossy().into_owned())
         });
         names.collect()

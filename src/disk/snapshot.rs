@@ -1,7 +1,7 @@
-//! Snapshots: each is written to a temporary file, which gets its final name once it is durable. So a file with a
-//! snapshot's final name can be intact or damaged, but never unfinished.
+//! Snapshot files. A snapshot is written to a temporary file, synced, and then renamed. So a crash never leaves a
+//! half-written file under the final name.
 //!
-//! The first frame of the file describes the snapshot. The snapshot's pieces follow, and then an end mark.
+//! The file is a series of checksummed frames: the metadata, then the chunks of data, then an end marker.
 
 use super::access::{Access, Handle};
 use super::errors::{Damage, Failure, OpenError};
@@ -14,7 +14,7 @@ use super::names;
 
 /// The number of bytes that are written between two syncs, so that no sync takes long.
 const SYNC_EVERY_BYTES: u64 = 4 << 20;
-/// The size of each read from the file, in bytes. A longer frame gets a larger read.
+/// The minimum number of bytes to request in each read from the file.
 const READ_BYTES: usize = 1 << 20;
 
 /// A snapshot that is being written.
@@ -27,7 +27,7 @@ pub(super) struct Unfinished<File> {
     length: u64,
     /// The number of frames in the file.
     frames: u64,
-    /// The total length of the snapshot's pieces, in bytes.
+    /// The size of the snapshot's data without framing, in bytes.
     bytes: u64,
     /// The length of the file at its last sync, in bytes.
     synced: u64,
@@ -64,7 +64,7 @@ impl<File> Unfinished<File> {
         Ok(snapshot)
     }
 
-    /// Writes the next piece of the snapshot.
+    /// Appends the next chunk of the snapshot's data to the file.
     pub(super) fn add<F: Files<File = File>>(
         &mut self,
         access: &mut Access<F>,
@@ -121,10 +121,10 @@ pub(super) fn temporary(index: u64) -> String {
 #[derive(Debug)]
 pub(super) struct Read {
     pub(super) about: About,
-    /// The total length of the snapshot's pieces, in bytes.
+    /// The size of the snapshot's data without framing, in bytes.
     pub(super) bytes: u64,
-    /// The number of the first log frame from which recovery takes entries. The snapshot replaces the entries in
-    /// earlier frames.
+    /// The position in the log, as a frame number, from which recovery reads entries. The snapshot replaces all earlier
+    /// entries.
     pub(super) log_from: u64,
 }
 
@@ -228,8 +228,8 @@ impl<F: Files> Part<'_, F> {
         Ok(())
     }
 
-    /// Reads the next frame, and returns the single item in it. `number` is the expected frame number. The outer error
-    /// is an I/O failure; the inner error describes invalid contents.
+    /// Reads the next frame (a checksummed block) and decodes its content. The frame must have the sequence number
+    /// `number`. The outer error is an I/O failure; the inner error means corrupt data.
     fn next_item(&mut self, index: u64, number: u64) -> Result<Result<Item<'_>, String>, Failure> {
         let (owner, offset) = (Owner::Snapshot(index), self.offset);
         self.fill(frame::OVERHEAD_BYTES)?;

@@ -28,7 +28,7 @@ use answers::Answers;
 pub use raft::Broken;
 use raft::{Checked, Raft, broken};
 
-/// A step of a replica.
+/// The result of one step, in which a replica processes its inputs and produces outputs.
 #[derive(Clone, Copy, Debug)]
 pub struct Step<'a> {
     /// When the step happened, in simulation time.
@@ -41,15 +41,15 @@ pub struct Step<'a> {
     pub outputs: &'a [Output],
 }
 
-/// The time of a step, and the state of the replica before it.
+/// The facts needed to check whether a replica was allowed to answer a get during a step.
 #[derive(Clone, Copy, Debug)]
 struct Before {
     /// The term that the replica led before the step; `None` if it did not lead.
     led: Option<Term>,
     commit: Index,
     time: Duration,
-    /// When the replica's lease expires, in simulation time; `None` without a lease. Unlike `led` and `commit`, this is
-    /// read after the step.
+    /// When the replica's lease expires, in simulation time; `None` without a lease. Despite the struct's name, this is
+    /// the value after the step.
     lease_end: Option<Duration>,
 }
 
@@ -58,8 +58,8 @@ struct Before {
 pub struct Promises {
     raft: Raft<Command>,
     answers: Answers,
-    /// For each replica, the highest index that it has ever applied, across restarts. The checks assume that the
-    /// replica owes clients no answers for puts up to this index.
+    /// The highest index that each replica has ever applied, even before a restart. The checks assume that the replica
+    /// has finished answering the puts up to this index.
     answered: Vec<Index>,
 }
 
@@ -149,7 +149,7 @@ impl Promises {
         Ok(())
     }
 
-    /// Records the entries that replica `id` was the first to commit. `before` is the cluster's previous commit index.
+    /// Records the entries that replica `id` has just committed. Entries up to index `before` are already recorded.
     fn follow_commits(&mut self, id: Id, before: Index) -> Checked {
         for index in (before.next().0..=self.committed().0).map(Index) {
             let entry = self.raft.committed_entry(index);
@@ -162,8 +162,8 @@ impl Promises {
         Ok(())
     }
 
-    /// Checks that a replica was allowed to answer a get. It must have been the leader. A read under a lease is also a
-    /// violation if a newer leader has already committed an entry.
+    /// Checks that a replica was allowed to answer a get. It must have been the leader. If it relied on its lease, the
+    /// lease must still be valid, and no newer leader may have committed an entry.
     fn check_get(&self, view: &View<'_>, mid: &str, before: Before) -> Checked {
         let id = view.id();
         if view.role() != RoleName::Leader && before.led.is_none() {
@@ -215,15 +215,15 @@ impl Promises {
         }
     }
 
-    /// Records that a replica has restarted without its stored state. After that, it may repeat earlier answers, which
-    /// is no violation.
+    /// Records that a replica has lost its stored state. It no longer knows which requests it has answered, so the
+    /// checks allow it to answer them again.
     pub fn forget(&mut self, id: Id) {
         self.raft.forget(id);
         self.answers.forget(id);
     }
 
-    /// Hashes the state of these checks for the model checker. Omits facts that can no longer lead to a violation, and
-    /// facts that follow from the replicas' state.
+    /// Hashes the state of these checks for the model checker. To keep the state space small, the hash omits data that
+    /// is redundant or can no longer cause a violation.
     pub fn fingerprint(&self, hasher: &mut impl Hasher) {
         self.raft.fingerprint(hasher);
         self.answers.fingerprint(hasher);

@@ -24,8 +24,8 @@ use crate::machine::ask;
 
 const SEEDS: u64 = 25;
 const RUN: Duration = Duration::from_secs(20);
-/// The quiet period at the end of a run, without faults or new requests, so that all answers can arrive. It must be
-/// long enough for a new leader to give up on an unreachable replica and answer clients in its place.
+/// The quiet period at the end of a run, without faults or new requests, so that all answers can arrive. The slowest
+/// answers are those that an unreachable replica should have sent: the leader sends them after a timeout.
 const CALM: Duration = Duration::from_secs(20);
 const CLIENTS: u16 = 6;
 
@@ -73,8 +73,7 @@ struct Answered {
     redirects: usize,
     fails: usize,
     duplicates: usize,
-    /// The number of requests that were unanswered at the end of the run, although the replica that received them
-    /// survived.
+    /// The number of requests that never got an answer. Requests to replicas that died do not count.
     silent: usize,
 }
 

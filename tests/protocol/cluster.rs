@@ -16,7 +16,7 @@ pub(crate) struct Node<M: Machine> {
     pub(crate) disk: Disk<M::Command>,
     pub(crate) clock: Clock,
     pub(crate) alive: bool,
-    /// The time at which the process continues, if it is stopped as by SIGSTOP.
+    /// The time at which a paused process resumes. A pause simulates SIGSTOP.
     pub(crate) paused_until: Duration,
     /// The number of times that the machine was started.
     pub(crate) lives: u64,
@@ -92,7 +92,7 @@ pub(crate) struct Cluster<M: Machine> {
     sent: u64,
     weather: Weather,
     pub(crate) cut: BTreeSet<(Id, Id)>,
-    /// The machine that has just received input. It takes its next step once all simultaneous input is delivered.
+    /// The machine that has received input but not processed it yet. It first gets all other input that is due now.
     pending: Option<Id>,
     /// The completed disk writes, as `(time, machine, write number)`. A test may clear this list.
     pub(crate) synced: Vec<(Duration, Id, u64)>,
@@ -146,8 +146,8 @@ impl<M: Machine> Cluster<M> {
         node.lives = life;
     }
 
-    /// Kills a machine, so that its pending writes reach the disk only in part. `parts` is the number of parts that
-    /// survive. A part is a snapshot, a truncation, a log entry or a hard state.
+    /// Kills a machine. Only its first `parts` unsynced changes survive. Each snapshot, truncation, log entry or hard
+    /// state counts as one change.
     pub(crate) fn crash(&mut self, id: Id, parts: usize) {
         let node = self.node(id);
         node.alive = false;
@@ -286,7 +286,7 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    /// Whether the next event is due now, at the machine `id`.
+    /// Whether the next event is due now and is addressed to machine `id`.
     fn arrives_now(&self, id: Id) -> bool {
         let next = self.network.iter().next();
         next.is_some_and(|(&(at, _), &(to, _))| at <= self.now && to == id)

@@ -74,12 +74,12 @@ pub(crate) trait Subject: Machine {
     /// Returns the test defaults from `pinned.rs`, with the comma-separated overrides in `changes` applied.
     fn options(changes: &str) -> Result<Self::Options>;
 
-    /// Wraps a Raft message in the message type of the system under test. `note` holds two piggybacked indices: how far
-    /// the sender has applied its log, and how far it knows all puts to be answered.
+    /// Wraps a Raft message for the system under test. `note` is the sender's piggybacked progress: (last applied
+    /// index, index up to which all puts have been answered).
     fn letter(message: Message<Self::Command>, note: Option<(Index, Index)>) -> Self::Letter;
 
-    /// Creates a dummy command for a log entry that a test script injects. If the command is a put, `named` is the
-    /// replica that must answer the client.
+    /// Creates a dummy command for a log entry that a test script injects. A put records which replica must answer the
+    /// client; `named` is that replica.
     fn command(name: &str, at: LogId, named: Id) -> Self::Command;
 
     /// Describes this replica's state, for the output of the script command `status`.

@@ -215,7 +215,7 @@ impl System {
         self.load_with(load, || kind.language())
     }
 
-    /// Like [`System::load`], but `language` encodes the requests.
+    /// Like [`System::load`], but with a custom codec for the requests, which `language` creates.
     pub(crate) fn load_with(
         &mut self,
         load: &Load,

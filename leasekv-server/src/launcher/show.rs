@@ -106,7 +106,7 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
             let state = state(server, &seen);
             let rate = |name| {
                 let more = seen.number(name).saturating_sub(last.number(name));
-                // A rate needs two consecutive polls. A term of 0 means that the previous poll gave no data.
+                // A rate needs data from the previous poll. Missing data shows up as a term of 0.
                 let is_known = last.number("term") > 0;
                 if is_known {
                     (more as f64 / seconds).round()
@@ -134,8 +134,8 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
     }
 }
 
-/// Formats a server's address, process ID, role and term. Fast-changing values are left out: when stdout is not a
-/// terminal, every change is printed as a new line.
+/// Formats a server's address, process ID, role and term. When stdout is not a terminal, each change of this text
+/// prints a new line, so the text must not include fast-changing values.
 fn state(server: &mut Server, seen: &Seen) -> String {
     let (number, address, process) = (server.number, server.address, server.process());
     let begin = format!("{number}  {address}  process {process}");

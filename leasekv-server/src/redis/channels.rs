@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::glob::matches;
 
-/// For each name or pattern, the numbers of the connections that have subscribed to it.
+/// Maps each channel name or pattern to the IDs of the subscribed connections.
 pub type Subscribers = BTreeMap<Arc<[u8]>, BTreeSet<u64>>;
 
 /// A member's Pub/Sub state: its subscribers and their undelivered messages.

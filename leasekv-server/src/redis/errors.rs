@@ -1,4 +1,4 @@
-//! Error replies. They have the same text as in Redis where Redis has such an error, because clients check the text.
+//! Error replies. Clients match on the text of errors, so we use Redis' exact wording wherever it exists.
 
 use std::borrow::Cow;
 use std::fmt;

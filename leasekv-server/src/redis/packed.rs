@@ -30,7 +30,7 @@ pub fn unpack(bytes: &[u8]) -> Result<(Args<'_>, &[u8]), String> {
 
 fn read(bytes: &[u8]) -> Option<(Args<'_>, &[u8])> {
     let (count, mut rest) = length(bytes)?;
-    // Each argument takes at least one byte.
+    // Reject an impossible count before allocating: each argument needs at least one byte of input.
     if count == 0 || count > rest.len() {
         return None;
     }

@@ -136,7 +136,7 @@ pub enum Kind {
 pub(super) enum Run {
     Read(Reader),
     Write(Writer),
-    /// No handler function. A handler sees only the keys of one database, and this command needs more than that.
+    /// The command is dispatched separately, because it needs more than the keys of one database.
     Special,
 }
 
@@ -154,7 +154,8 @@ pub struct Spec {
     pub version: u32,
     /// The number of words in a request, including the command's name. A negative value is a minimum.
     pub arity: i8,
-    /// Redis' flags, separated by spaces.
+    /// The positions of the keys in a request, as `(first, last, step)`, like in `COMMAND INFO`. For example, MSET has
+    /// `(1, -1, 2)`: every second word, from word 1 to the end. `first` is 0 if no key has a fixed position.
     pub flags: &'static str,
     /// The positions of the keys in a request, as `(first, last, step)`. MSET has `(1, -1, 2)`, where -1 is the last
     /// word. `first` is 0 if no key has a fixed position: see [`has_movable_keys`](Self::has_movable_keys).
@@ -302,7 +303,7 @@ impl Spec {
             .chain(spec.movable_keys(args).unwrap_or_default().iter().copied())
     }
 
-    /// The keys whose positions depend on other arguments.
+    /// Returns the keys of a command like EVAL or XREAD, where the keys' positions depend on other arguments.
     fn movable_keys<'a>(&self, args: &'a [&'a [u8]]) -> Option<&'a [&'a [u8]]> {
         if !self.has_movable_keys() {
             return None;
@@ -319,7 +320,7 @@ impl Spec {
         Some(1 + self.syntax.split(' ').position(|word| word == "numkeys")?)
     }
 
-    /// Whether a request may wait for a change of its keys.
+    /// Whether this is a blocking command, such as BLPOP.
     pub fn may_block(&self) -> bool {
         self.categories.ends_with("blocking")
     }
@@ -358,8 +359,7 @@ impl Spec {
         ))
     }
 
-    /// Whether the command needs at least log version `TYPES_VERSION`, which added hashes, sets, sorted sets and
-    /// streams.
+    /// Whether the command was added together with hashes, sets, sorted sets and streams (`TYPES_VERSION`), or later.
     pub fn is_typed(&self) -> bool {
         self.version >= TYPES_VERSION
     }

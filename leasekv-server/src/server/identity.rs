@@ -22,8 +22,8 @@ pub struct Identity {
     pub cluster: u128,
     /// The seed for hashing keys, derived from the founding members' IDs.
     pub seed: u64,
-    /// The cluster's initial members and their addresses, used until the log has a configuration entry. They come from
-    /// the server's options. Empty if the options list a different set of members.
+    /// The cluster's initial members and their addresses, taken from the server's options. They are used until the log
+    /// has a configuration entry. Empty if the options do not list the members that founded the cluster.
     pub founders: BTreeMap<Id, String>,
 }
 

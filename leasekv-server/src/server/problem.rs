@@ -14,11 +14,11 @@ pub enum Problem {
     NotAdmitted(peers::Problem),
     /// This member has joined a cluster, and has no data yet.
     Joining,
-    /// No leader is known. If no majority is reachable and a peer is excluded for losing data, the field holds that
-    /// peer's ID.
+    /// No leader is known. If a majority is unreachable, the field may name a likely cause: a peer that has lost its
+    /// data and must not vote.
     NoLeader(Option<Id>),
-    /// This member is the leader, but cannot reach a majority. If a peer is excluded for losing data, the field holds
-    /// that peer's ID.
+    /// This member is the leader, but cannot reach a majority. The field may name a likely cause: a peer that has lost
+    /// its data and must not vote.
     NoMajority(Option<Id>),
     /// This member is a follower that has not caught up with its leader, so its data may be stale.
     Behind,

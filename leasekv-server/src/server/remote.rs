@@ -82,9 +82,10 @@ impl Server {
         )
     }
 
-    /// Connects to `address` and sends the password, if there is one. `name` is the address that the members use for
-    /// this server, as "host:port". With TLS, the server's certificate must be valid for this host.
-    /// `patience` is the longest wait for the connection, and for each read or write.
+    /// Connects to `address` and sends the password, if there is one.
+    ///
+    /// - `name`: the server's advertised "host:port". With TLS, its certificate must be valid for this host.
+    /// - `patience`: the timeout for connecting, and for each read or write.
     pub(super) fn connect(
         address: SocketAddr,
         name: &str,

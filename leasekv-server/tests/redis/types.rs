@@ -102,8 +102,7 @@ fn command(forms: &str, chance: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
         }
     }
     match chance.random_range(0..40) {
-        // Drop the last argument, except from SPOP. Without its count, SPOP removes one random member, and Redis might
-        // pick a different one.
+        // Drop the last argument. Skip SPOP: without a count it pops a random member, so the replies could differ.
         0 if command[0] != b"spop" => drop(command.pop()),
         1 => command.push(b"x".to_vec()),
         2 => command[0].make_ascii_uppercase(),
@@ -165,7 +164,8 @@ fn assert_same(
     commands: &[Vec<Vec<u8>>],
     tokens: &mut impl Iterator<Item = Option<usize>>,
 ) {
-    // The keyspace never blocks. Wrap blocking commands in a transaction, so that Redis does not block either.
+    // Our keyspace answers blocking commands such as BLPOP immediately. Redis does that only inside a transaction, so
+    // wrap them in one.
     let blocks = |command: &[Vec<u8>]| spec(command).is_some_and(|spec| spec.may_block());
     let requests = commands.iter().flat_map(|command| match blocks(command) {
         true => [lines(&["multi"]), vec![command.clone()], lines(&["exec"])].concat(),

@@ -151,7 +151,7 @@ fn a_running_cluster_is_dumped_through_any_member_and_restored() {
     }
 }
 
-/// A client always sets two keys together, so they must have equal values in each dump.
+/// A client keeps setting two keys to the same value with MSET. A consistent dump never shows two different values.
 #[test]
 fn a_dump_has_the_keys_of_one_moment_with_all_that_was_acknowledged() {
     let cluster = Cluster::start(1, &[]);

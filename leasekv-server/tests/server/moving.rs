@@ -48,7 +48,7 @@ fn a_member_moves_by_a_restart_with_another_address() {
     cluster.assert_works();
 
     cluster.terminate(moved);
-    // This is another name of 127.0.0.1. Unlike `localhost`, it has no IPv6 address.
+    // `127.1` is short for 127.0.0.1. Unlike `localhost`, it never resolves to an IPv6 address.
     let name = format!("127.1:{}", address.port());
     cluster.restart_with(moved, &["--advertise", &name]);
     wait_until("the name is listed", || {

@@ -125,8 +125,8 @@ fn scripts_are_refused_while_the_log_must_stay_readable_for_the_previous_release
 fn locks_can_be_released_when_memory_is_full() {
     let cluster = Cluster::start(1, &["--max-memory", "1mb"]);
     let mut client = cluster.leaders_client();
-    // When memory is full, commands such as APPEND are refused. Name the lock "append", to check that a key is not
-    // mistaken for such a command.
+    // When memory is full, scripts that mention a command such as APPEND are refused. A key that happens to be named
+    // "append" must not trigger that.
     assert_eq!(client.ask(&["SET", "append", "me"]), Value::ok());
     assert_eq!(
         client.ask(&["SET", "large", &"x".repeat(1 << 20)]),

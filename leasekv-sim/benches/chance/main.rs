@@ -97,7 +97,7 @@ fn play(test: &str, mistake: &str, how: &[&str]) -> Result<Runs, String> {
     for line in results.lines() {
         let run: Value = serde_json::from_str(line).map_err(|error| error.to_string())?;
         count += 1;
-        // A run also fails if the clients saw wrong values.
+        // A run counts as a success only if it passed the test and the clients saw no wrong values.
         if run["passed"] == true && run["violation"].is_null() {
             continue;
         }

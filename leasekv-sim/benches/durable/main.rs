@@ -4,7 +4,7 @@
 //! - DIRECTORY is a directory on the disk to test. The default is Cargo's target directory.
 //! - Each ROW names a benchmark in `ROWS`. By default, all are run.
 //!
-//! If a benchmark does not wait for the disk, it reports CPU time, so other load on the machine does not matter.
+//! CPU-bound benchmarks report CPU time instead of elapsed time, to exclude other load on the machine.
 
 mod cluster;
 mod start;

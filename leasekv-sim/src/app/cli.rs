@@ -68,7 +68,7 @@ pub fn main() -> ExitCode {
         Ok(status) => ExitCode::from(status),
         Err(said) => {
             let _ = writeln!(std::io::stderr(), "error: {said}");
-            // If the program cannot be run, write the reason into the file for Gradescope, so that the student sees it.
+            // Also write the error to the results file for Gradescope, the autograder, so that the student sees it.
             let grades = options.gradescope.as_deref();
             if let Some(path) = grades.filter(|path| !input::is_standard(path)) {
                 // Ignore a failed write: an error has already been printed, possibly about this very file.

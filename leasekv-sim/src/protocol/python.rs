@@ -159,7 +159,8 @@ mod tests {
     }
 
     /// We must accept exactly the IDs that Python's `int(text, 16)` accepts. This test tries every four-character
-    /// string made of `letters`, and hashes the accepted ones. The expected hash comes from this Python code:
+    /// string made of `letters`, and hashes the accepted ones. The expected hash comes from the Python code below,
+    /// where `L` is `letters` and `reads` tries `int(t, 16)`:
     ///
     /// `print(md5("\n".join(t for t in map("".join, product(L, repeat=4)) if reads(t)).encode()).hexdigest())`.
     #[test]

@@ -1,6 +1,6 @@
-//! The journal: all messages of a run as the simulation saw them. It is kept only if it is needed for a trace.
+//! Records all messages of a run, if a trace is requested.
 //!
-//! It is plain data. Nothing here may influence a run or look into a payload.
+//! This module must not influence the run or interpret the messages' payloads.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ pub struct Message<D = Box<RawValue>> {
     pub arrived_ns: Option<u64>,
     /// The sender.
     pub from: Id,
-    /// The receiver, or [`Id::UNKNOWN`] if the client knew no living replica.
+    /// The receiver; [`Id::UNKNOWN`] for a request whose client knew no living replica to send it to.
     pub to: Id,
     /// The message's type.
     #[serde(rename = "type")]
@@ -85,8 +85,7 @@ pub enum Data<P> {
 }
 
 impl<D> Message<D> {
-    /// Creates the record of a message that the simulation processes at `time`. `Journal::note` assigns its number
-    /// later.
+    /// Creates the record of a message that the simulation processes at `time`. The message is numbered later.
     pub fn new(time: Duration, (from, to): (Id, Id), kind: &str, fate: Fate, data: D) -> Self {
         Message {
             number: 0,
@@ -190,7 +189,7 @@ impl<P> Journal<P> {
         self.messages.len() + self.left_out
     }
 
-    /// Sets the send time of all messages that `from` sent and that are numbered `first` or higher.
+    /// Sets the send time of the messages from the sender `from`, starting at message number `first`.
     pub fn sent(&mut self, first: Number, from: Id, time: Duration) {
         for message in self.messages.iter_mut().skip(first) {
             if message.from == from {
@@ -207,7 +206,7 @@ impl<P> Journal<P> {
         }
     }
 
-    /// Corrects the fate of a message that did not arrive after all.
+    /// Records that a message did not arrive after all. `fate` is the reason.
     pub fn failed(&mut self, number: Number, fate: Fate) {
         if let Some(message) = self.messages.get_mut(number) {
             message.fate = fate;

@@ -21,8 +21,8 @@ pub struct Puts {
 #[derive(Debug)]
 struct Put {
     request: u32,
-    /// `known[a]` contains `b` if replica `a` could have learned that replica `b` has the put. The set is empty if the
-    /// put cannot have reached `a`.
+    /// For each replica, the set of replicas that have the put, as far as that replica could know. The set is empty
+    /// until the put can have reached the replica.
     known: Vec<Replicas>,
 }
 
@@ -41,8 +41,8 @@ impl Puts {
         self.open[place].known[to] |= 1 << to;
     }
 
-    /// Records a message between two replicas. The content is opaque, so assume that it carries every put that the
-    /// sender knows of.
+    /// Records a message between two replicas. The simulator cannot interpret the message, so it assumes that the
+    /// receiver learns everything that the sender knows.
     pub fn pass_on(&mut self, from: usize, to: usize) {
         for put in &mut self.open {
             let known = put.known[from];

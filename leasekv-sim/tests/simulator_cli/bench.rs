@@ -64,7 +64,8 @@ impl Bench {
         path
     }
 
-    /// Creates a shell script that takes the place of a replica. It can start the echo replica as `$ECHO`.
+    /// Creates a shell script to run instead of a replica. In the script, `$ECHO` is the path of a minimal test
+    /// replica.
     pub(crate) fn script(&self, name: &str, text: &str) -> PathBuf {
         let echo = echo();
         let path = self.write(

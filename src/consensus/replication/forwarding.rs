@@ -1,9 +1,11 @@
 //! An extension of Raft that saves messages: followers forward an append to each other along a chain, its *route*. Only
 //! the replica for the university course uses this. In the Redis server, the leader sends to every follower directly.
 //!
-//! Each follower adds its acknowledgement to the append. A follower that sees acknowledgements from a quorum commits
-//! the entries itself, under the same rules as a leader: only entries of the current term count, each replica counts
-//! once, and nothing is committed while an old lease may be valid.
+//! Each follower adds its acknowledgement to the append. Once a follower sees a quorum of them, it commits the entries
+//! itself. It follows the same rules as a leader:
+//! - Only entries of the current term count.
+//! - Each replica counts once.
+//! - Nothing is committed while a previous leader's lease may be valid.
 
 use ::log::error;
 

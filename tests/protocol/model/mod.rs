@@ -1,10 +1,10 @@
-//! A model check of the protocol. stateright tries every order of deliveries, losses, duplicates, requests and timeouts
-//! within limits. It calls the same code as the product, and checks the guarantees in `leasekv::promises` after every
-//! step.
+//! A model check of the protocol. The crate stateright tries every order of deliveries, losses, duplicates, requests
+//! and timeouts, within limits. It runs the production code, and checks `leasekv::promises` after every step.
 //!
-//! `docs/model-check.md` lists the scenes with their limits and results, says what is not covered, and explains how to
-//! read a counterexample. `cargo test` runs small checks. `cargo test --release --test protocol model -- --ignored
-//! --nocapture --test-threads 1` runs larger ones, which take an hour.
+//! `docs/model-check.md` describes the scenarios, their limits and results, and how to read a counterexample.
+//!
+//! `cargo test` runs the small checks. The large ones take an hour:
+//! `cargo test --release --test protocol model -- --ignored --nocapture --test-threads 1`
 
 mod action;
 mod bounded;
@@ -30,7 +30,7 @@ const MOST_STATES: usize = 40_000_000;
 
 /// The result of a search.
 struct Found {
-    /// The size of the search, as cells of the table in `docs/model-check.md`.
+    /// The search's state counts and depth, formatted for the Markdown table in `docs/model-check.md`.
     cells: String,
     is_complete: bool,
     broken: Option<Broken>,

@@ -79,11 +79,11 @@ impl Past {
         Ok(())
     }
 
-    /// A replica's `settled` index claims that all puts up to it have been answered. This function checks the claim. If
-    /// it were false, some client would never get an answer.
+    /// Checks a replica's claim that all puts up to its `settled` index have been answered. A false claim would leave a
+    /// client waiting forever.
     ///
-    /// A put is exempt if a replica in `excused` was to answer it. If such a replica has taken over answering for
-    /// another one, all puts are exempt.
+    /// Each put is assigned to one replica, which answers the client. The check skips puts that are assigned to a
+    /// replica in `excused`. It skips all puts if an excused replica has taken over another replica's puts.
     pub(crate) fn settled(&self, view: &View<'_>, excused: &[Id]) -> Result<(), Broken> {
         let settled = view.service().note().settled;
         let took_over = |entry: &Entry<Command>| match entry.command() {
@@ -113,8 +113,8 @@ impl Past {
     }
 }
 
-/// Returns the log index of the put with the message ID `mid`, or 0 if the replica has no such put. `mid` may also be a
-/// get's result, because each put in this model writes its own message ID as the value.
+/// Returns the log index of the put with the message ID `mid`, or 0 if the replica has no such put. In this model, a
+/// put's value equals its message ID, so this also finds a put by its value.
 fn place(view: &View<'_>, mid: &str) -> Index {
     let mut puts = puts(view);
     let found = puts.find(|(_, put)| put.mid == mid);

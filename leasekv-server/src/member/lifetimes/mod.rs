@@ -1,5 +1,5 @@
-//! Tests of key expiry when wall clocks are wrong or jump. From version 2 of the log format on, expiry does not depend
-//! on wall clocks, so the upgrade to that version is tested here too.
+//! Tests of key expiry when wall clocks are wrong or jump. Also tests the upgrade to log format 2, which makes expiry
+//! independent of wall clocks.
 
 mod machines;
 
@@ -109,8 +109,7 @@ fn restarted_members_know_which_watched_keys_have_changed() {
     }
 }
 
-/// A new server upgrades the log format in its first log entry. That entry can also carry client requests, and they
-/// must be allowed to use commands that need the new format.
+/// A new server must accept the newest commands at once, even in the log entry that upgrades the log format.
 #[test]
 fn a_single_server_accepts_all_writes_from_the_start() {
     let mut machines = Machines::new(1);
@@ -142,8 +141,8 @@ fn keys_from_before_the_switch_live_as_long_as_they_should_behind_it() {
     machines.ask("set a 1");
     machines.set_walls(0);
     machines.ask("set lock 1 ex 2");
-    // The wall clocks have just jumped back by an hour. In version 1 of the log format, this stops the expiry clock for
-    // that hour, so the key outlives its TTL.
+    // The wall clocks have just jumped back by an hour. With log format 1, no key expires until they have caught up
+    // again. So the key outlives its TTL.
     machines.run(5 * SECOND);
     assert_eq!(machines.ask("get lock"), "$1 1");
     machines.allow_version(LATEST_VERSION);

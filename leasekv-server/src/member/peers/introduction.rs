@@ -1,7 +1,7 @@
 //! The handshake and status messages between members.
 //!
-//! A new release may append fields to these messages, because older releases ignore extra fields. The release at Git
-//! commit 3f83848 does not send these messages at all.
+//! A new release may append fields to these messages, because older releases ignore extra fields. One old release (Git
+//! commit 3f83848) does not send these messages at all.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,8 +19,8 @@ pub struct Introduction {
     pub state: State,
     /// The end of the sender's log.
     pub log: LogEnd,
-    /// The sender's address; `None` until the sender's log has a cluster configuration. Serde skips this field: if
-    /// there is an address, it is encoded separately, after the struct.
+    /// The sender's address; `None` until the sender's log has a cluster configuration. Serde skips the address because
+    /// it is encoded separately, after the struct.
     #[serde(skip)]
     pub address: Option<String>,
 }
@@ -64,8 +64,8 @@ pub enum Refusal {
 /// A status update that a member sends to its peers after the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// A version stamp for the sender's data directory. Peers remember it, so they notice if the sender later restarts
-    /// from an old backup. `None` while the sender does not take part in consensus.
+    /// A stamp that shows how recent the sender's data directory is. Peers remember the stamp, to detect a later
+    /// restart from an old backup. `None` while the sender does not take part in consensus.
     pub moment: Option<Moment>,
     /// The sender's present state.
     pub state: State,

@@ -26,8 +26,8 @@ const KEYS: u32 = 3;
 /// The keys of two lists that must always be equal. Clients append each element to both lists in one transaction.
 pub(super) const PAIR: (&str, &str) = ("pair0", "pair1");
 
-/// The key of a list that tests `WATCH`. Clients watch the list, read its length, and append that length. So each
-/// element must equal its index.
+/// The key of the list for testing `WATCH`. Clients watch the list, read its length, and append that length. If `WATCH`
+/// works, the list is always 0, 1, 2, and so on.
 pub(super) const COUNTED: &str = "counted";
 
 /// Returns the transaction that appends an element to both lists of the [`PAIR`].
@@ -59,14 +59,15 @@ pub(super) enum Act {
         list: String,
         element: String,
     },
-    /// Creates a write-once key (a [`Thing`]). The number is its index in `Clients::things`.
+    /// Creates a key that is written only once. The field is the key's index in `Clients::things`.
     Make(usize),
     Look(Look),
-    /// Watches the list [`COUNTED`].
+    /// The first step of the `WATCH` test: watches the list [`COUNTED`].
     Watch,
-    /// Reads the length of the list [`COUNTED`]. Holds the preceding `WATCH` request, which the `EXEC` will need.
+    /// The second step of the `WATCH` test: reads the list's length. The field saves the `WATCH` request for the
+    /// `EXEC`.
     Count(Request),
-    /// Sends an `EXEC` that appends the previously read length to the list [`COUNTED`].
+    /// The last step of the `WATCH` test: appends the list's length to the list, in a transaction.
     PushCount,
     /// Takes a lock.
     Take,
@@ -102,8 +103,7 @@ pub(super) struct Client {
     /// Whether the client only reads, on `READONLY` connections that followers may answer.
     pub(super) is_readonly: bool,
     waiting: VecDeque<Act>,
-    /// The transaction in progress on the list [`COUNTED`], as (`LLEN` result, `WATCH` request). The client builds its
-    /// `EXEC` from these.
+    /// The state of the `WATCH` test until the `EXEC` is sent: the list length that was read, and the `WATCH` request.
     counted: Option<(String, Request)>,
     made: u32,
     /// The time of the last successful reply.
@@ -275,7 +275,7 @@ impl Clients {
         cluster.after(delay, asked);
     }
 
-    /// Returns the next requests for testing `WATCH`. Runs without faults skip this test. Calls alternate:
+    /// Returns the next requests for testing `WATCH`, or none in a run without faults. Alternates between two steps:
     /// 1. Watch a list, and read its length.
     /// 2. Append that length to the list, in a transaction.
     fn count(&mut self, cluster: &mut Cluster, client: usize) -> Vec<Request> {

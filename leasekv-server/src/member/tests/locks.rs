@@ -32,8 +32,8 @@ if redis.call('GET', KEYS[1]) == ARGV[1] then
 end
 return 0
 ";
-/// Appends `ARGV[2]` to the list `KEYS[2]`, provided that `ARGV[1]` is still the lock's latest fencing number.
-/// Otherwise returns 0. `docs/locks.md` shows the same script with a different write command.
+/// A fenced write, as in `docs/locks.md`. If `ARGV[1]` is still the lock's latest fencing number, the script appends
+/// `ARGV[2]` to the list `KEYS[2]`. Otherwise it returns 0.
 const WRITE: &str = "\
 if redis.call('GET', KEYS[1]) ~= ARGV[1] then
   return 0
@@ -53,8 +53,8 @@ pub(super) struct Lock {
     asked_at: Duration,
     /// The fencing number, and the time at which the client received it. `None` until the lock is granted.
     number: Option<(u64, Duration)>,
-    /// The time since which the cluster's clock has been reliable, recorded when the lock is granted. `None` if the
-    /// clock was unreliable then, so that the lock may expire at the wrong time.
+    /// Since when keys have expired on time. Set when the lock is granted; `None` if expiry then depended on a
+    /// possibly wrong wall clock.
     trusted_since: Option<Duration>,
     /// The time at which the client first asked to release the lock.
     released_at: Option<Duration>,
@@ -73,7 +73,7 @@ pub(super) struct Locker {
 }
 
 impl Locker {
-    /// Handles the reply to [`TAKE`].
+    /// Handles the reply to a request to acquire the lock.
     ///
     /// # Errors
     ///
@@ -114,8 +114,8 @@ fn eval(script: &str, keys: [&str; 2], args: [&str; 2]) -> Request {
     words.map(|word| word.as_bytes().to_vec()).to_vec()
 }
 
-/// Returns the client's next request: to take a lock, to write under it, or to release it. `None` while a take or a
-/// release is unanswered.
+/// Returns the client's next request: acquire a lock, write while holding it, or release it. Returns `None` while the
+/// client is waiting for the reply to an acquire or release request.
 pub(super) fn next_request(client: &mut Client, cluster: &mut Cluster) -> Option<Request> {
     let (now, rng) = (cluster.now, &mut cluster.rng);
     if client.locker.is_waiting {
@@ -165,8 +165,7 @@ pub(super) fn is_guarded(list: &str) -> bool {
 }
 
 impl Lock {
-    /// Whether `self` was still held when `next` was granted, so that two clients had the lock at once. Returns `false`
-    /// if the test cannot tell when `self` expired.
+    /// Whether this lock was certainly still held when `next` was granted, which violates mutual exclusion.
     fn lasts_until(&self, next: &Lock) -> bool {
         let Some((_, taken_at)) = next.number else {
             return false;

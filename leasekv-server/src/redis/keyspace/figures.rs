@@ -75,8 +75,8 @@ impl Keyspace {
         }
     }
 
-    /// Estimates the size of the reply to EXEC. To be safe, it assumes that any read may return the largest value that
-    /// the transaction has written so far.
+    /// Estimates the size of the reply to EXEC. A read may return a value that the same transaction has written. So
+    /// each read counts as at least as large as the largest write before it.
     fn transaction_reply_bytes(&self, args: &[&[u8]]) -> usize {
         let (mut sum, mut longest_write) = (0_usize, 0);
         for (spec, args) in commands(args) {
@@ -94,8 +94,8 @@ impl Keyspace {
         sum.min(MAX_REPLY_BYTES)
     }
 
-    /// Estimates the size of the largest value that a request stores, excluding data sent in the request itself. For
-    /// example, a short RENAME can move a huge value, and SETRANGE can pad one with zeros.
+    /// A short request can store a large value: RENAME moves one, and SETRANGE pads one with zeros. This estimates the
+    /// size of the largest such value, not counting the request's own bytes.
     pub fn value_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
         let (database, args) = split(args);
         match spec.inner(args) {

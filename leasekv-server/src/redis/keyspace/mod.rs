@@ -79,8 +79,8 @@ const REMOVED_WITH_WRITE: usize = 2;
 
 /// The handler of a read command. It gets the selected database and the request, whose arity is already checked.
 pub(super) type Reader = fn(&Items, &[&[u8]], &mut Reply) -> Outcome;
-/// The handler of a write command. Its changes must depend only on the database and the request, not on the reply's
-/// protocol version.
+/// The handler of a write command. Its changes must depend only on the database and the request. In particular, they
+/// must be the same for RESP2 and RESP3 clients.
 pub(super) type Writer = fn(&mut Items, &[&[u8]], &mut Reply) -> Outcome;
 
 /// The keys of all databases, with their values.
@@ -91,8 +91,8 @@ pub struct Keyspace {
     databases: Databases,
     /// The idempotency tokens of writes sent with the at-most-once command `ONCE`, for all databases.
     tokens: Tokens,
-    /// A counter that RANDOMKEY increments and hashes to pick a key. Each write resets the counter to the same value on
-    /// all members. So RANDOMKEY inside a script or a transaction picks the same key everywhere.
+    /// RANDOMKEY's source of randomness: a counter that is incremented and hashed. Inside a script or a transaction,
+    /// all members must pick the same key, so each write first resets the counter to a deterministic value.
     random_keys: AtomicU64,
     /// The number of writes run so far in the current log entry.
     writes: u64,
@@ -117,8 +117,8 @@ impl Keyspace {
         }
     }
 
-    /// Like [`new`](Self::new), but starts at the latest log version, so all commands are available. For use without a
-    /// log.
+    /// Creates an empty keyspace for standalone use, without a Raft log. Unlike [`new`](Self::new), it enables the
+    /// newest commands from the start.
     pub fn latest(seed: u64) -> Keyspace {
         let mut keyspace = Keyspace::new(seed);
         keyspace
@@ -134,18 +134,19 @@ impl Keyspace {
         self.databases.seed()
     }
 
-    /// The replicated expiry clock after the last write, in milliseconds. It never decreases.
+    /// The keyspace's current time in milliseconds, which decides when keys expire. Only log entries advance it, and it
+    /// never decreases.
     pub fn time_ms(&self) -> u64 {
         self.clock().ms
     }
 
-    /// Returns the replicated clock by which keys expire, as of the last write.
+    /// Returns the clock that decides when keys expire. Only log entries advance it.
     pub fn clock(&self) -> Clock {
         self.databases.clock()
     }
 
-    /// Sets the replicated expiry clock, which must not go back. Also removes a limited number of expired keys, the
-    /// earliest first. Use [`Keyspace::next_end_ms`] to find out whether any expired keys remain.
+    /// Sets the clock that decides when keys expire. The time must not go back. Also removes a limited number of
+    /// expired keys, the earliest first. Use [`Keyspace::next_end_ms`] to find out whether any expired keys remain.
     pub fn set_clock(&mut self, clock: Clock) {
         self.writes = 0;
         for items in self.databases.all_mut() {
@@ -155,22 +156,22 @@ impl Keyspace {
         }
     }
 
-    /// Moves the replicated expiry clock forward to `at_ms`, unless it is already later. Also removes some of the
-    /// expired keys, as [`set_clock`](Self::set_clock) does.
+    /// Advances the keyspace's time to `at_ms`; an earlier value leaves the time unchanged. Also removes some expired
+    /// keys, as [`set_clock`](Self::set_clock) does.
     pub fn set_time(&mut self, at_ms: u64) {
         let mut clock = self.clock();
         clock.go_on(at_ms);
         self.set_clock(clock);
     }
 
-    /// Runs a command from the log. An invalid request gets an error reply.
+    /// Runs a command from a log entry. An invalid request gets an error reply.
     ///
-    /// Every member gets the same result, because it depends only on the keyspace and the arguments. The command may
-    /// also be a read, which then uses the log's timestamp as the current time.
+    /// The result depends only on the keyspace and the arguments, so all members agree on it. Read commands are allowed
+    /// too. They use the entry's timestamp as the current time.
     pub fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         match spec.kind {
-            // A script may call a command that is newer than the log format in use. Reject it, because members on an
-            // older release could not run it.
+            // A script may call a new command before the cluster has upgraded its log format. Reject the command,
+            // because members on an older release could not run it.
             _ if spec.is_typed() && spec.version > self.clock().version() => {
                 reply.error(&spec.too_new())
             }
@@ -253,8 +254,8 @@ impl Keyspace {
             )));
         }
         let spec = look_up(args)?;
-        // Reject a command that is newer than the log format in use. Members on an older release reject it as unknown,
-        // so running it here would make the data diverge.
+        // Reject a new command until the cluster has upgraded its log format. Members on an older release cannot run
+        // the command, so running it here would make the data diverge.
         if spec.version > self.clock().version() {
             return Err(spec.too_new());
         }
@@ -268,8 +269,8 @@ impl Keyspace {
             reply.again(answered);
             return Ok(());
         }
-        // After `NOSCRIPT`, the client retries with `EVAL` and the same token. That retry must run, so do not record
-        // the token as used.
+        // Return `NOSCRIPT` without recording the token. The client will retry with `EVAL` and the same token, and that
+        // retry must not look like a duplicate.
         if spec.command == Command::Evalsha {
             return Err(NO_SCRIPT);
         }
@@ -288,7 +289,7 @@ impl Keyspace {
 
     /// If the command is PUBLISH, rewrites its reply to 0 receivers. `start` is the offset of that reply in `reply`.
     ///
-    /// The real count differs between members, so scripts must not see it and `ONCE` must not store it.
+    /// Each member has its own subscribers. If a script or `ONCE` stored the real count, the members would diverge.
     fn hide_receivers(&self, spec: &Spec, start: usize, reply: &mut Reply) {
         if spec.command == Command::Publish && spec.version <= self.clock().version() {
             reply.take_back(start);
@@ -302,7 +303,7 @@ impl Keyspace {
         self.databases.get(database).touch(keys);
     }
 
-    /// Answers a command that changes nothing. TTLs are relative to `now_ms`, the current time on the expiry clock.
+    /// Runs a read-only command. `now_ms` is the cluster's current time, which is needed to compute TTLs.
     pub fn read(&self, spec: &Spec, args: &[&[u8]], now_ms: u64, reply: &mut Reply) {
         let (database, args) = split(args);
         let items = self.databases.get(database);
@@ -340,10 +341,9 @@ impl Keyspace {
         answer(outcome, reply);
     }
 
-    /// Whether a read would give an outdated result because the replicated clock is behind `now_ms`. The read must then
-    /// wait for a new log entry, which advances the clock. There are two cases:
-    /// - A key that it reads has expired since the last entry. A command without key arguments counts as reading all
-    ///   keys.
+    /// Whether a read must wait for a new log entry. Only entries advance the keyspace's time, so that time can lag
+    /// behind `now_ms`. The lag would give a wrong result in two cases:
+    /// - A requested key has expired since the last entry. For a command without key arguments, any key counts.
     /// - The command reports idle times (`XPENDING`, `XINFO CONSUMERS`).
     pub fn is_due(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
         let (database, args) = split(args);
@@ -362,7 +362,7 @@ impl Keyspace {
                 }))
     }
 
-    /// Returns the earliest expiry time of any stored key, in milliseconds on the replicated clock.
+    /// Returns the earliest expiry time of any stored key, in milliseconds, comparable with `time_ms`.
     ///
     /// Once this time has passed, a new log entry is needed to make all members remove the key. One entry removes only
     /// a limited number of keys, so several entries may be needed.

@@ -14,7 +14,7 @@ use super::thrown::Thrown;
 const MAX_PACKED_DEPTH: usize = 16;
 /// The maximum nesting depth that `unpack` accepts.
 const MAX_UNPACKED_DEPTH: usize = 1000;
-/// A script may run only a limited number of steps. Packing or unpacking one value counts as this many.
+/// The cost of packing or unpacking one value. It is deducted from the script's execution budget.
 const VALUE_STEPS: usize = 10;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
@@ -28,8 +28,8 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     }),
 ];
 
-// MessagePack's type markers. A `FIX` marker holds the length in its low bits. The markers for the widths of one type
-// are consecutive: uint 16 is `UINT_8 + 1`.
+// MessagePack's type markers. A `FIX` marker holds the length in its low bits. Each doubling of a width adds 1 to the
+// marker: for example, uint 16 is `UINT_8 + 1`.
 const FIX_MAP: u8 = 0x80;
 const FIX_ARRAY: u8 = 0x90;
 const FIX_STR: u8 = 0xa0;
@@ -105,8 +105,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes an integer in the shortest encoding that fits. First tries `width` bytes with the type marker `marker`,
-    /// then twice the width with the next marker, and so on.
+    /// Writes an integer in as few bytes as possible, but at least `width`. `marker` is the MessagePack type byte for
+    /// that minimum width. Each doubling of the width adds 1 to the type byte.
     fn narrowest(&mut self, mut marker: u8, mut width: usize, number: i64) {
         let bits = match number < 0 {
             true => 65 - number.leading_ones(),
@@ -124,8 +124,8 @@ impl Writer<'_> {
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         let (mut count, mut highest) = (0, 0);
         let (mut has_only_indexes, mut has_order) = (true, true);
-        // Do not exit this loop early. Each key uses up some of the script's execution budget, and the total must not
-        // depend on the iteration order.
+        // Do not exit this loop early. Each visited key is charged to the script's execution budget. With an early
+        // exit, the charge would depend on the iteration order.
         for pair in table.pairs::<Value, Value>() {
             self.budget.spend(VALUE_STEPS)?;
             count += 1;

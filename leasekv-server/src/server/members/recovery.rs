@@ -77,7 +77,8 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
     Ok(report)
 }
 
-/// Checks that the current user owns the data files. Otherwise the server might be unable to use the new files.
+/// Checks that the current user owns the data files. If another user, such as root, ran the recovery, the server might
+/// lack permission for the new files.
 fn check_user(settings: &Settings) -> Result<(), String> {
     let path = settings.data.display();
     let header = rustix::fs::stat(settings.data.join("header"));

@@ -24,16 +24,16 @@ pub(super) const MODULE: &str = include_str!("sitecustomize.py");
 const VARIABLE: &str = "LEASEKV_VIRTUAL_TIME";
 /// How long a program may compute without blocking or reading the clock, in real time.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The real-time limit for a new process to send its first report to the simulator. On an overloaded machine, Python
-/// can take many seconds to start.
+/// How long the simulator waits for a new process to start up, in real time. On an overloaded machine, Python can take
+/// many seconds.
 const PATIENCE_AT_START: Duration = Duration::from_secs(30);
 /// How long the simulator waits for a hung program to report its current line, in real time. A program counts as hung
 /// after [`PATIENCE`].
 const LAST_WORDS: Duration = Duration::from_secs(1);
-/// The port that the program is given. No socket is bound to it.
+/// A dummy port number for the replica's command line. The network is simulated, so no socket is bound to it.
 const PORT: u16 = 33_000;
-/// The maximum number of datagrams that a program may send, or lines that it may print, without blocking in between.
-/// The simulator rejects a program that exceeds it.
+/// The simulator rejects a program that sends more than this many datagrams without ever blocking. The same limit
+/// applies to printed lines.
 const MAX_PARTS: u32 = 1_000_000;
 
 /// A line that a replica has printed.
@@ -48,7 +48,7 @@ pub(super) struct Printed {
 /// The report that a replica's process sends to the simulator each time it blocks, and when it exits.
 #[derive(Debug)]
 pub(super) struct Turn {
-    /// The virtual time at which the replica began to wait, or ended.
+    /// The datagrams that the replica has sent since it last blocked, each with its send time.
     pub now: Duration,
     /// The datagrams that the replica has sent since its last report, each with the time of sending.
     pub sent: Vec<(Duration, Vec<u8>)>,
@@ -79,11 +79,11 @@ pub(super) struct Settings<'s> {
     pub rate_ppb: i64,
     /// The folder that contains `sitecustomize.py`. It is prepended to `PYTHONPATH`.
     pub module: &'s Path,
-    /// The replica's directory, if it has one.
+    /// The replica's data directory; `None` if it runs without a disk.
     pub directory: Option<PathBuf>,
     /// Whether the program is asked to report changes of its state.
     pub reports_state: bool,
-    /// A unique tag in the process's environment. The watchdog uses it to find and kill leftover processes.
+    /// A unique tag in the process's environment, by which leftover processes can be found and killed.
     pub mark: Mark,
 }
 
@@ -92,12 +92,12 @@ pub(super) struct Settings<'s> {
 pub(super) struct Process {
     child: Child,
     stream: UnixStream,
-    /// Whether the simulator has received the first report from the process.
+    /// Whether the process has finished starting up and has reported to the simulator.
     has_begun: bool,
 }
 
 impl Process {
-    /// Starts a replica's process. Call [`listen`](Self::listen) afterwards to wait for its first report.
+    /// Starts a replica's process. Call [`listen`](Self::listen) afterwards to wait until it first blocks.
     pub(super) fn start(settings: &Settings<'_>) -> io::Result<Process> {
         let (stream, theirs) = UnixStream::pair()?;
         stream.set_read_timeout(Some(PATIENCE_AT_START))?;
@@ -159,7 +159,7 @@ impl Process {
         }
         match self.stream.write_all(&frame) {
             Ok(()) => self.listen(now),
-            // The process has ended without a report.
+            // The process has exited without notifying the simulator.
             Err(_) => Ok(ended(now)),
         }
     }

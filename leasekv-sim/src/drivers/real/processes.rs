@@ -38,21 +38,21 @@ use crate::verdict::report::Report;
 use crate::world::border::{Action, Input};
 use crate::world::simulation::Simulation;
 
-/// How long the driver busy-polls after sending a datagram. Most replies arrive faster than a thread can wake up, so
+/// How long the simulator busy-polls after sending a datagram. Most replies arrive faster than a thread can wake up, so
 /// sleeping would inflate the measured latencies. At a few dozen requests per second, polling costs about 1 % of a
 /// core.
 const STAY_AWAKE: Duration = Duration::from_micros(300);
-/// The maximum time that the driver sleeps. Other threads cannot wake it, so it must check regularly for events such as
-/// a closed output pipe.
+/// The maximum time that the main loop sleeps. Other threads cannot wake the loop, so it must poll for events such as a
+/// closed output pipe.
 const LONGEST_SLEEP: Duration = Duration::from_millis(500);
-/// How late a sleeping thread may wake up on an idle machine. To deliver a delayed datagram on time, the driver wakes
-/// up this much earlier and then busy-polls.
+/// How late a sleeping thread may wake up on an idle machine. To deliver a delayed datagram on time, the simulator
+/// wakes up this much earlier and then busy-polls.
 const WAIT_MAY_BE_LATE: Duration = Duration::from_micros(200);
 /// The pause between two requests of a burst. It imitates the university course's simulator, which takes 0.1 to 0.4 ms
 /// to create a request.
 ///
-/// The course's tests require a minimum number of messages. Without the pause, a leader would batch twice as many puts
-/// per append, and could fall below that minimum.
+/// Without the pause, a leader would batch twice as many puts per append, and so send fewer messages. It could then
+/// fail the course's tests, which require a minimum number of messages.
 const MAKING_A_REQUEST: Duration = Duration::from_micros(200);
 /// Parallel runs take turns to start their replicas. This is the time limit for one turn.
 const LONGEST_START: Duration = Duration::from_secs(2);
@@ -81,8 +81,8 @@ pub struct Order<'o> {
     pub config: Arc<Config>,
     /// The seed.
     pub seed: u64,
-    /// Where to create the replicas' data directories so that they outlast the run. With `None`, replicas get temporary
-    /// directories, and only if the config requires disks.
+    /// The parent directory for the replicas' data, which is then kept after the run. With `None`, replicas that need a
+    /// disk get temporary directories.
     pub directories: Option<&'o Path>,
     /// Whether to record all messages and changes of state.
     pub keep_recording: bool,
@@ -191,7 +191,7 @@ pub fn run(
         driver.note(text);
     }
     let result = driver.play(stage.signals);
-    // Stop the delay monitor before the replicas, because it inspects their processes and sockets.
+    // The thread that monitors delays inspects the replicas' processes and sockets, so stop that thread first.
     driver.watch.end(&ports, &mut driver.lateness);
     let endings = driver.children.stop_all();
     driver.endings.extend(endings);
@@ -325,7 +325,7 @@ impl Driver<'_> {
         self.carry_out();
     }
 
-    /// Whether the driver should stay awake because a message was sent recently.
+    /// Whether a datagram was just sent, so that a reply is likely and busy-polling is worthwhile.
     fn expects_more(&self) -> bool {
         self.last_traffic
             .is_some_and(|last| self.started.elapsed().saturating_sub(last) < STAY_AWAKE)
@@ -373,8 +373,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Reports replicas' exits to the simulation. For each exit, `may_tell` is told whether datagrams from that replica
-    /// are still unread. It can return `false` to postpone the report.
+    /// Reports replicas' exits to the simulation. An exit is postponed if `may_tell(has_unread_datagrams)` returns
+    /// `false` for that replica.
     fn tell_endings(&mut self, may_tell: impl Fn(bool) -> bool) {
         let endings = std::mem::take(&mut self.endings);
         for (replica, ending) in endings {
@@ -490,7 +490,7 @@ impl Driver<'_> {
     }
 }
 
-/// Copies a message's payload, so that it can be kept.
+/// Converts a message's borrowed payload into an owned one.
 pub(in crate::drivers) fn keep<'a>(envelope: Envelope<'a, &[u8]>) -> Envelope<'a, Rc<[u8]>> {
     Envelope {
         src: envelope.src,

@@ -99,7 +99,7 @@ pub(super) fn no_hello(seen: &Seen<'_>) -> Option<Cause> {
     Some(Cause::new("no_hello", text).shown_by(evidence, 0))
 }
 
-/// Finds replicas that send no `hello` after a restart. If the run passed anyway, this is reported only as a hint.
+/// Finds replicas that send no `hello` after a restart. If the run passed anyway, the diagnosis is only a warning.
 pub(super) fn no_second_hello(seen: &Seen<'_>) -> Option<Cause> {
     let silent = |replica: &&SeenReplica| {
         let lives = replica.death.is_none() && replica.killed.is_none();
@@ -149,11 +149,11 @@ fn is_back(replica: &SeenReplica) -> bool {
     !replica.started.is_zero()
 }
 
-/// Finds replicas that said `hello` too late: a message had already been sent to them. The university course's rules
-/// count such a replica as dead.
+/// Finds replicas that were sent a message before they had announced themselves with `hello`. The university course's
+/// rules count such a replica as dead.
 ///
-/// The diagnosis normally blames the late replica. But if it started quickly and another replica sent the message, the
-/// sender is blamed.
+/// The diagnosis normally blames the receiver for starting slowly. If the receiver started quickly and the sender is a
+/// replica, the sender is blamed.
 pub(super) fn late_hello(seen: &Seen<'_>) -> Option<Cause> {
     let late = seen.observed.replicas.iter().filter_map(|replica| {
         let (early, by) = replica.too_early?;
