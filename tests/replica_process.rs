@@ -240,8 +240,7 @@ fn messages_of_all_types(net: &mut Net) -> Vec<Value> {
     net.route_until_sent(&["vote", "vote_response", "pre_vote", "pre_vote_response"]);
     net.cut_off = None;
     net.route_until_sent(&["append_response", "snapshot", "snapshot_response"]);
-    // Send one more put now that all replicas have caught up. This captures a sample append that every follower
-    // accepts.
+    // All replicas have caught up, so every follower accepts the append for this put. It serves as the sample append.
     net.put("k", "v");
     net.longest.values().cloned().collect()
 }

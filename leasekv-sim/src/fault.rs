@@ -6,8 +6,8 @@ use leasekv::id::Id;
 
 /// A fault, or the end of one. The names of the variants and fields are part of the trace format.
 ///
-/// `R` identifies a replica, and `P` a partition. A config uses selectors such as "the leader" for them; see
-/// [`Planned`]. When the fault happens, the simulation resolves the selectors to replica IDs.
+/// `R` identifies a replica, and `P` a partition. In a config ([`Planned`]), both are rules such as "the leader". Once
+/// the fault happens, they are concrete replica IDs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum FaultKind<R = Id, P = Partition> {

@@ -20,8 +20,8 @@ impl Installed {
     fn new() -> Installed {
         let programs = TempDir::new().unwrap();
         let program = programs.path().join("leasekv-sim");
-        // Copy in a subprocess. With `fs::copy`, a process forked by another test could keep the file open for writing,
-        // and running it would fail with "Text file busy".
+        // Use `cp` instead of `fs::copy`. If another test forked during `fs::copy`, its child would inherit the open
+        // file. Running the copy would then fail with "Text file busy".
         let copied = Command::new("cp")
             .arg(env!("CARGO_BIN_EXE_leasekv-sim"))
             .arg(program)
@@ -31,14 +31,14 @@ impl Installed {
         Installed { programs, folder }
     }
 
-    /// Writes a program into the user's folder.
+    /// Writes a program into the test's working directory.
     fn write(&self, name: &str, text: &str, mode: u32) {
         let path = self.folder.path().join(name);
         fs::write(&path, text).unwrap();
         fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
     }
 
-    /// Runs a command line in the user's folder, as a shell does.
+    /// Runs a shell command in the test's working directory.
     fn shell(&self, line: &str) -> Output {
         let path = std::env::var("PATH").unwrap();
         Command::new("sh")
@@ -199,8 +199,8 @@ fn the_courses_program_in_the_folder_plays() {
         "{first}"
     );
 
-    // `-r leasekv` selects the built-in replica. The results contain a command for repeating the run, which must have
-    // this option too.
+    // `-r leasekv` selects the built-in replica. The option must also appear in the results file, as part of the
+    // command that repeats the run.
     let said =
         installed.passed("leasekv-sim -r leasekv simple-1 --virtual --seed 1 --json results");
     assert!(said.contains("with the built-in replica leasekv"), "{said}");

@@ -17,10 +17,10 @@ const MAX_UNSENT_BYTES: usize = 16 << 20;
 /// The replica exits once the simulator's port has been closed for this long.
 const GONE_AFTER: Duration = Duration::from_secs(1);
 
-/// If two "connection refused" errors are further apart than this, they count as unrelated, and the [`GONE_AFTER`]
-/// timer restarts.
+/// The longest gap between two "connection refused" errors that still counts as one outage of the simulator. After a
+/// longer gap, the [`GONE_AFTER`] timer restarts.
 ///
-/// Keep the value well above six seconds: a replica can go that long without sending, and only a send causes the error.
+/// Keep this well above six seconds. The errors occur only after a send, and sends can be six seconds apart.
 const GONE_WITHIN: Duration = Duration::from_secs(60);
 
 /// A socket connected to the simulator's port. It exchanges datagrams only with the simulator.
@@ -70,7 +70,7 @@ impl Mailbox {
         self.gone
     }
 
-    /// Handles the events that the poll has returned.
+    /// Marks the socket as possibly readable if the poll has returned any event.
     pub(super) fn note(&mut self, events: &Events) {
         self.readable |= !events.is_empty();
     }

@@ -22,8 +22,8 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// The maximum size of a batch. A batch is written as one checksummed frame. This limit leaves room in the frame
-    /// for the data that starts a log segment.
+    /// The maximum size of a batch. A batch must fit into one frame (a checksummed record on disk). The limit leaves
+    /// some room, because a log segment's first frame also holds other data.
     pub const MAX_BYTES: usize = 62 << 20;
     /// The maximum length of a value stored with [`Batch::keep`], in bytes.
     pub const MAX_KEPT_BYTES: usize = 1 << 12;

@@ -61,11 +61,11 @@ pub struct EntriesFound {
 pub struct SegmentFound {
     /// The file's name.
     pub name: String,
-    /// The total length of the segment's intact frames, in bytes.
+    /// The total length of the segment's intact frames (checksummed records), in bytes.
     pub bytes: u64,
-    /// The number of the segment's first frame.
+    /// The sequence number of the segment's first frame (checksummed record).
     pub first_frame: u64,
-    /// The number of the segment's last frame, plus one.
+    /// The sequence number that the next frame (checksummed record) after this segment would have.
     pub next_frame: u64,
 }
 

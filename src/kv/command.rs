@@ -10,8 +10,8 @@ use crate::id::Id;
 pub enum Command {
     /// A client's put.
     Put(Arc<Put>),
-    /// Makes the leader answer the clients that an unresponsive follower should have answered. (A put is normally
-    /// answered by a follower.) The store does not change.
+    /// Normally a follower answers a put's client. If that follower stops responding, this command makes the leader
+    /// answer instead. The store does not change.
     TakeOver(TakeOver),
 }
 
@@ -26,8 +26,8 @@ pub struct Put {
     pub client: Id,
     /// The message ID that the client chose for its request. The answer contains the same ID.
     pub mid: String,
-    /// The replica that answers the client. Entries travel along a chain of followers, and normally the last one
-    /// answers, because it is the first to know that a quorum has the put.
+    /// The replica that answers the client. Followers pass an entry on from one to the next, so the last of them is the
+    /// first to know that a quorum has it. That follower normally answers.
     pub answerer: Id,
 }
 
@@ -41,8 +41,8 @@ pub struct TakeOver {
     pub from: Id,
     /// The leader that proposed this command. It answers the clients in place of replica `from`.
     pub by: Id,
-    /// The log index up to which replica `from` is known to have answered its clients. The leader takes over the puts
-    /// between this index and the `TakeOver` entry.
+    /// The leader answers the puts after this log index, up to the `TakeOver` entry. The failed replica is known to
+    /// have answered the earlier ones.
     pub after: Index,
 }
 

@@ -1,5 +1,6 @@
-//! Checks the answers to clients. Each answer must agree with the committed log. An *attempt* is one transmission of a
-//! request. It may get a second answer only in special cases, for example after a replica has lost its state.
+//! Checks the answers to clients. Each answer must agree with the committed log. A request may be answered twice only
+//! in special cases, for example after a replica has lost its state. Each retry counts as a separate request, called an
+//! *attempt*.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -9,26 +10,26 @@ use crate::consensus::Index;
 use crate::id::Id;
 use crate::kv::{Answer, Outcome};
 
-/// What is known about one transmission of a client's request. Each retry is a new attempt.
+/// The outcome so far of one client request. Each retry counts as a separate request.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 struct Attempt {
-    /// The replicas that have answered the attempt, one bit for each.
+    /// The replicas that have answered the request, one bit for each.
     answered_by: u64,
-    /// The index at which the attempt was committed, if it is a put.
+    /// The log index at which the request was committed, if it is a put.
     committed_at: Option<Index>,
     /// Whether any replica has answered that the put took effect.
     is_stored: bool,
-    /// Whether any replica has answered that the attempt had no effect.
+    /// Whether any replica has answered that the request had no effect.
     is_refused: bool,
 }
 
 /// A record of how the clients' requests were answered. Each retry counts separately.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Answers {
-    /// The attempts, by the ID that the client gave to each (`MID`).
+    /// The clients' requests, by message ID (`MID`). Each retry has its own ID.
     attempts: BTreeMap<String, Attempt>,
-    /// The index of the last committed `TakeOver` entry. With that entry, the leader answers clients in place of a
-    /// silent follower, so earlier puts may be answered twice.
+    /// The index of the last committed `TakeOver` entry, which makes the leader answer clients for a silent follower.
+    /// Puts before this index may get two answers: the follower's and the leader's.
     last_take_over: Index,
     /// The replicas that have restarted without their stored state, one bit for each.
     forgetful: u64,
@@ -56,8 +57,8 @@ impl Answers {
         self.forgetful |= 1 << id.0;
     }
 
-    /// Records a committed `TakeOver` entry. With that entry, the leader answers clients in place of a silent follower,
-    /// so earlier puts may be answered twice.
+    /// Records a committed `TakeOver` entry, which makes the leader answer clients for a silent follower. Puts before
+    /// `index` may now get two answers: the follower's and the leader's.
     pub(super) fn taken_over(&mut self, index: Index) {
         self.last_take_over = self.last_take_over.max(index);
     }
@@ -103,7 +104,7 @@ impl Answers {
         self.attempts.get_mut(mid).expect("it is there by now")
     }
 
-    /// Hashes the attempts for the model checker.
+    /// Hashes the recorded answers for the model checker.
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
         let sorted: BTreeMap<_, _> = self.attempts.iter().collect();
         (sorted, self.last_take_over, self.forgetful).hash(hasher);

@@ -56,16 +56,17 @@ pub struct Routes {
     is_announced: bool,
     attempt: Option<Attempt>,
     delivery: Delivery,
-    /// A backup of the message loss estimate: when the last timed-out append was sent, and the estimate before that
-    /// timeout. If the response was merely late, the old estimate is restored.
+    /// The send time of the last append that timed out, and the estimated loss rate before that timeout. If a response
+    /// to the append arrives after all, this estimate is restored.
     taken_for_lost: Option<(Time, Delivery)>,
     gaps: Gaps,
-    /// The follower that is assigned to answer the pending puts, and the first put's log index. The leader waits for
-    /// that follower to report this index as applied.
+    /// The follower that must answer the clients of the pending puts, and the log index of the first such put. The
+    /// leader waits until the follower has applied that index.
     awaited: Option<(Id, Index)>,
     /// The number of reads that wait for a lease or a commit.
     reads: usize,
-    /// The follower at the end of the next append's forwarding chain; `None` if it is not chosen yet.
+    /// Followers pass an append on from one to the next. This is the last follower for the next append; `None` if it is
+    /// not chosen yet.
     next_end: Option<Id>,
     /// The followers whose response is outstanding, as `(follower, since when, whether the network was lossy then)`.
     silent: Vec<(Id, Time, bool)>,
@@ -80,20 +81,20 @@ pub struct Silence {
     pub is_no_chance: bool,
     /// Whether the follower has not responded to the leader at all, not even during the leader's election.
     pub is_missing: bool,
-    /// Whether the network was already lossy before the follower went silent. If so, perhaps only its responses are
-    /// being lost. The current loss estimate cannot show this, because the silence itself inflates it.
+    /// Whether the network was already lossy before the follower went silent. If so, the follower may be alive, with
+    /// only its responses lost. (The current loss rate is no guide, because it counts those missing responses.)
     pub may_have_heard: bool,
 }
 
 /// The leader's options for a retry after a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
-    /// Send the entries along one forwarding chain, made of the followers that are most likely to respond.
+    /// Send the entries once, and let followers pass them on. Use the followers that are most likely to respond.
     Route,
     /// Send the entries directly to every follower that lacks them.
     Everybody,
-    /// Only ask this follower for its applied index. A quorum already holds all entries, but the leader still needs to
-    /// know whether this follower has answered the clients.
+    /// Send no entries, because a quorum has them. Only ask this follower for its applied index. The follower answers
+    /// clients as it applies their puts, so the index shows which puts are answered.
     Ask(Id),
 }
 
@@ -109,7 +110,7 @@ impl Routes {
         }
         let remembered = match options.plan {
             Plan::Route => options.remembered_attempts,
-            // If entries go directly to every follower, the leader does not estimate message loss.
+            // `Star` sends entries directly to every follower. It needs no loss estimate, so it keeps no samples.
             Plan::Star => 0,
         };
         Routes {
@@ -181,9 +182,8 @@ impl Routes {
 
     /// Records which client requests are pending. This affects how the leader routes and resends appends.
     ///
-    /// - `awaited`: the follower that is assigned to answer the pending puts, and the first put's log index. Unless
-    ///   this follower seems to have failed, the leader puts it last in the forwarding chain and polls its applied
-    ///   index.
+    /// - `awaited`: the follower that must answer the clients of the pending puts, and the first put's log index. While
+    ///   this follower seems alive, the leader routes appends to end there, and polls its applied index.
     /// - `reads`: the number of reads that wait for a lease or a commit.
     pub fn set_awaited<C: Command>(
         &mut self,
@@ -194,8 +194,8 @@ impl Routes {
         if reads > self.reads
             && let Some(attempt) = &mut self.attempt
         {
-            // More reads are waiting, so a retry is more urgent now. If it was postponed, reconsider it as soon as the
-            // last append times out.
+            // The leader may have postponed a retry to save messages. More reads are waiting now, so decide again as
+            // soon as the last append times out.
             let late = attempt.sent_at + consensus.patience();
             attempt.retry_at = attempt.retry_at.min(late);
         }
@@ -230,16 +230,16 @@ impl Routes {
         self.note_silence(consensus);
     }
 
-    /// The time of the next possible retry. Call [`flush`](Self::flush) then, or at `Consensus::deadline` if that is
-    /// earlier.
+    /// The next time at which the leader may resend an append. Call [`flush`](Self::flush) then, or at
+    /// `Consensus::deadline` if that is earlier.
     pub fn deadline(&self) -> Option<Time> {
         self.attempt.map(|attempt| attempt.retry_at)
     }
 
-    /// The time from which the leader suspects that it has lost its quorum; `None` if it has no reason to.
+    /// The time at which the leader starts to suspect that it has lost its quorum. From then on, it allows its
+    /// followers to elect a new leader.
     ///
-    /// The leader then lets its followers start an election. To avoid false alarms, the suspicion starts only after a
-    /// retry to all followers has failed.
+    /// To avoid false alarms, this is `None` until a retry to all followers has gone unanswered.
     pub fn doubts_from<C: Command>(&self, consensus: &Consensus<C>) -> Option<Time> {
         if self.options.plan == Plan::Star {
             return consensus.doubts_from();
@@ -277,8 +277,8 @@ impl Routes {
         self.silent.iter().find(is_it).is_some_and(|it| it.2)
     }
 
-    /// Updates the list of followers that owe a response. When adding a follower, records whether the network is
-    /// currently lossy.
+    /// Updates the list of followers whose response is outstanding. Each new list entry also records whether the
+    /// network is lossy at that moment.
     fn note_silence<C: Command>(&mut self, consensus: &Consensus<C>) {
         let Some(replicator) = consensus.replicator() else {
             return;
@@ -291,7 +291,7 @@ impl Routes {
         self.silent = silent.collect();
     }
 
-    /// When replication stalled; `None` if a quorum holds all entries. This is the later of two times:
+    /// The time since which replication has made no progress; `None` if a quorum holds all entries. It is the later of:
     /// - when a quorum last acknowledged new entries
     /// - when the oldest entry without a quorum was appended
     fn stalled_since<C: Command>(&self, consensus: &Consensus<C>) -> Option<Time> {
@@ -306,8 +306,8 @@ impl Routes {
         self.attempt.as_ref().is_some_and(is_death)
     }
 
-    /// The follower at which the forwarding chain should end: the one that must answer the clients of the pending puts.
-    /// `None` if there is no such follower, or if it is receiving a snapshot or seems to have failed.
+    /// The follower that must answer the clients of the pending puts. Appends are passed from follower to follower, and
+    /// should reach this one last. `None` if there is none, or it is receiving a snapshot or seems to have failed.
     fn route_end<C: Command>(&self, consensus: &Consensus<C>) -> Option<Id> {
         let (awaited, _) = self.awaited?;
         let progress = consensus.replicator()?.find(awaited)?;
@@ -315,11 +315,11 @@ impl Routes {
         (can_hold && self.is_worth_asking(awaited, progress)).then_some(awaited)
     }
 
-    /// Whether the leader should keep polling a silent follower for its applied index.
+    /// Whether the leader should keep polling a silent follower that has clients to answer.
     ///
-    /// Giving up lets another replica answer the follower's clients, which risks duplicate answers. So the leader
-    /// normally polls until message loss is ruled out, typically at the cost of one extra message. But if the network
-    /// was lossy or the follower has never responded, the leader stops as soon as a crash is likely.
+    /// If the leader gives up, it answers those clients itself, and they may get two answers. So it normally polls
+    /// until a crash is almost certain, which typically costs one extra message. It gives up sooner if the network was
+    /// lossy or the follower has never responded.
     fn is_worth_asking(&self, id: Id, progress: &Progress) -> bool {
         match progress.contact.missing || self.was_lossy(id, progress) {
             true => !choice::seems_gone(progress, self.delivery),
@@ -327,7 +327,7 @@ impl Routes {
         }
     }
 
-    /// Chooses the chain of followers that will forward the next append. If `end` is given, the chain ends there.
+    /// Chooses the followers that will pass the next append on from one to the next. `end`, if given, comes last.
     fn choose<C: Command>(&self, consensus: &Consensus<C>, end: Option<Id>) -> Vec<Id> {
         let Some(replicator) = consensus.replicator() else {
             return Vec::new();
@@ -383,8 +383,8 @@ impl Routes {
         }
     }
 
-    /// Sends the commit index to the follower in `awaited`, if that follower needs it. The follower cannot answer its
-    /// clients until it knows that their puts are committed.
+    /// Sends the commit index to the follower that must answer the pending puts, unless it was sent already. That
+    /// follower cannot answer the clients until it knows that their puts are committed.
     fn tell_awaited<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let commit = consensus.log().commit();
         let Some((awaited, _)) = self.awaited.filter(|(_, from)| *from <= commit) else {
@@ -404,11 +404,10 @@ impl Routes {
         self.send(consensus, &[awaited], true);
     }
 
-    /// Sends new entries. Normally a chain of followers forwards them. If the leader seems to be cut off, it sends them
-    /// directly to each follower that lacks them.
+    /// Sends new entries. Normally they are passed from follower to follower until a quorum has them. A leader that
+    /// seems to be cut off sends them directly to each follower that lacks them.
     ///
-    /// A term's first entries also go to the remaining followers, to announce the new leader. Those followers need not
-    /// respond.
+    /// A term's first entries go to all followers, to announce the new leader. Only a quorum is asked to respond.
     fn dispatch<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let last = consensus.log().last_index();
         if self.dispatched >= last {
@@ -419,8 +418,8 @@ impl Routes {
         let (now, patience) = (consensus.now(), consensus.patience());
         self.gaps.note(now);
         let began = self.stalled_since(consensus).unwrap_or(now);
-        // The new append also carries all earlier entries that lack a quorum, so restart the retry timer. But do not
-        // push the timer back if those entries are overdue. Otherwise, under steady load, it would never fire.
+        // The new append repeats all entries that still lack a quorum. It thus acts as a retry, so restart the retry
+        // timer. But if those entries are overdue, let the timer run: steady writes must not postpone it forever.
         let seems_cut_off = self.seems_cut_off();
         let is_overdue = now.since(began) >= consensus.options().timing.overdue();
         let attempt = self.attempt.get_or_insert(Attempt::new(now, patience));
@@ -459,7 +458,7 @@ impl Routes {
         }
     }
 
-    /// Whether some follower seems alive and has not yet been sent a message at the current instant.
+    /// Whether some follower seems alive, and has not just been sent a message (at `consensus.now()`).
     fn has_unserved<C: Command>(&self, consensus: &Consensus<C>) -> bool {
         let is_unserved = |progress: &Progress| {
             progress.contact.sent_at != consensus.now()
@@ -469,15 +468,15 @@ impl Routes {
         replicator.is_some_and(|it| it.followers().any(|(_, progress)| is_unserved(progress)))
     }
 
-    /// Retries after a timeout. The leader may be waiting for a quorum's acknowledgements, or for one follower's
-    /// applied index.
+    /// Handles a timeout: resends the entries that lack a quorum, or asks a follower again for its applied index.
     ///
-    /// A retry saves time but costs messages, so the leader may postpone it. Meanwhile the leader may take a cheaper
-    /// step, and copy the entries to individual followers (`send_copy`).
+    /// The leader may postpone the retry to save messages. In the meantime it may send the entries to single followers
+    /// without asking for a response, which is cheaper (`send_copy`).
     fn retry<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let lacks_quorum = consensus.held_by_quorum() < consensus.log().last_index();
-        // Even with a quorum, the leader polls the follower that must answer the pending puts, unless:
-        // - An old lease still blocks commits, so the follower cannot have applied the puts yet.
+        // A follower answers the clients of the pending puts, so the leader polls it until it has applied them. Do not
+        // poll if:
+        // - Nothing can be committed yet, because the previous leader's lease may still be valid.
         // - The follower seems to have failed (`route_end` is `None`). Heartbeats are enough then.
         let awaited = self.route_end(consensus);
         let may_commit = |now| {
@@ -524,8 +523,8 @@ impl Routes {
         self.attempt = Some(attempt);
     }
 
-    /// Whether the awaited follower has been silent since before `time`, although the network was reliable. Such a
-    /// follower has probably crashed, so its timeouts must not count as message loss.
+    /// Whether the follower that the leader is waiting for went silent before `time`, on a reliable network. It has
+    /// then probably crashed, so its timeouts must not count as message loss.
     fn is_old_silence<C: Command>(&self, consensus: &Consensus<C>, time: Time) -> bool {
         let silence = self.awaited.and_then(|(id, _)| self.silence(consensus, id));
         silence.is_some_and(|it| !it.may_have_heard && it.since.is_some_and(|since| since < time))
@@ -541,8 +540,8 @@ impl Routes {
             route,
             failures: attempt.failures,
             copies: attempt.copies,
-            // The benefit of a retry grows with the number of waiting entries. Count at least one, so that polling a
-            // follower is still worthwhile when all entries are committed.
+            // A retry's estimated benefit grows with the number of uncommitted entries. Count at least one, or a retry
+            // that only polls a follower would seem worthless.
             entries: u32::try_from(uncommitted).unwrap_or(u32::MAX).max(1),
             reads: u32::try_from(self.reads).unwrap_or(u32::MAX),
             gap: self.gaps.expected(),
@@ -593,8 +592,8 @@ impl Routes {
             is_announced,
             attempt,
             delivery,
-            // Not hashed: this field only restores the message loss estimate, and that estimate never changes in the
-            // model checker (`remembered_attempts` is 0).
+            // Not hashed: this is a backup of the estimated loss rate, which is constant in the model checker
+            // (`remembered_attempts` is 0).
             taken_for_lost: _,
             gaps,
             awaited,
@@ -611,8 +610,8 @@ impl Routes {
         lossy.for_each(|it| it.hash(hasher));
         (term, measure.age(*progress_at, doubt), dispatched).hash(hasher);
         (is_announced, delivery, awaited, reads, next_end).hash(hasher);
-        // `gaps` is used only to decide whether to postpone a retry. If `message_price` is 0, retries are never
-        // postponed, so leave `gaps` out of the hash.
+        // Hash `gaps` only if it can affect behaviour. It is used to postpone retries, and a `message_price` of 0 turns
+        // postponing off.
         if !options.message_price.is_zero() {
             let last = gaps.last().map(|at| measure.age(at, Duration::MAX));
             (last, gaps.expected()).hash(hasher);
@@ -621,8 +620,8 @@ impl Routes {
         if let Some(attempt) = attempt {
             attempt.fingerprint(measure, consensus.patience(), options, hasher);
         }
-        // The leader chooses followers by comparing their `sent_at` and `heard_at` times. So the order of these times
-        // affects behaviour, and must be part of the hash.
+        // Hash how the followers rank by `sent_at` and by `heard_at`. These rankings decide which followers get the
+        // next append.
         let followers = replicator.followers();
         hash_order(
             followers.clone().map(|(_, it)| it.contact.sent_at).zip(0..),

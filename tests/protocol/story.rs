@@ -193,7 +193,7 @@ impl<M: Machine> Story<M> {
         (losses.every, losses.since) = (every, 0);
     }
 
-    /// Delays or duplicates the next `count` messages on a link. `copies` has one delay for each copy to deliver.
+    /// Delays or duplicates the next `count` messages on a link. Each is delivered once for every delay in `copies`.
     pub(crate) fn warp(&mut self, from: Id, to: Id, count: usize, copies: Vec<Duration>) {
         self.warps.borrow_mut().insert((from, to), (count, copies));
     }

@@ -19,7 +19,7 @@ const AT_START: u64 = 3 * MILLION;
 const MOST: u64 = 10 * MILLION;
 /// A pause in which the servers finish their work in the background.
 const REST: Duration = Duration::from_secs(5);
-/// The number of latency samples to take during snapshots, and again between snapshots. A sample lasts one second.
+/// The number of one-second latency samples needed for each case: with a snapshot in progress, and without.
 const SLICES: usize = 20;
 /// The maximum number of latency samples to take before the benchmark gives up.
 const MAX_SLICES: usize = 240;
@@ -114,7 +114,7 @@ fn waits(system: &mut System, table: &mut Table) {
         match (before, system.writes_snapshot(0)) {
             (true, true) => with.push(longest),
             (false, false) => without.push(longest),
-            // Discard this sample: a snapshot was running for only part of the second.
+            // A snapshot started or ended during this sample, so discard the sample.
             _ => {}
         }
     }

@@ -10,8 +10,8 @@ use leasekv::id::Id;
 
 /// The tolerance for comparing two clocks. Readings are whole milliseconds, so rounding alone can make them differ.
 const ROUNDING_MS: u64 = 1;
-/// The threshold above which a change of the leader's wall clock counts as a jump. Smaller changes are logged with the
-/// next write. A jump gets a log entry of its own if any key has a TTL.
+/// If the leader's wall clock is adjusted by more than this, the leader logs the new time at once, provided that some
+/// key has a TTL. Otherwise the new time is logged with the next write.
 const JUMP_MS: u64 = 1_000;
 
 /// A clock's reading, and the monotonic time at which it was taken.
@@ -30,25 +30,26 @@ impl Reading {
     }
 }
 
-/// A member's estimate of the expiry clock, which decides when keys expire. Each log entry sets the estimate. Between
-/// entries, the member extrapolates from its local clocks.
+/// A member's estimate of the cluster-wide time that decides when keys expire. Each log entry carries a timestamp.
+/// Between entries, the member adds the time that has passed locally.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogTime {
-    /// The replicated expiry clock, as of the last applied entry. On a leader, it is as of the last appended entry.
+    /// The cluster-wide clock for key expiry. It shows the timestamp of the last entry that was applied (on a follower)
+    /// or appended (on a leader).
     clock: Clock,
-    /// The base for extrapolating the expiry clock: its latest reading. `None` until this member becomes leader or
-    /// applies an entry that it received after startup.
+    /// The latest reading of the cluster-wide clock for key expiry. `None` after startup, until this member applies a
+    /// newly received entry or becomes leader.
     log: Option<Reading>,
-    /// The time of day of this machine.
+    /// This machine's wall-clock time.
     day: Reading,
     /// The term in which this member leads; `None` if it does not lead.
     term: Option<Term>,
     /// The last log entry that this member restored from disk at startup.
     restored: LogId,
-    /// For each peer, the last log index that it may have reloaded from disk. Reloaded entries have stale timestamps,
-    /// so the peer needs a later entry to learn the current time.
+    /// For each peer, the leader's last log index when that peer disconnected, or when the leader was elected.
     ///
-    /// We use our own last index, taken when the peer disconnects or when we become leader.
+    /// The peer may have restarted and reloaded its log up to this index. It cannot tell how old those entries are, so
+    /// only a later entry's timestamp tells it the current time.
     restored_by_peers: BTreeMap<Id, Index>,
 }
 
@@ -60,12 +61,12 @@ impl LogTime {
         }
     }
 
-    /// The log format version, as of the last applied entry. On a leader, it is as of the last appended entry.
+    /// The log format version of the last entry that was applied (on a follower) or appended (on a leader).
     pub(super) fn version(&self) -> u32 {
         self.clock.version()
     }
 
-    /// Estimates the reading of the replicated expiry clock at `now`, in milliseconds.
+    /// Estimates the cluster-wide time at `now`, in milliseconds. This time decides when keys expire.
     pub(super) fn ms_at(&self, now: Time) -> u64 {
         let day_ms = self.day.ms_at(now);
         match (self.version(), self.log) {
@@ -87,7 +88,8 @@ impl LogTime {
         self.version() > FIRST_VERSION && told.abs_diff(self.day.ms_at(now)) > tolerated_ms
     }
 
-    /// Adopts `clock`, which is the expiry clock as of `entry`. `held_since` is the time at which the entry arrived.
+    /// Synchronizes with the timestamp of a log entry. `clock` shows that timestamp, and `held_since` is the local time
+    /// at which the entry arrived.
     fn hear(&mut self, clock: Clock, entry: LogId, held_since: Time) {
         self.clock = clock;
         self.log = (entry > self.restored).then_some(Reading {
@@ -96,10 +98,10 @@ impl LogTime {
         });
     }
 
-    /// Wraps encoded write requests in a timestamped batch. If needed, the batch starts with these records:
+    /// Builds a log entry from `writes` and a timestamp. Up to two control records precede the writes:
     ///
-    /// - an upgrade of the log format to `version`;
-    /// - this machine's wall-clock time, to correct the one in the log.
+    /// - a log format upgrade, if `version` is newer than the current format;
+    /// - this machine's wall-clock time, if it disagrees with the wall-clock time derived from the log.
     pub(super) fn stamp(&mut self, now: Time, version: u32, writes: &[u8]) -> Batch {
         let mut requests = Vec::new();
         if version > self.version() {
@@ -125,23 +127,24 @@ impl LogTime {
         batch
     }
 
-    /// Records that `peer` has disconnected. It may be restarting, in which case it will need a fresh timestamp.
+    /// Records that `peer` has disconnected and may be restarting. After a restart, it needs a new log entry, whose
+    /// timestamp tells it the current time for key expiry.
     pub(super) fn note_loss(&mut self, consensus: &Consensus<Batch>, peer: Id) {
         self.restored_by_peers
             .insert(peer, consensus.log().last_index());
     }
 
-    /// Whether any peer may have restarted and has not acknowledged a new entry since. Such a peer needs an entry to
-    /// learn the current time. Always `false` unless this member leads.
+    /// Whether some peer may have restarted, and has acknowledged no new entry since. That peer needs a new entry's
+    /// timestamp to expire keys on time. Always `false` unless this member leads.
     pub(super) fn has_uninformed_peer(&self, consensus: &Consensus<Batch>) -> bool {
         let is_uninformed = |(peer, matched)| Some(&matched) <= self.restored_by_peers.get(&peer);
         self.version() > FIRST_VERSION && consensus.matched().any(is_uninformed)
     }
 
-    /// Records this machine's wall-clock time, `day_ms`. A newly elected leader also resumes the expiry clock here,
-    /// starting from its last log entry.
+    /// Records this machine's wall-clock time, `day_ms`. If this member has just been elected, it also reads the last
+    /// timestamp in its log, so that its own timestamps continue from there.
     ///
-    /// `applied` is the index of the last applied entry, and `clock` is the expiry clock after that entry.
+    /// `applied` is the index of the last applied entry, and `clock` shows that entry's timestamp.
     pub(super) fn keep(
         &mut self,
         consensus: &Consensus<Batch>,
@@ -183,8 +186,8 @@ impl LogTime {
         }
     }
 
-    /// Updates a follower's expiry clock after it has applied `entry`. Does nothing on a leader, which is the source of
-    /// the timestamps.
+    /// Sets a follower's clock for key expiry to the timestamp of the newly applied `entry`. Does nothing on a leader,
+    /// because the leader creates the timestamps.
     pub(super) fn note_applied(
         &mut self,
         consensus: &Consensus<Batch>,

@@ -14,16 +14,16 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | this one | the [`Member`], in the order of its steps |
+//! | this one | the [`Member`] itself |
 //! | `requests` | requests that wait for the log or for a leader |
 //! | `blocked` | blocking requests that wait for a change of their keys |
 //! | `replies` | replies that the driver has not taken yet |
 //! | [`batch`] | the command in a log entry: the requests of one iteration |
 //! | `store` | the keyspace with all applied entries, and its snapshots |
-//! | `log_time` | the log's time between two entries |
+//! | `log_time` | an estimate of the cluster-wide time that decides when keys expire |
 //! | `freshness` | how far this member's keys may be behind the leader's |
 //! | [`goal`] | goals such as replacing a member, and the next change that each one needs |
-//! | `pace` | the time that commits take, and the lease that suits it |
+//! | `pace` | measures commit latency, to choose the lease duration |
 //! | `configuring` | the leader's changes of members, addresses and lease |
 //! | [`peers`] | information about the other members: their versions, their directories, and whether they have data |
 //! | [`options`] | all constants, with their units and reasons |
@@ -89,8 +89,8 @@ const LOADING: Error = Error::constant("LOADING Redis is loading the dataset in 
 /// The state that a restarted member reads from its directory.
 pub type Memory = opening::Memory<Batch, Keyspace>;
 
-/// The membership that the member `id` assumes until its log has a configuration. `addresses` lists the founding
-/// members. If `id` is not one of them, it starts with an unknown membership.
+/// The membership to use until the log contains a configuration. `addresses` lists the cluster's initial members. If
+/// `id` is not among them, it is joining later and gets an empty membership.
 pub fn founders(id: Id, addresses: &BTreeMap<Id, String>) -> Members {
     let peers: Vec<Id> = addresses.keys().copied().filter(|it| *it != id).collect();
     match addresses.contains_key(&id) {
@@ -114,8 +114,8 @@ pub struct Member {
     log_time: LogTime,
     freshness: Freshness,
     pace: Pace,
-    /// The founding members' addresses, plus addresses that peers have announced. They are the fallback when the log's
-    /// configuration does not list a member.
+    /// Fallback addresses for members that the Raft configuration does not list. They come from the cluster's initial
+    /// member list, or were announced by peers.
     addresses: BTreeMap<Id, String>,
     options: Options,
     /// The maximum memory for the keyspace in bytes; `None` if there is no limit.
@@ -124,8 +124,8 @@ pub struct Member {
     lacks_disk: bool,
     /// The latest version of the log format that all members can read.
     allowed_version: u32,
-    /// A lower bound for `allowed_version`. Raising it forces a log format upgrade, without waiting for every member to
-    /// confirm its support. A failed member would never confirm.
+    /// A log format version to upgrade to even if some members have not confirmed that they support it. Replacing a
+    /// dead member may need an upgrade, and that member would never confirm.
     required_version: u32,
     /// The highest log format version among the entries that are on disk or on their way there.
     stored_version: u32,
@@ -175,14 +175,16 @@ pub struct Numbers {
 }
 
 impl Member {
-    /// Creates a member. `memory` is the state from its directory, or `None` for a new member.
+    /// Creates a member.
     ///
-    /// `addresses` has the cluster's founding members with their addresses, as "host:port". It is empty for a member
-    /// that has joined later. `keyspace_seed` is the same on all members. `seed` is the only source of randomness.
+    /// - `addresses`: the "host:port" of each initial member of the cluster. Empty if this member joined later.
+    /// - `keyspace_seed`: the seed for hashing keys. It must be the same on all members.
+    /// - `memory`: the state recovered from disk, or `None` for a new member.
+    /// - `seed`: the seed for all of this member's random choices.
     ///
     /// # Errors
     ///
-    /// If `memory` cannot be the state of this member of this cluster.
+    /// If the recovered state is not valid for this member and cluster.
     ///
     /// # Panics
     ///
@@ -235,19 +237,19 @@ impl Member {
         })
     }
 
-    /// Handles a message that arrived at `now`. The event loop must read the clock after the message has arrived,
-    /// because the lease is checked against this time.
+    /// Handles a Raft message from a peer. `now` must not be earlier than the message's arrival, because the safety of
+    /// leader leases depends on this time.
     pub fn receive(&mut self, now: Time, from: Id, message: Message<Batch>) {
         self.consensus.receive(now, from, message);
     }
 
-    /// Notes that all [`writes`](Self::writes) up to and including `number` are durable.
+    /// Records that all [`writes`](Self::writes) up to and including `number` are durable.
     pub fn durable(&mut self, now: Time, number: u64) {
         self.consensus.durable(now, number);
     }
 
-    /// Notes that the connection from `peer` has broken. If `peer` is the leader, it has probably failed, so the next
-    /// election is brought forward.
+    /// Records that the connection from `peer` has broken. If `peer` is the leader, this member assumes that it has
+    /// failed, and starts an election sooner.
     pub fn lost(&mut self, now: Time, peer: Id) {
         self.consensus.set_clock(now);
         self.log_time.note_loss(&self.consensus, peer);
@@ -281,7 +283,7 @@ impl Member {
         self.steps_down_at = None;
     }
 
-    /// Notes that a client has disconnected. Its requests may still take effect.
+    /// Records that a client has disconnected. Its requests may still take effect.
     pub fn gone(&mut self, connection: Connection) {
         self.requests.note_gone(connection);
     }
@@ -330,8 +332,8 @@ impl Member {
     /// Handles a client's request. If the request [may block](Spec::may_block), the event loop must hold back the
     /// connection's later requests until this one is answered.
     pub fn ask(&mut self, request: Request, args: &[&[u8]]) {
-        // Bring `leadership` up to date before serving the request. A write on the leader can skip this: it is only
-        // queued here, and `advance` checks the leadership before logging it.
+        // Refresh `leadership` before serving the request. A leader can skip this for writes, because they are only
+        // queued here. `advance` refreshes `leadership` before it appends them to the log.
         if !(request.writes() && matches!(self.leadership, Leadership::Leading(_))) {
             self.consensus.set_clock(request.arrived_at);
             self.follow_leadership();
@@ -402,8 +404,8 @@ impl Member {
         }
     }
 
-    /// Whether `read` must wait because a blocked client is about to pop from one of the keys. In Redis, a push goes
-    /// straight to a waiting `BLPOP`, so no read may see the element between the push and the pop.
+    /// Whether `read` must wait because a blocked client, such as a `BLPOP`, is about to pop from one of its keys. In
+    /// Redis, the push and that pop are atomic, so a read must not run between them.
     fn is_popped(&self, read: &Request, args: &[&[u8]]) -> bool {
         let popping = &self.requests.blocked.popping;
         !popping.is_empty()
@@ -503,8 +505,8 @@ impl Member {
         self.assert_invariants();
     }
 
-    /// Updates `leadership`. After a change, requests that are not in the log yet are dispatched again. For example,
-    /// they may now be redirected to a new leader.
+    /// Updates `leadership` from the Raft state. If it has changed, retries the waiting requests that are not in the
+    /// log yet. For example, they may now be redirected to a new leader.
     fn follow_leadership(&mut self) {
         let (consensus, term) = (&self.consensus, self.consensus.term());
         let leadership = match consensus.leader() {
@@ -556,8 +558,8 @@ impl Member {
                     Some(group) => self.store.run(batch, &group, now_ms, &mut self.requests),
                     None => {
                         run_without_replies(&mut self.store.keyspace, batch);
-                        // A member that is catching up after a start replays old `PUBLISH` commands. Drop those
-                        // messages: they may be older than the clients' subscriptions.
+                        // While catching up after a restart, this member replays old `PUBLISH` commands. Do not deliver
+                        // their messages: the clients may have subscribed only later.
                         if self.age(self.consensus.now()).is_none() {
                             self.store.keyspace.channels().messages.clear();
                         }
@@ -580,7 +582,7 @@ impl Member {
         }
     }
 
-    /// This member's estimate of the current time on the replicated expiry clock, in milliseconds.
+    /// This member's estimate of the cluster-wide time that decides when keys expire, in milliseconds.
     fn log_ms(&self) -> u64 {
         self.log_time.ms_at(self.consensus.now())
     }
@@ -612,8 +614,8 @@ impl Member {
             && !self.must_inform_successor()
     }
 
-    /// Whether this leader must log a fresh timestamp before it hands over the leadership. The next leader resumes the
-    /// expiry clock from the last timestamp in the log, so a stale one could make keys expire late.
+    /// Whether this leader must log the current time before it hands over the leadership. The next leader counts time
+    /// from the last timestamp in the log. If that timestamp is stale, keys could expire late.
     fn must_inform_successor(&self) -> bool {
         let consensus = &self.consensus;
         let has_peers = !consensus.members().votes_alone();
@@ -726,8 +728,8 @@ impl Member {
         self.store.keyspace.clock().version()
     }
 
-    /// The format version that the data directory needs to hold this member's [`writes`](Self::writes) and
-    /// [snapshots](Self::snapshot_to_store) so far. It never decreases.
+    /// The minimum format version that the data directory must have. An older format could not store this member's
+    /// [`writes`](Self::writes) and [snapshots](Self::snapshot_to_store). The value never decreases.
     pub fn disk_format(&self) -> u32 {
         // Log version 1 needs directory format 2, version 2 needs format 3, and so on.
         self.stored_version.max(self.version()) + 1

@@ -40,8 +40,7 @@ pub struct Node {
     pub directory: Directory,
     room: Room,
     started: Instant,
-    /// The member that is reported to clients as the Redis master: the last known leader. Before any leader is known,
-    /// it is this member.
+    /// The last known leader, which clients are told is the Redis master. Initially this member's own ID.
     last_leader: Id,
     /// Whether this member may have been the last leader, possibly before a restart. If so, clients may still treat it
     /// as the leader. Cleared once another leader is known.
@@ -124,7 +123,7 @@ impl Node {
         node.store();
         let ticket = node.storing_peers.expect("a start is to be kept");
         while !node.directory.is_durable(ticket) {
-            // A disk failure also wakes this thread, so it cannot wait forever.
+            // This cannot block forever: the disk thread also sends a wake-up if the write fails.
             let _ = wakes.recv();
             node.step().map_err(failed)?;
             node.store();
@@ -172,8 +171,8 @@ impl Node {
             self.storing_peers = None;
             self.peers.note_durable(now);
         }
-        // Exit if the data files were deleted, unless this is a standalone server. Its memory then holds the last copy
-        // of the keys, so it must keep running.
+        // Exit if the data files were deleted. But a standalone server keeps running, because its memory holds the only
+        // remaining copy of the keys.
         if !self.member.consensus().members().peers().is_empty() {
             self.room.check()?;
         }
@@ -224,8 +223,9 @@ impl Node {
     /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
     pub fn speak(&mut self, links: &mut Links) {
         let now = self.now();
-        // Restoring an old backup could erase a vote. So announce a restart before sending any vote: the peers will
-        // then reject this member if it comes back with a backup from before the restart.
+        // Send the status update before any vote. It tells the peers that this member has restarted, so they will
+        // notice if a backup from before the restart is ever restored. With such a backup, this member could vote
+        // twice.
         if let Some(notice) = self.peers.notice(now) {
             links.tell(&notice);
         }
@@ -271,10 +271,10 @@ impl Node {
         matches!(self.problem, None | Some(Problem::Behind))
     }
 
-    /// Whether client requests should fail immediately instead of waiting for a leader. Without a working leader, they
-    /// fail in two cases:
-    /// - The outage has lasted too long.
-    /// - A peer has rejected this member's handshake. The member may have lost data, and must not serve an empty store.
+    /// Whether client requests should fail immediately instead of waiting for a leader. They fail if there is no
+    /// working leader, and either:
+    /// - the outage has lasted too long, or
+    /// - a peer has refused this member, which may have lost its data and must not serve an empty store.
     pub fn is_down(&self, now: Time) -> bool {
         !self.is_led()
             && (now.since(self.led_at.unwrap_or(Time::ZERO)) >= HELD_FOR

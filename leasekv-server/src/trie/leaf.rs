@@ -13,10 +13,10 @@ pub(super) struct Entry<T> {
     pub(super) item: T,
 }
 
-/// Entries in the order of their hashes. Entries with equal hashes are in the order of their keys.
+/// A leaf of the trie. Its entries are sorted by hash, then by key.
 ///
-/// The entries are in a shared slice. A vector in an `Arc` would need another access to memory in each search. With
-/// many keys, that would double the time of a search.
+/// They are stored in an `Arc<[_]>`. An `Arc<Vec<_>>` would add a pointer indirection, which doubles the lookup time in
+/// a large trie.
 #[derive(Clone, Debug)]
 pub(super) struct Leaf<T> {
     /// The entries, followed by unused slots with default entries.
@@ -131,14 +131,14 @@ impl<T: Item> Leaf<T> {
         leaf.slots_mut()[..len].iter_mut().map(take).collect()
     }
 
-    /// Reads the entry where a search for a hash begins, so that the search will find it in the processor's cache.
+    /// Prefetches into the CPU cache the entry that a lookup of `hash` will read first.
     pub(super) fn touch_near(&self, hash: u64, used_bits: u32) -> u64 {
         let entry = self.slots.get(self.guess(hash, used_bits));
         entry.map_or(0, |entry| entry.hash)
     }
 
-    /// Warms the CPU cache before the leaf is cloned or dropped. Reads the first entry, because it lies next to the
-    /// `Arc`'s reference count.
+    /// Prefetches the `Arc`'s reference count into the CPU cache, before the leaf is cloned or dropped. It does so by
+    /// reading the first entry, which lies next to the count in memory.
     pub(super) fn touch(&self) -> u64 {
         self.slots.first().map_or(0, |entry| entry.hash)
     }

@@ -25,7 +25,7 @@ fn write(cluster: &Cluster, length: usize) {
     assert_eq!(appended, Value::Integer(length as i64));
 }
 
-/// Writes a list that is longer than older log formats allow. Each element is one byte. Returns the number of elements.
+/// Writes a list of one-byte elements, and returns its length. The list exceeds the size limit of older releases.
 fn write_list(cluster: &Cluster) -> i64 {
     let some = 200_000;
     let words: Vec<&str> = ["RPUSH", "list"]

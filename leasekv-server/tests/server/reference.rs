@@ -42,7 +42,7 @@ fn read(path: &str) -> String {
     fs::read_to_string(format!("{}/../{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
 }
 
-/// Formats a number as the pages do, for example "10,000".
+/// Formats a number as the documentation does, for example "10,000".
 fn count(number: usize) -> String {
     match number {
         ..1_000 => number.to_string(),
@@ -50,7 +50,7 @@ fn count(number: usize) -> String {
     }
 }
 
-/// Formats a size as the pages do, for example "16 MiB".
+/// Formats a size as the documentation does, for example "16 MiB".
 fn size(bytes: usize) -> String {
     match bytes.trailing_zeros() {
         20.. => format!("{} MiB", bytes >> 20),
@@ -127,7 +127,8 @@ fn constant(module: &str, name: &str) -> usize {
     factors.split('*').map(number).product::<usize>() << number(shift)
 }
 
-/// The documented limits: page, phrase, module and constant. In the phrase, `#` stands for the constant's value.
+/// The documented limits, as `[page in docs/, expected phrase, source module, constant]`. In the phrase, `#` stands for
+/// the constant's value.
 #[rustfmt::skip]
 const LIMITS: &[[&str; 4]] = &[
     ["commands", "at most # members", "redis/keyspace/tables", "MAX_REPEATED"],

@@ -125,8 +125,8 @@ fn subscribed_clients_get_no_message_when_a_started_member_hears_of_the_leader()
 
 #[test]
 fn subscribed_clients_get_the_address_of_a_new_leader() {
-    // The failover below needs members that have data. A member without data refuses to vote, because its disk may have
-    // been wiped.
+    // Write some data first, or the failover below could not elect a leader. A member with an empty log refuses to
+    // vote, because its disk may have been wiped.
     let mut cluster = Cluster::with_data(3, &[]);
     let old = cluster.leader();
     let [mut plain, mut newer] = [(); 2].map(|()| cluster.client((old + 1) % 3));

@@ -56,8 +56,8 @@ pub fn find(test: &Path, directory: Option<&Path>) -> Result<Found, String> {
     }
 }
 
-/// Reads `NAME.json` from `directory`, for a test in the course's suite. If `directory` is `None`, tries `configs` and
-/// then the built-in configs.
+/// Reads the config `NAME.json` for one of the university course's tests. `directory` defaults to `configs/`. With that
+/// default, a missing file falls back to the built-in config.
 ///
 /// # Errors
 ///

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use crate::input;
 
-/// An output file. Its path is checked before the first run, so that a wrong path is noticed early. But the file is
-/// created only when there is something to write. So an aborted run leaves no empty file, and destroys no old one.
+/// An output file that is created only when there is something to write. An aborted run therefore leaves no empty file,
+/// and destroys no old one. The path is still checked up front, to report a mistake early.
 #[derive(Debug)]
 pub struct Target {
     /// The path as the user has written it, or a name for the standard output.

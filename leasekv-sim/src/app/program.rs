@@ -84,12 +84,11 @@ pub fn check(program: &Path) -> Result<PathBuf, String> {
         return Err(wrong("an empty file".to_owned()));
     }
     check_start(&start(program)).map_err(wrong)?;
-    // Make the path absolute: for a program without a directory, the operating system would search $PATH instead of the
-    // current directory.
+    // Make the path absolute. A bare file name would be looked up in $PATH instead of the current directory.
     std::path::absolute(program).map_err(|error| wrong(error.to_string()))
 }
 
-/// Checks that a program is a Python script, so that it can run in virtual time.
+/// Checks that a program is a Python script. The simulator cannot run other programs in virtual time.
 ///
 /// # Errors
 ///

@@ -8,7 +8,7 @@
 //! - a file that cannot be read, is larger than 1 MiB or is not a JSON object
 //! - a missing required key, or an unknown key (except for one superfluous key in the university course's own files)
 //! - a value of the wrong type or outside its range
-//! - thresholds that decrease or are negative
+//! - grading thresholds that decrease or are negative
 //! - more than 1,000 events, events of an unknown type, and events at a negative time
 //!
 //! Equal thresholds, any integer seed, and events after the end of the run are accepted. Such events never happen.
@@ -86,11 +86,11 @@ pub struct Config {
     pub maximum_get_fail_fraction: f64,
     /// The largest tolerated share of puts without an answer, from 0 to 1.
     pub maximum_put_fail_fraction: f64,
-    /// The largest tolerated share of gets that turn into puts. A client sends a put instead of a planned get when it
-    /// has no key to read yet.
+    /// The largest tolerated share of planned gets that cannot be sent, because the client has no key to read yet. The
+    /// client sends a put instead.
     pub maximum_get_generation_fail_fraction: f64,
-    /// The share of messages that batching may save. A run fails if the replicas exchange too few messages to have
-    /// replicated the puts. A value of 0.5 halves the required number.
+    /// An allowance for batching. To prove that they replicate the puts, the replicas must exchange a minimum number of
+    /// messages. This fraction lowers the minimum: 0.5 halves it.
     pub maximum_appends_batched_fraction: f64,
 }
 

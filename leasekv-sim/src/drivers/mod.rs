@@ -5,7 +5,7 @@
 //! | --- | --- | --- |
 //! | [`real`] | processes in real time, through UDP sockets | how replicas agree |
 //! | [`python`] | unmodified replicas in Python, in virtual time | how replicas agree |
-//! | [`virtual_time`] | embedded replicas in virtual time, with checks after every step | clocks, and randomness without a seed |
+//! | [`virtual_time`] | in-process replicas in virtual time, checked after every step | clocks, unseeded randomness |
 //!
 //! A driver must never decide anything that the simulation decides.
 

@@ -103,8 +103,8 @@ pub fn tables(sweeps: &[Sweep]) -> String {
     text
 }
 
-/// Writes a table of the grade tiers that each config lost, averaged over its runs. For example, a run loses one tier
-/// if it earns full credit where a bonus was possible. The last row is the sum.
+/// Writes a table of how far each config falls short of the best possible grade, on average. The unit is one grade
+/// level (tier), such as the step from "bonus" down to "full credit". The last row is the sum.
 ///
 /// Latency is left out, because in virtual time it depends only on the simulated network.
 fn lost_tiers(sweeps: &[Sweep], text: &mut String) {
@@ -138,8 +138,8 @@ fn lost_tiers(sweeps: &[Sweep], text: &mut String) {
     writeln!(text, "\nloss of tiers ({meaning})\n{table}").expect("memory");
 }
 
-/// Writes a table that splits each config's unanswered requests into doomed ones and others. A request is *doomed* if
-/// the replica was killed just as it received the request. Configs without doomed requests are left out.
+/// Writes a table of each config's unanswered requests. Those that reached a replica just as it was killed are counted
+/// separately, as "doomed". Configs without such requests are left out.
 fn doomed(sweeps: &[Sweep], text: &mut String) {
     let mut table = new_table(&[
         "config",

@@ -11,7 +11,7 @@ use leasekv::id::Id;
 /// The recorded messages, state changes and output of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Recording {
-    /// The messages, by number.
+    /// The messages, in the order in which they were recorded.
     pub messages: Vec<Message>,
     /// The replicas' state changes, earliest first.
     pub states: Vec<State>,
@@ -24,8 +24,8 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Builds a recording from a run's journal of messages. `peer(sender, receiver, payload)` must encode a message
-    /// between replicas as JSON.
+    /// Builds a recording from a run's messages (`journal`) and state changes. The callback
+    /// `peer(sender, receiver, payload)` must encode a message between replicas as JSON.
     pub fn new<P>(
         journal: Journal<P>,
         states: Vec<State>,
@@ -49,7 +49,7 @@ impl Recording {
 /// which is not valid JSON.
 pub fn raw(bytes: &[u8]) -> Box<RawValue> {
     let text = String::from_utf8_lossy(bytes);
-    // Each record of a trace is one line, so a value with line breaks must become a string.
+    // A trace record must fit on one line. So store multi-line JSON as a string, which escapes the line breaks.
     let one_line = !text.contains(['\n', '\r']);
     match serde_json::from_str::<Box<RawValue>>(&text) {
         Ok(value) if one_line => value,

@@ -63,10 +63,10 @@ pub enum Linearizability {
 }
 
 impl Linearizability {
-    /// Checks the history of a run.
+    /// Checks whether the history of a run is linearizable.
     ///
-    /// Puts answered with `redirect` or `fail` are left out, although they may have taken effect. This causes no false
-    /// alarm: the client at once retries with the same value, so a get of that value still has a matching put.
+    /// The check ignores puts that were answered with `redirect` or `fail`. Such a put may still take effect, and a get
+    /// may return its value. That causes no false alarm, because the client's immediate retry writes the same value.
     pub fn of(history: &[HistoryEvent]) -> Linearizability {
         match check(&operations(history)) {
             Outcome::Linearizable { .. } => Linearizability::Holds,

@@ -35,8 +35,7 @@ pub(super) struct Output<P> {
     pub(super) outages: Vec<(Duration, Id)>,
     /// Error descriptions for the first few incorrect messages or values that replicas sent.
     pub(super) incorrect: Vec<String>,
-    /// The actions that the driver has yet to perform. For a delivery, `Number` is the ID of the message's trace
-    /// record.
+    /// The queued actions, such as delivering a message. Each delivery is paired with the message's ID in the trace.
     actions: VecDeque<(Action<P>, Number)>,
 }
 
@@ -54,7 +53,7 @@ impl<P: Clone> Output<P> {
         }
     }
 
-    /// Adds an action for the driver.
+    /// Queues an action for the driver, which is the code that runs the replicas.
     pub(super) fn act(&mut self, action: Action<P>) {
         self.deliver(action, 0);
     }
@@ -64,7 +63,7 @@ impl<P: Clone> Output<P> {
         self.actions.push_back((action, number));
     }
 
-    /// Pops the next action to perform. For a delivery, `Number` is the ID of the message's trace record.
+    /// Pops the next action to perform. If it delivers a message, `Number` is that message's ID in the trace.
     pub(super) fn next_action(&mut self) -> Option<(Action<P>, Number)> {
         self.actions.pop_front()
     }

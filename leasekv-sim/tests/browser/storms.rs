@@ -12,8 +12,8 @@ const STORM: u64 = 300_000;
 /// The number of output lines with which a replica floods the trace.
 const LINES: u64 = 100_000;
 
-/// The HTML page for a message storm must be small and open quickly. So it merges similar messages into a band with a
-/// count. Failures are still drawn individually, and so are messages that complete a request.
+/// The HTML page must stay small and open quickly, even with a huge number of messages. So it draws similar messages as
+/// one shape (a band). Failures, and messages that complete a request, are still drawn individually.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn a_storm_is_drawn_as_bands() {
@@ -77,7 +77,7 @@ fn a_storm_is_drawn_as_bands() {
         .of("message")
         .filter(|it| it["effect"] == "completed");
     assert_eq!(browser.number(completed), expected.count() as f64);
-    // Selecting a band of merged messages must show its details in the panel.
+    // The page draws many similar messages as one shape, a band. Selecting a band must show its details in the panel.
     let band = browser.run("leasekv.showBand(leasekv.model.bands[0]); return null");
     assert_eq!(band, Value::Null);
     let panel = browser.text("#panel");

@@ -141,8 +141,8 @@ fn a_stand_in_without_replication_fails_and_every_file_is_well_formed() {
 
 #[test]
 fn a_history_that_cannot_be_explained_is_a_finding_beside_the_courses_verdict() {
-    // The echo replicas are stubs that replicate nothing, so the history is not linearizable. The university course's
-    // checks miss this, because they ignore values when clients share keys.
+    // The replicas here are stubs that replicate nothing, so the linearizability check must fail. The university
+    // course's grading does not notice, because it ignores the returned values when clients share keys.
     let bench = Bench::new(json!({
         "shared_keys": 2, "tests": {
             "maximum_appends_batched_fraction": 1,
@@ -196,8 +196,8 @@ fn a_broken_promise_in_virtual_time_is_told_and_fails() {
     assert_eq!(output.status.code(), Some(1), "{}", stdout(&output));
 }
 
-/// Checks that a history is well-formed. `doomed` is the expected number of unanswered requests: a request gets no
-/// answer if the leader is killed just as it arrives.
+/// Checks that a history is well-formed. `doomed` requests are expected to have no answer, because they reached the
+/// leader just as it was killed.
 fn check_history(text: &str, doomed: u64) {
     let events: Vec<Value> = text
         .lines()
@@ -363,7 +363,7 @@ fn what_cannot_be_written_costs_no_result() {
 #[test]
 fn what_a_replica_sent_before_its_death_is_heard_first() {
     let bench = Bench::new(json!({"start_wait": 3}));
-    // The replica suspends the simulator, sends `hello`, and dies. On resuming, the simulator sees both events at once.
+    // The replica suspends the simulator, sends `hello`, and dies. On resuming, the simulator must see `hello` first.
     let script = r#"[ "$2" = 0004 ] || exec "$ECHO" "$@"
 kill -STOP $PPID
 "$ECHO" "$@" &

@@ -47,8 +47,8 @@ pub(crate) fn on_durable<C: Command>(core: &mut Core<C>) {
     }
 }
 
-/// If the log is still being synced, sends a response that acknowledges nothing. It lets the leader distinguish a slow
-/// disk from a failed follower.
+/// If the log is still being synced, tells the leader that this follower is alive, without acknowledging any entry.
+/// Otherwise the leader could mistake a slow disk for a crash.
 pub(super) fn report_if_syncing<C: Command>(core: &mut Core<C>, leader: Id, sent_at: Time) {
     if awaited_write(core).is_some() {
         let nothing = AppendOutcome::Matched(Index::ZERO);

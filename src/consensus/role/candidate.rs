@@ -33,8 +33,8 @@ use crate::id::Id;
 /// The state of a campaign for votes or pre-votes.
 #[derive(Clone, Debug)]
 struct Campaign {
-    /// The replicas that have granted their vote or pre-vote. This replica counts itself too, unless it may have lost
-    /// its state: it might then be voting twice.
+    /// The replicas that have granted their vote or pre-vote, including this one. A replica that may have lost its
+    /// state leaves itself out, because it may already have voted for another candidate.
     supporters: Vec<Id>,
     /// The replicas that have responded.
     answered: Vec<Id>,
@@ -63,7 +63,7 @@ impl Campaign {
         }
     }
 
-    /// Sends the request to those replicas in `whom` that have not responded.
+    /// Sends the vote or pre-vote request to those replicas in `whom` that have not responded.
     fn ask<C: Command>(
         &mut self,
         core: &mut Core<C>,
@@ -121,15 +121,15 @@ impl Campaign {
     }
 }
 
-/// A replica that asks whether it could win an election. This changes no term, so a replica that returns from a
-/// partition does not depose the leader.
+/// A replica in the pre-vote phase: it asks whether it could win an election, without raising its term. So a replica
+/// that returns from a partition does not depose the leader.
 #[derive(Clone, Debug)]
 pub(crate) struct PreCandidate {
     campaign: Campaign,
     /// Whether a response in this pre-vote round has shown a longer log than this replica's.
     outdone: bool,
-    /// The votes that this replica won in the current term, before its election timed out. They are kept because late
-    /// votes may still complete the quorum.
+    /// The real votes from this replica's last election, which timed out. The term has not changed since, so late votes
+    /// may still complete the quorum.
     votes: Vec<Id>,
 }
 
@@ -163,8 +163,8 @@ impl PreCandidate {
         let is_request_due = core.timers.take_end(Timer::Request, now);
         let has_quorum = self.campaign.has_quorum(core) && !self.outdone;
         if is_request_due && has_quorum {
-            // A quorum has granted the pre-vote, so do not resend the request. But restart the retry timer: if a late
-            // response reveals a longer log, this replica will have to ask again.
+            // A quorum has granted the pre-vote, so do not resend the request. But keep the retry timer running. A late
+            // response with a longer log would cancel this round, and the timer must then start the next one.
             core.timers
                 .start(Timer::Request, now + self.campaign.retry_delay);
         } else if is_request_due {
@@ -172,8 +172,8 @@ impl PreCandidate {
             if self.campaign.answered.len() + 1 < core.members.quorum() {
                 self.campaign.slow_down(core);
             }
-            // Start another round, and forget any longer log seen in the last one. The replica with that log has had
-            // enough time to start its own campaign.
+            // Start another pre-vote round. If this replica was giving way to one with a longer log, stop doing so:
+            // that replica has had enough time to campaign.
             self.campaign.answered.clear();
             self.outdone = false;
             self.ask(core);
@@ -188,7 +188,7 @@ impl PreCandidate {
         response: VoteResponse,
     ) -> Option<Transition> {
         self.campaign.record(from, response);
-        // Do not stand for election if the responder has a longer log. It will start its own campaign.
+        // If the responder has a longer log, leave the election to that replica. It will start its own campaign.
         self.outdone |= response.last > core.log.last();
         self.stand_if_heard_out(core)
     }
@@ -201,8 +201,9 @@ impl PreCandidate {
         from: Id,
         response: VoteResponse,
     ) -> Option<Transition> {
-        // A log entry of this term proves that another replica has already won. Ignore late votes then. If the winner
-        // has changed the membership, those votes could form a second quorum and elect a second leader.
+        // Ignore late votes if the log has an entry of this term, because another replica has then already won. The
+        // winner may have changed the membership. Under the new membership, our votes might be a quorum too, and the
+        // term would have two leaders.
         let is_decided = core.log.last().term == core.term;
         if is_decided || self.votes.is_empty() || !response.granted || self.votes.contains(&from) {
             return None;
@@ -245,8 +246,8 @@ impl PreCandidate {
         })
     }
 
-    /// Whether to stop waiting for pre-vote responses: all voters have responded, or the wait has timed out. The
-    /// timeout is shorter if the only missing response is presumably that of a failed leader.
+    /// Whether to stop waiting for pre-vote responses: all voters have responded, or the wait has timed out. A shorter
+    /// timeout applies if the leader seems dead and only one response is missing, presumably the leader's.
     fn has_heard_all<C: Command>(&self, core: &Core<C>) -> bool {
         let peers = core.members.other_voters().len();
         let answered = self.campaign.answered.len();
@@ -290,8 +291,8 @@ impl Candidate {
         core.is_newcomer &= core.log.last() != LogId::default();
         core.vote_for(core.own());
         info!("standing for election in term {}", core.term);
-        // With stable storage, ask all voters, not just those that granted the pre-vote. A voter may have ignored the
-        // pre-vote request only because it was busy writing a vote to disk.
+        // If votes are stored on disk, also ask the voters that did not grant the pre-vote. They may just have been
+        // busy with a disk write, and may grant the real vote.
         let voters = match core.options.storage {
             Storage::Stable => core.members.other_voters(),
             Storage::Memory => voters,

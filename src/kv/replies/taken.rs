@@ -1,7 +1,8 @@
 //! The puts that a replica appended while it was the leader, and whose outcome is still open.
 //!
-//! A redirect tells the client that its put had no effect. But a put that was overwritten in this log may still be
-//! committed by a later leader (Raft's Figure 8). So the redirect waits until a conflicting entry is *committed*.
+//! If such a put is overwritten in this replica's log, a later leader may still commit it (Raft's Figure 8). So the
+//! client cannot be redirected yet: a redirect promises that the put had no effect. The replica waits until a
+//! conflicting entry is *committed*.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -33,8 +34,8 @@ impl Taken {
         self.0.remove(&(at.index, at.term))
     }
 
-    /// Removes the committed puts that a snapshot covers, and returns them. Also drops puts that are so old that their
-    /// outcome can no longer be determined.
+    /// Removes and returns the pending puts that were committed and are now part of a snapshot. Discards puts so old
+    /// that the log can no longer tell whether they were committed.
     pub(super) fn take_covered(&mut self, log: &Log<Command>) -> Vec<Arc<Put>> {
         self.0.retain(|(index, _), _| !log.has_forgotten(*index));
         let base = log.base().index;

@@ -290,7 +290,7 @@ impl State {
         self.now.unwrap_or_else(|| self.view(id).now())
     }
 
-    /// The time of a replica's next deadline, rounded up to a tick.
+    /// The time of a replica's next deadline, rounded up to a multiple of `TICK`.
     fn due_at(&self, id: Id) -> Time {
         let tick = TICK.as_nanos() as u64;
         let deadline = Machine::deadline(&self.node(id).replica);
@@ -310,8 +310,8 @@ impl State {
             }
         };
         let request = Request {
-            // Use a new client for each request. Otherwise a replica could mistake the request for a retry after a
-            // redirect.
+            // Use a new client for each request. If a redirected client sent another request, a replica could mistake
+            // it for a retry.
             client: Id(0x10 + number as u16),
             mid: number.to_string(),
             operation: match kind {
@@ -409,8 +409,8 @@ impl State {
                 self.past.answered(view, answer)?;
             }
         }
-        // Check that every put marked as answered really was answered. Skip puts that a crashed replica had to answer:
-        // after its restart, it cannot know which answers it still owes.
+        // If the replica believes that a put was answered, check that this is true. Skip puts that a crashed replica
+        // had to answer, because a crash makes it forget which answers it has sent.
         self.past.settled(view, &self.crashed)
     }
 
@@ -418,10 +418,10 @@ impl State {
         if self.is_away(from) || self.is_away(to) {
             return;
         }
-        // Normalise `sent_at`, so that the model checker has fewer distinct states. This is safe for both of its uses:
-        // - Followers use it to order appends. That matters only if their commit indices differ, so the commit index
-        //   works as a substitute.
-        // - The leader uses it to measure round-trip times. With the model's options, those have no effect.
+        // Replace the timestamp `sent_at`, so that the model checker has fewer distinct states.
+        // - In an append, use the commit index. Followers need the timestamp only to tell which of two commit indices
+        //   is newer.
+        // - In a response, use zero. The leader needs it only for round-trip times, which have no effect in the model.
         match &mut letter.message.body {
             Body::Append(append) => {
                 append.sent_at = Time::ZERO + Duration::from_nanos(append.commit.0)

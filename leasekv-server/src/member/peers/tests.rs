@@ -139,7 +139,7 @@ fn an_older_copy_is_refused_and_knows_why() {
     let refused = Problem::Refused(Id(1), Refusal::OldCopy);
     assert_eq!(refused_by(&old), Some(refused));
     assert!(!old.link(&mut one), "it is not forgotten");
-    // After a restart, member 1 must still refuse the old copy of member 2's directory, and accept the current one.
+    // Restart member 1. It must still reject member 2 running on the old backup, and accept it with its current data.
     one.keep(after(5));
     let mut one = Member::start(1, &one.kept, 4).with_log();
     let mut old = Member::start(2, &copy, 5).with_log();
@@ -149,8 +149,8 @@ fn an_older_copy_is_refused_and_knows_why() {
     assert_eq!(refused_by(&two), None);
 }
 
-/// Member 2 runs for a while on an outdated copy of its directory. Member 3 has never seen the newer state, so it does
-/// not notice. When member 2 switches back to its real directory, member 3 must not refuse it.
+/// Member 2 is started from an old backup by mistake. Member 3 accepts it, having never seen its newer state. Then
+/// member 2 gets its up-to-date directory back. Member 3 must accept that too.
 #[test]
 fn the_latest_directory_is_welcome_also_where_an_older_copy_was_accepted_before() {
     for is_refused_first in [false, true] {
@@ -187,8 +187,9 @@ fn a_member_takes_part_once_all_that_it_reaches_have_accepted_it() {
     assert!(one.peers.takes_part(NOW));
 }
 
-/// Two members have one connection in each direction, so handshakes can arrive out of order. A late handshake carries
-/// an old write counter. The receiver must not conclude that the sender's data was rolled back.
+/// A handshake reports how far the sender's disk writes have got, so that peers can detect a restored backup. A delayed
+/// handshake reports an outdated position, but must not be mistaken for a backup. Such delays happen because each
+/// direction has its own connection.
 #[test]
 fn an_introduction_that_arrives_late_is_no_older_copy() {
     let mut one = Member::start(1, &Kept::new(), 1).with_log();
@@ -201,8 +202,8 @@ fn an_introduction_that_arrives_late_is_no_older_copy() {
     assert_eq!(answer.expect("it is new").refusal, None);
 }
 
-/// A member is restored from a very recent backup, so its write counter does not reveal the rollback. But its log lacks
-/// an entry that it had acknowledged, so the leader must refuse it.
+/// A leader must refuse a member whose log lacks an entry that it has acknowledged. This detects a restored backup that
+/// is too recent for the other checks to notice.
 #[test]
 fn a_leader_refuses_a_member_that_lacks_what_it_has_acknowledged() {
     let mut leader = Member::start(1, &Kept::new(), 1).with_log();
@@ -233,8 +234,8 @@ fn empty_members_do_not_found_a_cluster_beside_one_with_data() {
     let refused = Problem::Refused(Id(1), Refusal::Emptied);
     assert_eq!(refused_by(&two), Some(refused));
     assert!(!two.peers.may_found(after(10)));
-    // Member 2 now knows that member 1 has data. So it must not bootstrap a new cluster when member 1 becomes
-    // unreachable, and it must remember this across a restart.
+    // Member 2 now knows that member 1 has data, which a new cluster would lose. So member 2 must not bootstrap one,
+    // even if member 1 becomes unreachable and member 2 restarts.
     two.peers.note_link(one.id, Link::Absent);
     assert!(!two.peers.may_found(after(10)));
     two.keep(after(10));
@@ -312,8 +313,8 @@ fn room_is_lacking_if_a_member_is_short_of_it_and_no_majority_has_some() {
     }
 }
 
-/// While a member writes, it regularly increments a counter on disk, so that peers can detect a rollback. On a slow
-/// disk it must do so less often, to leave time for other writes.
+/// While a member writes, it regularly increments a counter on disk. If the counter goes back, peers know that a backup
+/// was restored. On a slow disk the increments must be rarer, to leave time for other writes.
 #[test]
 fn the_counter_goes_up_while_the_member_writes_and_more_rarely_on_a_slow_disk() {
     let mut one = Member::start(1, &Kept::new(), 1);

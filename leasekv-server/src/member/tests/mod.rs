@@ -185,7 +185,7 @@ fn mistakes_are_found() {
     }
 }
 
-/// Tests that the simulation also detects the injected consensus bugs that rarely cause a violation.
+/// Injects consensus bugs that show up only in a few runs. The simulation must detect each of them.
 #[test]
 #[ignore = "takes a minute"]
 fn rare_mistakes_are_found() {
@@ -222,8 +222,8 @@ fn search_for_the_rarest_mistakes() {
     }
 }
 
-/// Asserts that the simulation detects the injected bug `mistake`, in at most `seeds` runs. The same seed must pass
-/// without the bug. A long lease makes the bug more likely to show.
+/// Injects the bug `mistake`, and asserts that one of `seeds` simulation runs fails. That run must pass without the
+/// bug. The runs use a long leader lease, which makes bugs more likely to show.
 fn assert_found(mistake: Mistake, seeds: u64) {
     let plan = Plan {
         lease: Some(Duration::from_millis(1_500)),

@@ -10,8 +10,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const VALUES: usize = 12;
 const VALUE_BYTES: usize = 1_000_000;
 
-/// Sends a snapshot of 12 MB to a follower, and asserts that hardly more than 12 MB are transmitted. Each sync of the
-/// follower's disk takes `sync`, and connections carry `bandwidth` bytes a second.
+/// Sends a snapshot of 12 MB to a follower, and asserts that almost nothing is sent twice. `sync` is the follower's
+/// fsync latency, and `bandwidth` is in bytes per second.
 fn assert_sent_once(sync: Duration, bandwidth: Option<u32>) {
     let plan = Plan {
         has_faults: false,

@@ -11,8 +11,8 @@ use super::event::Request;
 
 /// The maximum size of a value, in bytes.
 const MAX_BYTES: usize = 16 << 20;
-/// The tolerance when checking expiry times. After an election, the new leader resumes the expiry clock from a log
-/// entry's timestamp. That timestamp is slightly old, so the clock falls behind with each election.
+/// The tolerance when checking expiry times. Each election delays key expiry a little, because the new leader counts
+/// time from the last timestamp in its log, which is slightly old.
 const TOLERANCE: Duration = Duration::from_millis(2_000);
 /// The maximum staleness of a read from a follower.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(5);
@@ -133,8 +133,8 @@ impl Thing {
         }
     }
 
-    /// Checks the reply to a read of this key. `now` is the reply's arrival time. Expiry is checked only if the key was
-    /// written after `trusted_since`.
+    /// Checks the reply to a read of this key. `now` is the reply's arrival time. The cluster's clock has been reliable
+    /// since `trusted_since`, so expiry is checked only for keys written since then.
     pub(super) fn check(
         &mut self,
         look: Look,

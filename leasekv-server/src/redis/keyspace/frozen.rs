@@ -5,10 +5,10 @@
 //!
 //! | type | other words |
 //! | --- | --- |
-//! | `t` | the log's time and the seed of the hashes; from version 2 on, also the version and the leader's time of day |
-//! | `o` | a token of `ONCE`, and the reply to its command |
-//! | `s` | a key with a string: the expiry time by the log's clock, the key, the value |
-//! | `l`, `e`, `h`, `z`, `x` | a key with a collection: the expiry time as above, the key, rows (`types/rows.rs`) |
+//! | `t` | the clock for key expiry, the hash seed; from log format 2 on, also the format and the leader's Unix time |
+//! | `o` | the token (request ID) of an at-most-once `ONCE` command, and its saved reply |
+//! | `s` | a key with a string: the expiry time on the clock in `t`, the key, the value |
+//! | `l`, `e`, `h`, `z`, `x` | a key with a collection: the expiry time as above, the key, elements (`types/rows.rs`) |
 //! | `w` | a watched key that has not changed: its database, its hash, the number of the `WATCH` |
 //!
 //! A snapshot begins with its only `t` item. Then come the tokens, oldest first, then the keys in hash order, and then
@@ -16,7 +16,7 @@
 //! identical bytes.
 //!
 //! From version 3 on, a large collection is split into consecutive items with the same key. An item's number then has
-//! two parts: the high 32 bits count keys and other items, and the low 32 bits are the index of the item's first row.
+//! two parts: the high 32 bits select the key (or other item), and the low 32 bits are an offset into the collection.
 //!
 //! Keys outside database 0 carry a database [prefix](crate::redis::database), as requests do. The keys of database 0
 //! come last. The reason is that a backup may be restored into a store with only one database. If key names collide
@@ -39,7 +39,7 @@ use crate::trie::Trie;
 /// A snapshot's trie is freed gradually. Each call of `dismantle` frees this many leaves.
 const DISMANTLED_AT_ONCE: usize = 128;
 
-/// The target size of a snapshot item, in bytes. A larger collection is split into several items.
+/// The target size of one item (record) in a snapshot, in bytes. A larger collection is split into several items.
 const ITEM_BYTES: usize = 64 << 10;
 
 /// An immutable copy of a keyspace. It shares memory with the original.
@@ -50,7 +50,7 @@ pub struct Frozen {
     tokens: VecDeque<Arc<Answered>>,
     /// The databases that are not empty, with their numbers, the highest number first.
     databases: Vec<(usize, Trie<Item>)>,
-    /// The keys that are unchanged since a client watched them, as (database, key's hash, ID of the `WATCH` request).
+    /// The active `WATCH`es whose key has not changed yet, as (database, key's hash, request ID).
     watched: Vec<[u64; 3]>,
 }
 
@@ -71,15 +71,16 @@ impl Frozen {
         }
     }
 
-    /// The exclusive upper bound of the snapshot's item numbers. The numbers may have gaps, so this is not a count.
+    /// The end position of the snapshot: every item (record) in it has a lower number. This is not a count, because the
+    /// numbering has gaps.
     pub fn items(&self) -> u64 {
         let keys = self.databases.iter().map(|(_, keys)| keys.len());
         ((1 + self.tokens.len() + keys.sum::<usize>() + self.watched.len()) as u64)
             << self.row_bits()
     }
 
-    /// A large collection spans several snapshot items. So an item's number has two parts: the high bits select the
-    /// key, and the low bits are an offset into its collection. Returns the number of low bits.
+    /// The number of low bits in a snapshot position that hold an offset into a collection. The high bits select the
+    /// key. With the offset, encoding can resume in the middle of a large collection.
     fn row_bits(&self) -> u32 {
         if self.clock.version() < TYPES_VERSION {
             0
@@ -94,8 +95,8 @@ impl Frozen {
         let mut part = Vec::new();
         let (mut next, bits) = (start, self.row_bits());
         let (start, mut row) = (start >> bits, (start % (1 << bits)) as usize);
-        // Appends an item to `part` if it fits. If the collection continues in another item, `rest` is the offset of
-        // its next element.
+        // Appends an item to `part` if it fits. A large collection takes several items; `rest` is then the index of the
+        // first element that is still to be encoded.
         let mut add = |args: &[&[u8]], rest: Option<usize>| {
             let bytes: usize = args.iter().map(|arg| arg.len() + 5).sum();
             let has_room = part.is_empty() || part.len() + bytes <= max_bytes;
@@ -145,7 +146,8 @@ impl Frozen {
         (part, next)
     }
 
-    /// Converts a key's expiry time from the replicated expiry clock to Unix time, in milliseconds.
+    /// Converts a key's expiry time to Unix milliseconds. `end_ms` is measured on the cluster's own clock, which can
+    /// differ from Unix time.
     pub fn since_1970_ms(&self, end_ms: u64) -> u64 {
         self.clock.since_1970(end_ms)
     }

@@ -96,10 +96,11 @@ impl<'a> Scan<'a> {
         self.pattern.is_none_or(|pattern| matches(pattern, name))
     }
 
-    /// Takes one page of a scan from `rest`. Returns the page and the next cursor, which is 0 at the end.
+    /// Takes one page of a scan from `rest`, the remaining `(hash, value)` pairs. Returns the page and the next cursor:
+    /// the next value's hash, or 0 at the end.
     ///
-    /// Cursors are hashes, so they can collide. A scan cannot resume between two values with the same cursor. Such
-    /// values stay on one page, even if the page then exceeds `count`.
+    /// A cursor cannot point between two values with equal hashes. So they stay on one page, even if it then exceeds
+    /// `count`.
     pub(super) fn step<T>(&self, rest: impl Iterator<Item = (u64, T)>) -> (Vec<T>, u64) {
         let (mut found, mut last) = (Vec::new(), None);
         for (cursor, value) in rest {

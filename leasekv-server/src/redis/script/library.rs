@@ -63,7 +63,7 @@ pub(super) type Function = fn(&Arguments<'_>, &Host) -> Result<MultiValue>;
 /// The state shared by all Rust functions that Lua code can call.
 #[derive(Default)]
 pub(super) struct Host {
-    /// The Raft log's format version. What a script is charged for a command differs between versions.
+    /// The Raft log's format version. It determines how much of a script's execution budget a Redis command uses up.
     pub(super) version: u32,
     pub(super) budget: Budget,
     pub(super) random: Random,
@@ -71,8 +71,7 @@ pub(super) struct Host {
     pub(super) protocol: Cell<Protocol>,
     /// The settings of `cjson`.
     pub(super) json: Cell<json::Settings>,
-    /// The right operand of an unfinished `..` or `^`. These operators take two metamethod calls, and the first call
-    /// saves the operand here for the second. See `operands`.
+    /// Temporary storage for `b` while a script evaluates `a .. b` or `a ^ b`. See `operands`.
     operand: Cell<Option<Value>>,
     /// The error that has ended the script.
     failure: RefCell<Option<Failure>>,
@@ -96,8 +95,8 @@ pub(super) struct Machine {
     globals: Table,
     /// The Lua table `redis`, which holds functions such as `redis.call`.
     redis: Table,
-    /// The cache of compiled scripts, by source text. The functions are kept in Lua's registry, because Rust can hold
-    /// only about 8,000 direct references to Lua values. Those are reserved for script execution.
+    /// The cache of compiled scripts, by source text. It stores registry keys instead of function handles: `mlua`
+    /// allows only about 8,000 handles, and a running script may need them.
     scripts: RefCell<HashMap<Vec<u8>, RegistryKey>>,
 }
 
@@ -142,7 +141,7 @@ const PARTS: &[(&str, Function)] = &[
     }),
 ];
 
-/// Collects the operands of `..` or `^` over two metamethod calls.
+/// Returns both operands of `a .. b` or `a ^ b`, once they are known. This takes two calls.
 ///
 /// The module `operators` rewrites `a .. b` as `a .. joint .. b`, where `joint` is a helper value with our metamethods.
 /// Lua evaluates that from the right:
@@ -277,8 +276,8 @@ fn copy(names: &[&str], from: &Table, to: &Table) -> Result<()> {
 }
 
 impl Machine {
-    /// Creates a Lua state with garbage collection turned off. Cluster members might collect at different times, and a
-    /// script could observe the difference.
+    /// Creates a Lua state. Garbage collection is off to keep scripts deterministic: a script can observe a collection,
+    /// and cluster members might collect at different times.
     pub(super) fn new(version: u32) -> Result<Machine> {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
@@ -379,7 +378,8 @@ impl Machine {
         host.operand.take();
         host.failure.replace(None);
         let run = || {
-            // Set the hook again for each script, because that resets Lua's internal instruction counter.
+            // This hook counts the script's instructions. Reinstall it for each script, so that Lua's internal counter
+            // starts from zero.
             let counting = Rc::clone(host);
             let every = HookTriggers::new().every_nth_instruction(COUNTED_TOGETHER);
             self.lua.set_hook(every, move |_, _| {
@@ -452,12 +452,10 @@ impl Machine {
         Ok(script)
     }
 
-    /// Whether this Lua state can be reused for the next script. Reuse matters, because creating a state takes longer
-    /// than running a short script.
+    /// Whether this Lua state can be reused for the next script, which saves the cost of creating a new one.
     ///
-    /// A reused state must behave exactly like a new one. Scripts cannot change the library, but deep recursion has a
-    /// lasting effect: later scripts could recurse deeper. Any long-running script may have recursed deeply, so its
-    /// state is not reused.
+    /// A reused state must behave exactly like a new one. But after a deep recursion, Lua lets later scripts recurse
+    /// deeper. So the state is reused only if the script ran too few instructions to recurse deeply.
     pub(super) fn is_like_new(&self) -> bool {
         self.host.budget.instructions() <= MAX_KEPT_INSTRUCTIONS
             && self.lua.used_memory() <= MAX_KEPT_BYTES

@@ -119,8 +119,8 @@ fn sort(args: &Arguments, host: &Host) -> Result<MultiValue> {
                 texts.push(text.to_vec());
             }
             Value::Integer(number) => numbers.push(number as f64),
-            // Leave NaN, 0.0 and -0.0 to the slow path. Their order depends on the sorting algorithm, because NaN is
-            // unordered and the two zeros compare equal.
+            // Fall back to the general sort for NaN, 0.0 and -0.0. NaN is unordered and the zeros compare equal, so
+            // Rust's sort might order them differently.
             Value::Number(number) if number.abs() > 0.0 => numbers.push(number),
             _ => return false.into_lua_multi(args.lua),
         }

@@ -81,7 +81,7 @@ fn strings_are_counted_before_they_are_made() {
     }
 }
 
-/// These scripts run few Lua instructions, but make expensive calls. The step budget must still stop them.
+/// These scripts run few Lua instructions, but make expensive calls. The limit on a script's work must still stop them.
 #[test]
 fn work_inside_a_call_costs_steps() {
     for text in [
@@ -204,8 +204,8 @@ fn a_script_can_have_many_values() {
     let many = "local t, key = {}, KEYS[1] for i = 1, 10000 do t[i] = key end";
     assert!(eval(&format!("{many} return t")).starts_with("*10000\r\n$3\r\nkey"));
     let many = many.replace("10000", "7900");
-    // Fill the script cache first. Cached scripts must not use up the Lua references needed for the 7,900 arguments
-    // below.
+    // Rust can hold only about 8,000 handles to Lua values, and the call below needs 7,900. Cache 200 scripts first, to
+    // check that the cache takes up no handles.
     for number in 0..200 {
         eval(&format!("return {number}"));
     }

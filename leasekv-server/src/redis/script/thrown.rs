@@ -71,7 +71,7 @@ pub(super) fn thrown(problem: &Value) -> Option<Thrown> {
     }
 }
 
-/// Extracts the `Thrown` from an `mlua` error. If there is none, uses the message of the error's root cause.
+/// Downcasts an `mlua` error to our own error type. Any other error is converted to the message of its root cause.
 pub(super) fn of_error(error: &Error) -> Thrown {
     match error.downcast_ref::<Thrown>() {
         Some(thrown) => thrown.clone(),

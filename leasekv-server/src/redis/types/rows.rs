@@ -46,7 +46,7 @@ impl Collection {
         })
     }
 
-    /// Encodes the collection as rows for a snapshot, skipping the first `start` rows.
+    /// Encodes the collection for a snapshot, one row per element. Skips the first `start` rows.
     pub(crate) fn rows_from(&self, start: usize) -> Box<dyn Iterator<Item = Cow<'_, [u8]>> + '_> {
         let rest = start..usize::MAX;
         match self {
@@ -68,7 +68,7 @@ impl Collection {
         }
     }
 
-    /// Decodes one row of a snapshot, and adds it to the collection. Returns `None` if the row is invalid.
+    /// Decodes one element (`row`) from a snapshot, and adds it to the collection. Returns `None` if it is invalid.
     pub(crate) fn add_row(&mut self, row: &[u8]) -> Option<()> {
         match self {
             Collection::List(list) => list.push(Text::new(row)),
@@ -93,8 +93,8 @@ impl Collection {
 /// A list of Redis command arguments.
 pub(crate) type Words = Vec<Vec<u8>>;
 
-/// Converts the snapshot rows of a collection to a Redis command that recreates them. For a hash, for example, it
-/// returns `HSET` and one `[field, value]` per row. `letter` is the type tag. Streams are not supported.
+/// Builds the Redis command that recreates a collection from its encoded elements (`rows`). `letter` is the type tag.
+/// For example, a hash gives `HSET` and a list of `[field, value]` pairs. Streams are not supported.
 pub(crate) fn restoring(
     letter: &[u8],
     rows: &[&[u8]],
@@ -131,7 +131,7 @@ pub(crate) fn restoring(
     })
 }
 
-/// Converts one snapshot row of a stream to Redis requests that recreate the row under `key`.
+/// Builds the Redis requests that restore one part of the stream `key`. `row` is that part, such as an entry or group.
 ///
 /// `is_first` marks the stream's first row. `since_1970` converts stored times to Unix milliseconds.
 pub(crate) fn restoring_stream(

@@ -69,7 +69,7 @@ pub(crate) struct Group {
 pub(crate) struct Consumer {
     pub group: Text,
     pub name: Text,
-    /// The time of the consumer's last request, on the replicated clock.
+    /// The time of the consumer's last request, on the cluster-wide clock that also expires keys.
     pub seen_ms: u64,
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct Pending {
     pub group: Text,
     pub consumer: Text,
     pub id: EntryId,
-    /// The time of the last delivery, on the replicated clock.
+    /// The time of the last delivery, on the cluster-wide clock that also expires keys.
     pub delivered_ms: u64,
     pub deliveries: i64,
 }
@@ -96,7 +96,7 @@ impl Element for Group {
     }
 }
 
-// Count the names in every element's size. Elements share them in memory, but a snapshot stores a copy for each.
+// These sizes include the group and consumer names. The names are shared in memory, but a snapshot repeats them.
 impl Element for Consumer {
     fn bytes(&self) -> usize {
         self.group.len() + self.name.len()
@@ -109,7 +109,7 @@ impl Element for Pending {
     }
 }
 
-/// A snapshot stores a stream as a sequence of rows: first the entries, then the other variants in the order below.
+/// One part of a stream, as stored in a snapshot. The parts are stored in the order of these variants.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Row {
     Entry(Entry),
@@ -133,7 +133,7 @@ pub(crate) struct Stream {
     owned: Rope<Pending>,
 }
 
-/// Inserts or replaces `element`. `places` is the result of searching `rope` for it: an empty range if it is new.
+/// Replaces the element at `places.start`. If the range `places` is empty, inserts `element` there instead.
 fn put<T: Element>(rope: &mut Rope<T>, places: Range<usize>, element: T) {
     match places.is_empty() {
         true => rope.insert(places.start, element),
@@ -160,7 +160,7 @@ impl Stream {
             + 2 * self.pending.memory()
     }
 
-    /// Returns the stream as rows for a snapshot, skipping the first `start` rows.
+    /// Lists the stream's parts (entries, groups and so on) for a snapshot, skipping the first `start` of them.
     pub(super) fn rows_from(&self, mut start: usize) -> impl Iterator<Item = Row> {
         let mut rest = |len: usize| {
             let skipped = start.min(len);
@@ -193,7 +193,7 @@ impl Stream {
         )
     }
 
-    /// Adds the next row of a snapshot; `None` if it is inconsistent with the earlier rows.
+    /// Restores the next part of the stream from a snapshot. Returns `None` if it contradicts the earlier parts.
     pub(super) fn add_row(&mut self, row: Row) -> Option<()> {
         match row {
             Row::Entry(entry) if entry.id > self.past.last_id => self.add(entry),

@@ -30,9 +30,9 @@ const MAX_UNREAD_BYTES: usize = 32 << 20;
 /// The channels and patterns to which a client has subscribed.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
-    /// The names of channels.
+    /// The channel names given to `SUBSCRIBE`.
     pub channels: BTreeSet<Arc<[u8]>>,
-    /// The patterns for names of channels.
+    /// The glob patterns given to `PSUBSCRIBE`.
     pub patterns: BTreeSet<Arc<[u8]>>,
     /// The approximate memory for `channels` and `patterns`, in bytes.
     pub bytes: usize,

@@ -1,5 +1,5 @@
-//! Collects the state reports that replicas print on stderr, one per line. The reports go into the trace, and are
-//! hidden from the replica's other output. A replica does not have to print any.
+//! Replicas may report their Raft state in special lines on stderr. This module separates those lines from the other
+//! output, and collects them for the trace.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -87,10 +87,10 @@ impl StateLines {
         }
     }
 
-    /// Returns all reported states, sorted by time on the run's clock.
+    /// Returns all states that the replicas have reported, in chronological order.
     ///
-    /// A replica's reports cannot be trusted. So this skips invalid lines, and log changes that contradict earlier
-    /// ones.
+    /// A replica may be buggy, so invalid lines are skipped. A reported change to the Raft log is skipped too if it
+    /// contradicts earlier reports.
     pub(in crate::drivers) fn into_states(self, roster: &Roster) -> Vec<State> {
         let mut told: Vec<(Life, u64, Told)> = Vec::new();
         let mut states = Vec::new();

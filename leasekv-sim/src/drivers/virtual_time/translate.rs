@@ -18,7 +18,7 @@ pub(super) struct Posted {
     pub(super) letter: Letter,
 }
 
-/// Converts an embedded replica's output to a message for the simulation.
+/// Converts an in-process replica's output to a message for the simulation.
 pub(super) fn envelope(roster: &Roster, src: Id, output: Output) -> Envelope<'static, Posted> {
     match output {
         Output::Send { to, letter } => {
@@ -52,7 +52,7 @@ pub(super) fn envelope(roster: &Roster, src: Id, output: Output) -> Envelope<'st
     }
 }
 
-/// Creates the trace record for a replica's unsent message. Used when an invariant violation has aborted the run.
+/// Creates the trace record for a message that a replica was about to send when a failed check aborted the run.
 pub(super) fn unheard(now: Duration, from: Id, output: &Output) -> Message<Data<Posted>> {
     let message = match output {
         Output::Send { to, letter } => {
@@ -87,7 +87,7 @@ fn outcome(outcome: Outcome) -> (AnswerKind, Option<String>) {
     }
 }
 
-/// Converts a client's request to an embedded replica's input.
+/// Converts a client's request to an in-process replica's input.
 pub(super) fn request(request: &ClientRequest) -> Request {
     let key = String::from(&*request.key);
     Request {

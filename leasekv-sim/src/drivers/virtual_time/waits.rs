@@ -1,7 +1,7 @@
 //! Models the simulator's wake-up latency in virtual time.
 //!
-//! A real process always wakes up slightly late. For example, a wait of 0.1 s lasts a little longer, so two requests
-//! that are scheduled 0.1 s apart can both become due during it.
+//! A real process always sleeps slightly longer than it asked for. This can cause bursts: if requests are scheduled
+//! 0.1 s apart and a sleep lasts 0.101 s, two of them may be due at once.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const LEAST: Duration = Duration::from_micros(100);
 const MEAN_AT_REST: Duration = Duration::from_micros(100);
 /// The mean wake-up latency on a busy machine, on top of `LEAST`.
 const MEAN_WHEN_BUSY: Duration = Duration::from_millis(1);
-/// The cap on the simulated wake-up latency. No measurement exceeded it.
+/// The longest time by which a simulated process oversleeps. No longer delay was measured on a real machine.
 const MOST: Duration = Duration::from_millis(20);
 
 /// A source of random wake-up latencies for the simulator. Each run models either an idle or a busy machine, chosen at
@@ -47,7 +47,7 @@ impl Waits {
         due.saturating_add(self.late)
     }
 
-    /// Picks a random latency for the next wake-up.
+    /// Picks at random how late the simulator will wake up from its next wait.
     pub(in crate::drivers) fn draw(&mut self) {
         self.late = (LEAST + exponential(self.mean, &mut self.rng)).min(MOST);
     }

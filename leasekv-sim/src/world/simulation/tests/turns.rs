@@ -109,8 +109,8 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
         in_turns(json!({"clients": 1, "events": [{"type": "kill_leader", "time": 0.2}]}));
     stage.elect(Id(3));
     stage.fire();
-    // Send and retry a request well before the leader is killed. There is time to answer it, so it must not count as
-    // unanswerable (`doomed`).
+    // Send and retry a request well before the leader is killed. It must not be counted in `doomed`, which is only for
+    // requests that arrive at the moment of the kill.
     let (to, early) = requests(&stage.turn(1.0)).remove(0);
     let (_, retried) = requests(&stage.answer(to, &early, AnswerKind::Redirect)).remove(0);
     stage.fire();
@@ -128,7 +128,8 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
         leader_had_one_of_before,
         "that of the turn before might have been answered"
     );
-    // Another replica answers the killed leader's requests. So they no longer count as unanswerable (`doomed`).
+    // `doomed` counts the requests that were lost with the killed leader. If another replica answers them after all,
+    // the count must return to 0.
     for (_, request) in &fired {
         stage.answer(0, request, AnswerKind::Ok);
     }
