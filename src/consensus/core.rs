@@ -39,8 +39,8 @@ pub struct Envelope<C> {
 struct Peer {
     /// The time of the last message from the peer.
     heard_at: Option<Time>,
-    /// A random ID that the peer picks whenever it starts with empty storage. It is recorded from the peer's first
-    /// message. A different ID later means that the peer has lost its data, so such messages are ignored.
+    /// The random ID that the peer chose when it started with empty storage. If a message carries a different ID than
+    /// the peer's first one did, the peer has lost its data, and the message is ignored.
     incarnation: Option<Incarnation>,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Core<C> {
     pub now: Time,
     pub timers: Timers,
 
-    // Raft's persistent state (Figure 2). `port` tracks how much of it is durable.
+    // Raft's persistent state (Figure 2 of the paper). The latest changes may not be on disk yet.
     pub term: Term,
     pub voted_for: Option<Id>,
     pub log: Log<C>,
@@ -66,21 +66,20 @@ pub(super) struct Core<C> {
     pub leader: Option<Id>,
     /// How often this replica has suspected a leader failure in the current term.
     pub suspicions: u32,
-    /// The latest commit index received from a leader, as (send time on the leader's clock, index).
+    /// The latest commit index received from a leader, with the time at which it was sent (on the leader's clock).
     leader_commit: (Time, Index),
     incarnation: Incarnation,
-    /// What this replica knows about each peer. If membership changes are enabled, the map may also contain senders
-    /// that are not in `members`.
+    /// The state kept for each peer. If membership changes are enabled, this may include senders that are not in
+    /// `members`.
     peers: BTreeMap<Id, Peer>,
-    /// The number of entries in `peers` whose `incarnation` is set. That field must be persisted, so an increase of
-    /// this count triggers a disk write.
+    /// The number of peers whose incarnation (the random ID of their storage) is known. When this number grows, there
+    /// is a new ID to write to disk.
     identified: usize,
-    /// Whether this replica started with empty storage and has not caught up yet. It may have lost earlier votes and
-    /// entries, so voting is unsafe. It votes only in the election that founds a cluster, where the candidate's log is
-    /// empty.
+    /// Whether this replica started with empty storage and has not caught up yet. Such a replica may have lost earlier
+    /// votes and entries, so it must not vote. As an exception, it may vote for a candidate with an empty log, so that
+    /// a new cluster can elect its first leader.
     pub is_newcomer: bool,
-    /// Whether this replica may vote and stand for election while its log is empty. Such an election founds a new
-    /// cluster.
+    /// Whether this replica may help to bootstrap a new cluster, by voting or campaigning while its log is empty.
     pub may_found: bool,
     /// The current snapshot; `None` if the log has not been compacted. The snapshot covers all compacted entries, and
     /// may also cover entries that are still in the log.
@@ -93,7 +92,7 @@ pub(super) struct Core<C> {
     pub incoming: Option<Incoming>,
     pub outbox: Vec<Envelope<C>>,
     pub port: Port,
-    /// Messages that must not be sent before a write is durable, each with the number of that write.
+    /// Outgoing messages that wait for a disk write to become durable, each with that write's sequence number.
     waiting: VecDeque<(u64, Envelope<C>)>,
     /// The sequence number of the pending disk write that stores this replica's vote. `None` once the vote is durable.
     vote_write: Option<u64>,
@@ -108,8 +107,8 @@ impl<C: Command> Core<C> {
             .iter()
             .map(|id| (*id, Peer::default()))
             .collect();
-        // A voter that starts with empty storage may have voted before and lost the record. So its voting is restricted
-        // until it catches up. A non-voter needs no such restriction: it joins with a fresh ID, which has never voted.
+        // A voter with empty storage may have lost its disk, and could vote twice in one term. So restrict its voting
+        // until it catches up. A non-voter is safe: it joins under a new ID, which has never voted.
         let is_newcomer = members.is_voter(members.own());
         let log = match options.storage {
             Storage::Memory => Log::default(),
@@ -177,7 +176,7 @@ impl<C: Command> Core<C> {
         let last = core.log.last().term;
         if last > core.term {
             // The replica crashed after storing entries of a new term, but before storing the term itself. Adopt that
-            // term. Clearing the vote is safe: a vote in that term would have been stored before it was sent.
+            // term. The replica cannot have sent a vote in it, because it stores the term before sending a vote.
             core.term = last;
             core.voted_for = None;
         }
@@ -209,8 +208,8 @@ impl<C: Command> Core<C> {
         self.members.is_peer(id) || self.options.members_change && may_be_member() && has_room()
     }
 
-    /// Whether this replica may become a candidate. Only voters may. A voter with an empty log also needs permission to
-    /// found a new cluster (`may_found`).
+    /// Whether this replica may become a candidate. It must be a voter. If its log is empty, it must also be allowed to
+    /// bootstrap a new cluster.
     pub(super) fn may_stand(&self) -> bool {
         self.members.is_voter(self.own()) && (self.may_found || self.log.last() != LogId::default())
     }
@@ -263,8 +262,8 @@ impl<C: Command> Core<C> {
         self.vote_write.is_some()
     }
 
-    /// How long to wait for another replica's election: `time`, plus one disk sync for the candidate and one for its
-    /// voters. The sync time is estimated from the local disk.
+    /// Extends the wait `time` by the two disk syncs that an election needs: first the candidate's, then the voters'.
+    /// The duration of a sync is estimated from the local disk.
     pub(super) fn election_patience(&self, time: Duration) -> Duration {
         time + 2 * self.port.sync_time()
     }
@@ -314,8 +313,8 @@ impl<C: Command> Core<C> {
             body,
         };
         let envelope = Envelope { to, message };
-        // Hold back vote requests and vote responses until this replica's vote is durable. (The only other messages
-        // that depend on stored state are append responses, and `receipts.rs` delays them.)
+        // Hold back vote requests and vote responses until this replica's vote is durable. Append responses must wait
+        // for the disk too, but `receipts.rs` handles them.
         let is_promise = matches!(envelope.message.body, Body::Vote(_) | Body::VoteResponse(_))
             && !self.options.makes(Mistake::VoteBeforeSync);
         let awaited = match is_promise || !self.port.has_identity() {
@@ -325,8 +324,8 @@ impl<C: Command> Core<C> {
         match awaited {
             None => self.outbox.push(envelope),
             Some(number) if is_promise => self.waiting.push_back((number, envelope)),
-            // A new replica must stay silent until its identity is on disk. Drop the message rather than queue it: it
-            // would be stale by then, and Raft tolerates message loss.
+            // A new replica must not send anything until its random ID (incarnation) is on disk. The message would be
+            // stale by then, so drop it. Raft tolerates message loss.
             Some(_) => {}
         }
     }
@@ -405,8 +404,8 @@ impl<C: Command> Core<C> {
         }
     }
 
-    /// Whether the peer still has the `incarnation` from its first message. An incarnation is a random ID that changes
-    /// when the peer loses its data. The first call for a peer records the ID.
+    /// Checks that `peer` has not lost its data. A peer picks a new random `incarnation` whenever it starts with empty
+    /// storage. The first call records this value, and later calls return `false` if it differs.
     pub(super) fn knows(&mut self, peer: Id, incarnation: Incarnation) -> bool {
         if !self.listens_to(peer) {
             return false;
@@ -504,7 +503,8 @@ impl<C: Command> Core<C> {
             let age = heard_at.map(|at| measure.age(at, lately));
             (id, age, incarnation).hash(hasher);
         }
-        // Also hash the order in which the peers were last heard from, because a new leader ranks its followers by it.
+        // Also hash which peers were heard from most recently. If this replica is elected, it ranks its followers that
+        // way.
         hash_order(peers.values().map(|peer| peer.heard_at).zip(0..), hasher);
     }
 

@@ -79,8 +79,8 @@ impl<C: Command> Consensus<C> {
         self.core.is_current()
     }
 
-    /// Whether this replica has caught up with the leader's commit index, as far as it knows. Returns `false` until an
-    /// entry of the current term is committed, because before that even the leader's commit index may be stale.
+    /// Whether this replica has reached the commit index that the leader last sent. A new leader's commit index may be
+    /// stale, so an entry of the current term must also be committed.
     pub fn is_up_to_date(&self) -> bool {
         self.core.knows_leader_commit()
             && self.core.is_current()
@@ -138,7 +138,7 @@ impl<C: Command> Consensus<C> {
         followers.map(|(id, progress)| (id, progress.matched))
     }
 
-    /// The state of all followers; `None` if this replica does not lead.
+    /// The leader's replication state for its followers; `None` if this replica is not the leader.
     pub(crate) fn replicator(&self) -> Option<&Replicator> {
         match &self.role {
             Role::Leader(leader) => Some(&leader.replicator),

@@ -21,7 +21,7 @@ pub const LINE_START: &str = "@leasekv-state ";
 /// The maximum number of log entries in one state report; the rest go into later reports. This keeps a report below the
 /// simulator's line limit of 4 KiB.
 const MAX_ENTRIES: usize = 25;
-/// The length at which reports truncate a client's message ID (`MID`). The course's clients use 16 characters.
+/// Reports truncate a client's message ID to this length. The simulator's clients use only 16 characters.
 const MAX_MID_CHARACTERS: usize = 32;
 
 /// The changes since the last report. A field is `None` if it has not changed. The first report of a replica contains
@@ -44,8 +44,8 @@ pub struct StateChange {
     /// The index of the last committed entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commit: Option<u64>,
-    /// The end of the replica's lease in nanoseconds; 0 without a lease. A replica reports it as a time on its own
-    /// clock. In a trace, it is the time since the beginning of the run.
+    /// The time at which the replica's lease expires, in nanoseconds; 0 without a lease. The replica uses its own
+    /// clock. For a trace, the simulator converts the value to the time since the start of the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_until_ns: Option<u64>,
     /// The number of client requests that are queued outside the log, waiting for a leader, a quorum or a lease.
@@ -83,7 +83,7 @@ pub struct StateWatch {
     told: Option<Told>,
     /// The last entry that compaction has removed from the replica's log.
     base: LogId,
-    /// The entries after `base`, as last reported.
+    /// A copy of the replica's log as last reported, without the compacted entries.
     log: VecDeque<Entry<Command>>,
 }
 
@@ -174,8 +174,9 @@ impl StateWatch {
         })
     }
 
-    /// Compacts our copy of the log through `base`, as the replica has done. If our copy lacks the entry `base`, it is
-    /// cleared, and the entry's term is returned for the next report.
+    /// Mirrors a log compaction: drops the entries through `base` from our copy of the replica's log.
+    ///
+    /// If the copy does not contain `base`, clears the copy and returns `base.term`. The next report must include it.
     fn follow_base(&mut self, base: LogId) -> Option<u64> {
         let mut last = self.base;
         while last.index < base.index

@@ -17,13 +17,13 @@ use crate::id::Id;
 /// it has a quorum or a lease.
 #[derive(Clone, Debug)]
 pub(super) struct Waiting {
-    /// At the leader: puts that cannot be appended to the log yet. At other replicas: requests that wait for a leader.
+    /// Requests that wait for a leader. On the leader itself, the queue holds puts that cannot be appended yet.
     pub held: Queue<()>,
     /// Gets that wait at the leader.
     pub reads: Queue<ReadPoint>,
     /// The last time at which this replica knew a leader.
     pub led_at: Time,
-    /// The number of clients that were redirected while there was no leader.
+    /// A round-robin counter. It selects the peer to redirect a client to while no leader is known.
     passed_on: usize,
 }
 
@@ -41,8 +41,8 @@ impl Waiting {
         self.held.len() + self.reads.len()
     }
 
-    /// Queues a request, or returns it if the queue is full. For a get at the leader, `point` says how far the log must
-    /// be applied before answering. Otherwise it is `None`.
+    /// Queues a request, or returns it if the queue is full. `point` is set only for a get at the leader: the get waits
+    /// until the log is applied up to that point.
     ///
     /// A request that times out is redirected. The timeout grows while there is no leader, so that a long outage does
     /// not cause a storm of redirects.
@@ -76,8 +76,8 @@ impl Waiting {
         ends.into_iter().flatten().min()
     }
 
-    /// Removes and returns a request that has timed out. The timeout is extended if this replica knows no leader but
-    /// hears from a quorum, because a leader will then be elected soon.
+    /// Removes and returns a request that has timed out. Requests that wait for a leader get extra time while a quorum
+    /// is reachable, because an election should then succeed soon.
     pub(super) fn take_overdue(
         &mut self,
         consensus: &Consensus<Command>,
@@ -96,8 +96,8 @@ impl Waiting {
         Some(self.reads.pop_ended(now)?.request)
     }
 
-    /// Picks a peer to redirect a client to while no leader is known. Goes round-robin through the peers that have been
-    /// silent lately, because one of them may lead without this replica knowing. If no peer is silent, uses all peers.
+    /// Picks a peer to redirect a client to while no leader is known, in round-robin order. Prefers peers that this
+    /// replica has not heard from lately, because the leader may be on the other side of a partition.
     pub(super) fn next_to_try(&mut self, consensus: &Consensus<Command>) -> Id {
         let peers = consensus.members().peers();
         let unheard = peers.iter().copied();
@@ -118,12 +118,12 @@ impl Waiting {
             held,
             reads,
             led_at,
-            // Not hashed: it does not matter for safety which peer a client is redirected to.
+            // Not hashed: this counter only selects the target of a redirect, which does not affect safety.
             passed_on: _,
         } = self;
         held.fingerprint(measure, timing, hasher);
         reads.fingerprint(measure, timing, hasher);
-        // `led_at` is only used to compute the requests' timeout. Hash it only if that timeout can vary.
+        // The time without a leader affects only how long requests may wait. Skip it if that timeout is constant.
         if timing.client_hold < timing.client_hold_max {
             measure
                 .age(*led_at, 8 * timing.client_hold_max)

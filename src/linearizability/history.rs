@@ -6,9 +6,9 @@
 //! {"time_ns":9,"event":"ok","op":"put","client":"0017","mid":"kOq","request":0,"key":"k"}
 //! ```
 //!
-//! Each attempt (`mid`) has an `invoke` event and at most one closing event: `ok`, `fail` or `redirect`. Only a put's
-//! `invoke` and a get's `ok` have a `value`. In a get's `ok`, it may be `null` for an answer without a value, which
-//! counts as the empty value of a key that was never put.
+//! An attempt is identified by its message ID, `mid`. It has an `invoke` event and at most one closing event: `ok`,
+//! `fail` or `redirect`. Only a put's `invoke` and a get's `ok` have a `value`. A get may return `null`, which counts
+//! as the empty string: the value of a key that was never written.
 //!
 //! Invalid input must never be accepted as a history: nothing but blank lines is skipped, and nothing is guessed.
 
@@ -144,7 +144,7 @@ struct Reader {
     fates: Vec<Fate>,
     /// The index in `operations` for each message ID (`mid`).
     attempts: HashMap<Box<str>, usize>,
-    /// All keys and values, so that equal strings share memory.
+    /// The interned keys and values. Equal strings share one allocation.
     texts: HashSet<Arc<str>>,
     now_ns: u64,
 }

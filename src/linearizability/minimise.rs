@@ -1,7 +1,7 @@
 //! Shrinks a key's non-linearizable history to a few operations that still prove the violation.
 //!
 //! Removing a put could create a false violation, because a get may have read its value. So a put is removed only if no
-//! remaining get could have read it. Any violation that remains is then also one in the whole history.
+//! remaining get could have read its value.
 
 use std::collections::{HashMap, HashSet};
 
@@ -13,8 +13,8 @@ const MAX_STATES: u64 = 10_000_000;
 /// The maximum number of operations examined during the whole minimisation. It bounds the running time.
 const MAX_OPERATIONS: u64 = 50_000_000;
 
-/// Shrinks a non-linearizable `history` to a minimal set of operations that proves the violation. Then adds the puts
-/// that the remaining gets have read, to make the report readable. Returns indices in ascending order.
+/// Shrinks a non-linearizable `history` to a minimal set of operations that proves the violation. For a readable
+/// report, it also keeps the put that wrote each get's value. Returns the operations' indices in ascending order.
 pub(super) fn minimise(history: &[RegisterOperation], search: &mut Search) -> Vec<usize> {
     let mut minimiser = Minimiser {
         history,
@@ -40,16 +40,16 @@ pub(super) fn minimise(history: &[RegisterOperation], search: &mut Search) -> Ve
 struct Minimiser<'a> {
     history: &'a [RegisterOperation],
     search: &'a mut Search,
-    /// The starting point for shrinking: a prefix of `history` that contains the violation, as indices. Puts after the
-    /// prefix can be ignored, because no get in the prefix can have read them.
+    /// The indices of the operations that shrinking starts from: a prefix of `history` that contains the violation.
+    /// Later puts are irrelevant, because they began after all gets in the prefix had returned.
     start: Vec<usize>,
     states_left: u64,
     operations_left: u64,
 }
 
 impl Minimiser<'_> {
-    /// Returns the shortest non-linearizable prefix of the history, as indices. The history is cut only at times when a
-    /// get returns.
+    /// Returns the shortest non-linearizable prefix of the history, as indices. Only a get can reveal a violation, so
+    /// each prefix that is tried ends when a get returns.
     fn first_violation(&mut self) -> Vec<usize> {
         let mut instants: Vec<u64> = self
             .history
@@ -59,8 +59,8 @@ impl Minimiser<'_> {
             .collect();
         instants.sort_unstable();
         instants.dedup();
-        // A get cannot read a put from the future, so later operations never repair a violation. That allows a binary
-        // search for the first bad prefix.
+        // Binary search works here: if a prefix is not linearizable, no longer prefix is. A later put cannot explain a
+        // value that a get has already returned.
         let first = instants.partition_point(|&instant| !self.is_violation(&self.until(instant)));
         let last = instants.get(first).or(instants.last());
         match last.map(|&instant| self.until(instant)) {
@@ -80,8 +80,8 @@ impl Minimiser<'_> {
             .collect()
     }
 
-    /// Removes operations from `kept` as long as the rest still proves the violation. Removes only puts if `puts` is
-    /// set, and only gets otherwise. Tries large groups first, and single operations last.
+    /// Removes operations from `kept` as long as the rest still proves the violation. The flag `puts` selects whether
+    /// puts or gets are removed. Tries large groups first, and single operations last.
     fn leave_out(&mut self, mut kept: Vec<usize>, puts: bool, latest_first: bool) -> Vec<usize> {
         let mut candidates: Vec<usize> = kept
             .iter()
@@ -131,11 +131,11 @@ impl Minimiser<'_> {
         decision == Decision::NotLinearizable
     }
 
-    /// Whether the subset `kept` includes every put that one of its gets could have read.
+    /// Whether, for each get in `kept`, all puts that could have written its value are in `kept` too.
     fn is_closed(&self, kept: &[usize]) -> bool {
         let kept_operations = || kept.iter().map(|&index| &self.history[index]);
-        // Build a table of when values are certain to be overwritten. A put that runs from time 5 to 8 gives the row
-        // `(8, 5)`: a get that starts after 8 cannot read a put that ended before 5.
+        // List each completed put as (end, start), to find out which values it overwrote. For example, if a put runs
+        // from time 5 to 8, all values written before 5 are gone by 8.
         let mut overwritten: Vec<(u64, u64)> = kept_operations()
             .filter(|operation| operation.is_put)
             .filter_map(|put| Some((put.returned_ns?, put.invoked_ns)))

@@ -8,10 +8,10 @@ use crate::consensus::{HardState, Write};
 use crate::disk::writer::Pieces;
 use crate::disk::{About, Batch, HardState as StoredState, Job};
 
-/// The storage key (see `Batch::keep`) for the state that detects data loss: the `is_newcomer` flag and each peer's
-/// incarnation. An incarnation is a random ID that changes when a replica loses its data.
+/// The storage key for the state that is used to detect lost disks: this replica's `is_newcomer` flag, and the random
+/// ID (incarnation) of each peer's storage.
 pub(super) const OTHERS: u8 = 1;
-/// The storage key (see `Batch::keep`) for the caller's extra data in each write, such as the commit index.
+/// The storage key for extra data that the application attaches to each write, such as the commit index.
 pub(super) const BESIDE: u8 = 2;
 /// The lowest numeric key that callers may pass to [`keep`]. Lower keys are reserved.
 pub const FIRST_KEPT: u8 = 3;
@@ -24,8 +24,8 @@ const USUAL_BYTES: usize = 256;
 /// Snapshots are written in pieces of about this many bytes. A piece is longer only if it holds a single large item.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// Translates a write into disk jobs. `beside` is opaque data that the caller stores with the write. The last job is
-/// always a batch; once it is durable, the whole write is.
+/// Translates a write of Raft state into disk jobs. `beside` is opaque extra data to store with it. The last job is
+/// always a `Job::Write`. Once that job is durable, the whole write is durable.
 pub fn jobs<C: Recorded>(write: &Write<C>, beside: &[u8]) -> Vec<Job> {
     let Write {
         number: _,

@@ -31,8 +31,8 @@ pub(crate) fn give_log<M: Subject>(
         };
         let payload = match previous.term < term {
             true => Payload::Noop,
-            // A put names the replica that answers its client. Derive that replica from the term, so that the forged
-            // entry is the same in every log.
+            // A put's entry says which replica answers the client. Entries with the same index and term must be
+            // identical in all logs, so derive that replica from the term.
             false => {
                 let named = members[(term.0 % members.len() as u64) as usize];
                 Payload::Command(M::command(&format!("x{at}"), at, named))
@@ -118,7 +118,7 @@ pub(crate) fn forged<M: Subject>(story: &Story<M>, command: &Command) -> Result<
         Body::AppendResponse(AppendResponse {
             receipts: vec![receipt],
             commit,
-            // Pretend that this responds to an append that was sent just now.
+            // Pretend that the append being acknowledged was sent just now.
             sent_at: asker.clock.shows(story.cluster.now),
         })
     };

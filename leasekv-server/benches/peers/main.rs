@@ -1,10 +1,14 @@
 //! Compares leasekv-server with etcd and Redis on one machine.
 //!
-//! `cargo bench --bench peers [-- PART... SECONDS]`. The parts are `puts`, `gets`, `pipeline`, `outage` and `memory`.
-//! Without arguments, all of these run. The part `large` only runs if it is named; it uses one server with up to 10
-//! million keys. SECONDS (default 2) is the length of each measurement. The benchmark starts three leasekv-servers,
-//! three etcds and single Redis servers, and stops them at the end. They use free ports of 127.0.0.1 and temporary
-//! directories. Systems that are not installed are left out. The Debian packages are `etcd-server` and `redis-server`.
+//! Usage: `cargo bench --bench peers [-- PART... SECONDS]`
+//!
+//! - PART selects a benchmark. By default, `puts`, `gets`, `pipeline`, `outage` and `memory` run. There is also
+//!   `large`, which fills one server with up to 10 million keys.
+//! - SECONDS is the length of each measurement (default 2).
+//!
+//! This program starts and stops the servers: three for leasekv, three for etcd, and standalone Redis servers. They use
+//! free ports of 127.0.0.1 and temporary directories. Systems that are not installed are skipped. The Debian packages
+//! are `etcd-server` and `redis-server`.
 //!
 //! Other processes may disturb a measurement. So the systems take turns in several rounds, and the results are medians.
 //! All systems get the same load, on connections to their leader.
@@ -31,7 +35,7 @@ use table::Table;
 const PARTS: [&str; 6] = ["puts", "gets", "pipeline", "outage", "memory", "large"];
 /// The number of measurements of each system.
 const ROUNDS: usize = 5;
-/// The number of keys in all parts except `memory` and `large`.
+/// The number of keys in each benchmark, except for the `memory` and `large` benchmarks.
 const KEYS: u64 = 20_000;
 
 fn main() {

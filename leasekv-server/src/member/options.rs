@@ -10,18 +10,18 @@ use leasekv::consensus::{self, Storage};
 pub struct Options {
     /// Raft's settings, such as timeouts and size limits.
     pub consensus: consensus::Options,
-    /// The minimum lease duration, about twice as long as an election. Shorter leases would cost more disk syncs,
-    /// because a leader that serves reads syncs twice per lease. The maximum is `consensus.timing.lease`.
+    /// The minimum lease duration, about twice as long as an election. Shorter leases would be renewed more often, and
+    /// each renewal costs a disk sync. The maximum is `consensus.timing.lease`.
     pub shortest_lease: Duration,
     /// The maximum time that a request waits for a leader. Most clients time out after 5 seconds; they should get an
     /// error before that.
     pub leader_patience: Duration,
-    /// The maximum time that a request in the log waits to be committed. It is longer than `leader_patience`, because a
-    /// commit may take several syncs on a slow disk. A timeout is also worse here: the client cannot tell whether its
-    /// write took effect.
+    /// The maximum time that a request in the log waits to be committed. This timeout is generous for two reasons:
+    /// - A commit may take several syncs on a slow disk.
+    /// - After a timeout, the client cannot tell whether its write took effect.
     pub commit_patience: Duration,
-    /// The maximum number of log entries in flight (proposed, but not yet applied). At the limit, new requests are
-    /// batched into the next entry. So a higher limit would mean smaller batches and more disk syncs.
+    /// The maximum number of log entries that are proposed but not yet applied. At the limit, new requests wait and are
+    /// then batched into one entry. This batching saves disk syncs.
     pub max_under_way: usize,
     /// The limit on buffered bytes: requests queued for the next log entry, plus pending replies. While it is exceeded,
     /// [`has_room`](super::Member::has_room) returns `false`, and the server does not read from clients.
@@ -60,16 +60,16 @@ fn consensus_options() -> consensus::Options {
         members_change: true,
         timing: Timing {
             heartbeat_interval: Duration::from_millis(100),
-            // Only this timeout detects a frozen leader, whose connections stay open. 600 ms keeps the outage below a
-            // second, including the election. It is also long enough for leaders of the old release 3f83848: three
-            // times their heartbeat interval of 200 ms.
+            // If the leader hangs, its connections stay open, and only this timeout detects the failure. With 600 ms,
+            // failover takes less than a second. Do not go lower: the old release 3f83848 sends only five heartbeats
+            // per second, and the timeout should span three of them.
             election_timeout: Duration::from_millis(600),
             first_election_timeout: Duration::from_millis(300),
             leaderless_patience: Duration::from_millis(100),
             leader_stickiness: Duration::from_millis(500),
             suspected_stickiness: Duration::from_millis(20),
             suspicion_patience: Duration::from_millis(20),
-            // A voter ignores vote requests while it is writing a vote to disk, so candidates should retry soon.
+            // Resend unanswered vote requests soon. A voter drops such requests while it is writing its vote to disk.
             campaign_retry_max: Duration::from_millis(250),
             // An append is resent if it gets no response within this time. Most disks sync faster than that.
             retry_min: Duration::from_millis(200),

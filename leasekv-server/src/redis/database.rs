@@ -1,8 +1,8 @@
-//! The databases, and the encoding of a request's database.
+//! Redis' numbered databases, and how the server tracks which database a request is for.
 //!
-//! A request for a database other than 0 has a prefix, such as `#1 SET key value`, everywhere inside the server: in
-//! queues, in the log and in snapshots. Requests for database 0 have no prefix, so they are the same as in versions
-//! without databases. No command begins with `#`, so clients cannot send a prefix.
+//! The server adds a prefix to the request: in database 1, `SET key value` becomes `#1 SET key value`. The prefix is
+//! kept in queues, in the log and in snapshots. Database 0 has no prefix, for compatibility with versions that have
+//! only one database. Clients cannot forge a prefix, because no command begins with `#`.
 
 use super::packed::Args;
 

@@ -1,9 +1,10 @@
-//! The event loop. In each iteration, it waits for events and reads from all connections that have data. Then the
-//! member processes everything together, and messages and replies are sent.
+//! The event loop. Each iteration waits for events, reads from all connections that have data, and processes the input
+//! as one batch. Then it sends Raft messages and client replies.
 //!
-//! All writes that are read in one iteration become one log entry, which needs one append and one sync. If a socket is
-//! full, its output is buffered. A separate thread writes to the disk. The loop blocks only if that thread's queue is
-//! full.
+//! All write commands of one iteration share one log entry, and thus one disk sync.
+//!
+//! If a socket is full, its output is buffered. A separate thread writes to the disk. The loop blocks only if that
+//! thread's queue is full.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -212,7 +213,7 @@ impl Server {
             let before = self.shared.node.known_leader();
             self.shared.node.step()?;
             for removed in self.links.follow(&self.shared.node) {
-                // Force the removed member to reconnect. It learns of its removal when it does.
+                // Disconnect the removed member. When it tries to reconnect, it is told that it was removed.
                 self.disconnect(removed, "the member was removed");
             }
             self.shared.node.speak(&mut self.links);
@@ -343,7 +344,7 @@ impl Server {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    // Give up for now. `tend` retries the accept on the next tick.
+                    // Give up for now. The periodic housekeeping (`tend`) will try to accept the connection again.
                     return warn!("no connection can be accepted: {error}");
                 }
             }
@@ -528,8 +529,8 @@ impl Server {
         }
     }
 
-    /// Copies the member's replies to the clients' output buffers. `is_replaced` means that this member has just lost
-    /// leadership. Clients are then disconnected instead of getting `MOVED`; see [`dismiss`](Self::dismiss).
+    /// Copies finished replies to the clients' output buffers. If this member has just lost leadership (`is_replaced`),
+    /// clients get no `MOVED` reply. [`dismiss`](Self::dismiss) disconnects them instead.
     fn answer(&mut self, is_replaced: bool) {
         let Shared {
             node,
@@ -645,7 +646,7 @@ impl Server {
     /// disconnecting the clients that use the most.
     fn resume(&mut self) {
         let now = self.shared.node.now();
-        // Rotate the list for fairness: the first client to resume may use up all the free capacity.
+        // Start with a different client each time, for fairness. The first one may fill the buffers again.
         let mut stopped = std::mem::take(&mut self.stopped);
         let first = 1.min(stopped.len());
         stopped.rotate_left(first);
@@ -662,8 +663,8 @@ impl Server {
         while self.shared.connections.held.requests > limit
             && self.cut_off_largest(|connection| connection.counted.requests)
         {}
-        // If unsent replies exceed the memory limit, disconnect a client that has not read for a while. Other clients
-        // get time to catch up. That is safe: the server has stopped reading requests, so no more replies pile up.
+        // If unsent replies exceed the memory limit, disconnect a client that has stopped reading. Clients that are
+        // merely slow can stay. Their replies cannot pile up, because the server has stopped reading requests.
         if self.shared.connections.held.replies > limit && now >= self.next_tick {
             let is_stuck = |since: Time| now.since(since) >= CROWDED_PATIENCE;
             self.cut_off_largest(|connection| match connection.stuck_since {

@@ -1,9 +1,10 @@
 //! Sends all keys to `leasekv-server --dump`.
 //!
 //! The dump program asks for the keys with an internal command. Once all earlier replies are sent, the connection moves
-//! from the event loop to its own thread, so that other clients are not delayed. The thread encodes a frozen copy of
-//! the keyspace as Redis commands, and sends them in chunks as fast as the receiver reads. Only one chunk at a time is
-//! in memory.
+//! from the event loop to its own thread, so that other clients are not delayed.
+//!
+//! The thread encodes a snapshot of the keyspace as Redis commands. It sends them in chunks, and holds only one chunk
+//! in memory at a time.
 
 use std::fs;
 use std::io::{self, BufWriter, Write};
@@ -41,12 +42,14 @@ pub fn identity(directory: &Path) -> io::Result<String> {
     Ok(format!("{}:{}", found.dev(), found.ino()))
 }
 
-/// Handles [`COMMAND`], and returns `None` for any other request. `Some(true)` means that an export was requested, so
-/// the caller must take the connection out of the event loop.
+/// Handles the two forms of [`COMMAND`]:
 ///
-/// - `LEASEKV.DUMP DIRECTORY identity` succeeds if the server's data directory has this [`identity`].
-/// - `LEASEKV.DUMP KEYS bytes` exports all keys as Redis commands, each at most `bytes` long. The reply is a series of
-///   bulk strings that ends with an empty one.
+/// - `LEASEKV.DUMP DIRECTORY id` checks that `id` is the [`identity`] (device and inode) of the data directory.
+/// - `LEASEKV.DUMP KEYS n` exports all keys as Redis commands of at most `n` bytes each. The reply is a series of bulk
+///   strings that ends with an empty one.
+///
+/// Returns whether an export is starting. If so, the caller must take the connection out of the event loop. Returns
+/// `None` for any other command.
 pub fn answer(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Option<bool> {
     if !args[0].eq_ignore_ascii_case(COMMAND.as_bytes()) {
         return None;

@@ -295,7 +295,7 @@ fn expand(form: &str, depth: usize, chance: &mut Xoshiro256PlusPlus, to: &mut St
                 .choose(chance)
                 .expect("one"),
         };
-        // The first form of each list contains no other expressions, so it ends the recursion.
+        // At the depth limit, use the first template. It has no nested expressions, so the recursion ends.
         let forms = if depth == 0 { &forms[..1] } else { forms };
         let form = forms.choose(chance).expect("one");
         expand(form, depth.saturating_sub(1), chance, to);

@@ -140,8 +140,8 @@ fn members_link_with_renewed_certificates() {
     for place in 0..2 {
         signal(&mut cluster.client(place), Signal::HUP);
     }
-    // Members 0 and 1 have reloaded their certificates. After a restart, member 2 trusts only the new CA. So it can
-    // connect only if they really use the new ones.
+    // Check that members 0 and 1 use their new certificates. Restart member 2, which then trusts only the new CA, and
+    // wait for it to connect to both.
     cluster.kill(2);
     cluster.spawn(2, &[]);
     wait_until("it is linked to both", || {

@@ -17,8 +17,8 @@ use rustix::time::{ClockId, clock_gettime};
 /// The total length of a put's key and value, in bytes.
 pub(crate) const PUT_BYTES: usize = 256;
 
-/// The simulated clock advances by this much whenever the replicas are idle. With a real clock, a busy machine could
-/// cause elections.
+/// The simulated clock advances by this much whenever the replicas are idle. A real clock would cause spurious election
+/// timeouts on a busy machine.
 const TICK: Duration = Duration::from_micros(100);
 
 /// Replicas and their clients.
@@ -32,7 +32,7 @@ pub(crate) struct Cluster {
     answered: u64,
     /// The replica that neither sends nor receives messages, if any.
     pub(crate) cut_off: Option<Id>,
-    /// The processor time of each step, if it is to be measured.
+    /// The CPU time of each event loop iteration of the replicas; `None` if it is not measured.
     pub(crate) steps: Option<Vec<Duration>>,
     /// The number of snapshots that were handed to disks.
     pub(crate) snapshots: u64,

@@ -170,7 +170,7 @@ fn perform(plan: Plan, stage: &mut Stage<'_>) -> Result<Outcome, String> {
         _ if complete == total && all_good => End::Passed,
         _ if complete == total => End::Failed,
         Some(signal) => End::Interrupted(signal),
-        // In virtual time, a violated invariant cancels the remaining runs. Report that as a failure.
+        // The runs ended early without a signal. This happens when a run in virtual time violates an invariant.
         None if !all_good => End::Failed,
         None => End::Unread,
     };

@@ -1,5 +1,5 @@
-//! Config files with the settings of a run and the limits by which it is judged. Also the university course's seventeen
-//! tests.
+//! Config files, which hold the settings of a run and the limits for passing it. Seventeen configs are built in as the
+//! standard test suite. They come from a university course.
 //!
 //! | file | contents |
 //! | --- | --- |

@@ -14,8 +14,8 @@ use serde::Serialize;
 use crate::record::journal::{Effect, Fate, Message};
 use leasekv::id::Id;
 
-/// Candidate time windows for merging similar messages into one band, in nanoseconds. The first one that makes the page
-/// small enough is used.
+/// The HTML page merges similar messages that fall into the same time window. These window sizes, in nanoseconds, are
+/// tried in order until the page is small enough.
 const WINDOWS_NS: [u64; 6] = [
     20_000_000,
     100_000_000,
@@ -24,10 +24,10 @@ const WINDOWS_NS: [u64; 6] = [
     10_000_000_000,
     u64::MAX,
 ];
-/// Similar messages are merged into a band only if there are more than this many.
+/// A group of similar messages is merged only if it has more than this many.
 const FEW: usize = 3;
 
-/// The messages that the HTML page shows, either separately or merged into bands.
+/// The messages that the HTML page shows, either individually or merged into groups ("bands").
 #[derive(Debug)]
 pub(super) struct Chosen {
     /// The messages that are shown separately, by their indices in the trace.
@@ -39,18 +39,19 @@ pub(super) struct Chosen {
 /// A group of similar messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Band {
-    /// The band's first message, as an index into `Chosen::kept`.
+    /// The group's first message, as an index into `Chosen::kept`.
     pub(super) first: usize,
-    /// The band's last message, as an index into `Chosen::kept`.
+    /// The group's last message, as an index into `Chosen::kept`.
     pub(super) last: usize,
-    /// The number of messages in the band, including the first and the last one.
+    /// The number of messages in the group, including the first and the last one.
     pub(super) count: usize,
 }
 
-/// The key for grouping messages into bands: sender, receiver, type, fate, effect and time window.
+/// Messages can be merged if they agree in all of these: sender, receiver, type, delivery outcome, effect on the
+/// client, and time window.
 type Alike<'a> = (Id, Id, &'a str, Fate, Option<Effect>, u64);
 
-/// Selects messages for a page. `limit` is the approximate maximum number.
+/// Selects up to about `limit` messages for the HTML page to draw, and merges the rest into groups.
 pub(super) fn choose(messages: &[Message], limit: usize) -> Chosen {
     if messages.len() <= limit {
         return Chosen {
@@ -69,15 +70,15 @@ pub(super) fn choose(messages: &[Message], limit: usize) -> Chosen {
         }
     }
     let mut chosen = chosen.expect("there is a window");
-    // Only similar messages can be merged, so there may still be too many. Drop the excess.
+    // Even after merging, there may be too many messages. Drop the excess.
     chosen.kept.truncate(2 * limit);
     let size = chosen.kept.len();
     chosen.bands.retain(|band| band.last < size);
     chosen
 }
 
-/// Selects up to about `limit` messages to show separately: failures, and each request's first, last and successful
-/// attempt.
+/// Selects the most informative messages, up to about `limit`. These are failed messages and, for each client request,
+/// the first attempt, the last attempt and the successful one.
 fn telling(messages: &[Message], limit: usize) -> HashSet<usize> {
     let mut attempts: HashMap<u32, (&str, &str)> = HashMap::new();
     let mut mids: HashSet<&str> = HashSet::new();
@@ -102,7 +103,7 @@ fn telling(messages: &[Message], limit: usize) -> HashSet<usize> {
     let of_them = of_them.filter(|(_, it)| it.mid.as_deref().is_some_and(|it| mids.contains(it)));
     let all = of_them.map(|(place, _)| place).take(limit / 2);
     let mut telling: HashSet<usize> = all.collect();
-    // If too many messages have failed, drop those in the middle of the list.
+    // If too many messages have failed, keep only the earliest and the latest ones.
     let half = limit / 4;
     if failed.len() > 2 * half {
         failed.drain(half..failed.len() - half);
@@ -124,8 +125,8 @@ fn within(messages: &[Message], telling: &HashSet<usize>, window: u64) -> Chosen
         );
         let (count, some) = alike.entry(key).or_default();
         *count += 1;
-        // Store only the first `FEW` messages and the latest one. A larger group becomes a band, which needs only its
-        // first and last message.
+        // A group of more than `FEW` messages is drawn from its first and last message alone. So it is enough to store
+        // the first `FEW` and the latest.
         if some.len() > FEW {
             some.pop();
         }

@@ -56,8 +56,8 @@ pub fn of_run(trace: &Trace, term_key: &str) -> String {
     assemble(&title, &data::of(trace, term_key), &RUN_SCRIPTS)
 }
 
-/// Creates the HTML page that summarises many runs. `planned` is the intended number of runs. If the user interrupted
-/// the simulator, `sweeps` contains fewer.
+/// Creates the HTML page that summarises many runs. `sweeps` holds the results for each config. `planned` is the number
+/// of runs that were requested; an interrupt may have cut them short.
 pub fn of_sweeps(sweeps: &[Sweep], planned: u64) -> String {
     let title = match sweeps {
         [one] => format!("{}, {} runs", one.config, one.samples.len()),

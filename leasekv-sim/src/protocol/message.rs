@@ -135,7 +135,7 @@ impl Serialize for Mid {
 /// A client's request to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientRequest {
-    /// The client.
+    /// The client that sends the request.
     pub client: Id,
     /// The leader that the client knows, or [`Id::UNKNOWN`].
     pub leader: Id,

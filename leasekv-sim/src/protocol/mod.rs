@@ -1,4 +1,4 @@
-//! The university course's protocol: participants, messages and their encoding.
+//! The protocol between clients, replicas and the simulator, as defined by the CS 3700 university course.
 //!
 //! | file | contents | must not depend on |
 //! | --- | --- | --- |

@@ -47,18 +47,18 @@ pub struct Evidence {
     pub unanswered_get: u64,
     /// The number of puts whose last attempt was never answered.
     pub unanswered_put: u64,
-    /// The number of requests that had no chance of an answer: the simulator delivered them to a replica, and killed
-    /// that replica in the same loop iteration.
+    /// The number of requests that could not be answered because the simulator killed the replica right after
+    /// delivering them (in the same loop iteration).
     pub doomed: u64,
-    /// The number of planned requests that were never sent because the run ended early. Zero if the run was interrupted
-    /// from outside.
+    /// The number of planned requests that were never sent because the run ended early. They are not counted if the
+    /// user interrupted the run.
     pub not_made: u64,
     /// Whether any put was answered with `ok`.
     pub stored: bool,
     /// Whether the simulator knew of a leader at the end of the run. Used only to judge runs without client requests.
     pub somebody_leads: bool,
-    /// One description for each replica that died unexpectedly. A replica also counts as dead if it started too slowly:
-    /// a message was sent to it before it announced itself with `hello`.
+    /// One description for each replica that died unexpectedly. This includes replicas that had not finished starting
+    /// when the first message was sent to them.
     pub deaths: Vec<String>,
     /// Descriptions of the first few incorrect messages and values that replicas sent.
     pub incorrect: Vec<String>,

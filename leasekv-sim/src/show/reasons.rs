@@ -1,5 +1,5 @@
-//! Formats the explanations of a run's result for people: causes of failures, hints, and the reasons why a metric did
-//! not earn the best credit.
+//! Formats the explanation of a run's result: why it failed, which problems are suspected, and why a metric missed the
+//! top grade.
 
 use std::fmt::Write;
 
@@ -11,9 +11,10 @@ use crate::verdict::causes::{Cause, Evidence};
 use crate::verdict::costs;
 use crate::verdict::report::Report;
 
-/// The terminal shows at most this many pieces of evidence per cause. The HTML and JSON reports show them all.
+/// The terminal shows at most this many pieces of evidence for each cause of a failure. The HTML and JSON reports show
+/// them all.
 const MAX_EVIDENCE: usize = 3;
-/// The largest number of causes that are shown.
+/// At most this many causes are shown for a failed run.
 const MAX_CAUSES: usize = 4;
 /// Longer texts are truncated to this many characters for display.
 const MAX_CHARACTERS: usize = 600;
@@ -46,7 +47,7 @@ pub(super) fn write_causes(
     Ok(())
 }
 
-/// Writes the hints: causes that are only likely.
+/// Writes a "Hint:" line for each problem that the simulator suspects in a run, but cannot prove.
 pub(super) fn write_hints(
     text: &mut String,
     report: &Report,
@@ -54,7 +55,7 @@ pub(super) fn write_hints(
     paint: Paint,
 ) -> std::fmt::Result {
     if leads(report) {
-        // In this case, `write_causes` has already printed the hints.
+        // No definite cause of the failure is known, so `write_causes` has already printed the hints instead.
         return Ok(());
     }
     for cause in report.causes.iter().filter(|cause| cause.hint) {
@@ -68,12 +69,12 @@ pub(super) fn write_hints(
     Ok(())
 }
 
-/// Whether the list of failure causes begins with a mere guess, because no definite cause is known.
+/// Whether the run failed and its main cause is only a guess.
 fn leads(report: &Report) -> bool {
     report.why().is_some_and(|cause| cause.hint)
 }
 
-/// Formats a cause as a sentence.
+/// Formats the cause of a failure. A guess gets the prefix "probably:".
 pub(super) fn sentence(cause: &Cause) -> String {
     let said = shown(&cause.text);
     match cause.hint {
@@ -105,7 +106,7 @@ fn write_evidence(text: &mut String, cause: &Cause, indent: &str) -> std::fmt::R
     Ok(())
 }
 
-/// Writes the reasons why a metric did not earn the best possible credit.
+/// Explains why the run did not get the top grade for `metric`.
 pub(super) fn write_costs(text: &mut String, report: &Report, metric: Metric) -> std::fmt::Result {
     for line in costs::lines(report, metric) {
         writeln!(text, "    {}", shown(&line))?;

@@ -15,8 +15,8 @@ pub struct Difference {
     pub rose: bool,
 }
 
-/// Wilcoxon's signed-rank test for pairs of runs with the same seed, before and now. Pairs of equal values carry no
-/// information and are left out.
+/// Wilcoxon's signed-rank test. Each pair is (old value, new value), from two runs with the same seed. Pairs of equal
+/// values are ignored.
 pub fn of_pairs(pairs: &[(f64, f64)]) -> Difference {
     let differences = pairs.iter().map(|(before, now)| now - before);
     let differences: Vec<f64> = differences.filter(|it| *it != 0.0).collect();

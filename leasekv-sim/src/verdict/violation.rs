@@ -1,5 +1,5 @@
 //! Violations: broken consensus invariants, incorrect messages or answers, and histories that are not linearizable. A
-//! violation always fails a run, even if the university course's rules would pass it.
+//! violation always fails a run, even if the run meets all the limits in its config.
 
 use std::fmt;
 use std::time::Duration;

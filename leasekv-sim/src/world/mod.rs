@@ -1,7 +1,7 @@
 //! The simulation of clients, network and faults. It is a state machine without I/O.
 //!
-//! A driver reports what happened and when, and carries out the resulting actions. There are drivers for processes in
-//! real time, and for Python and embedded replicas in virtual time.
+//! A driver runs the replicas. It reports events to the simulation, and carries out the resulting actions. One driver
+//! runs processes in real time. Two others run Python programs or in-process replicas in virtual time.
 //!
 //! | file | contents | must never |
 //! | --- | --- | --- |

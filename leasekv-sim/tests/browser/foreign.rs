@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use crate::traces::Played;
 use crate::webdriver::Browser;
 
-/// The page must draw messages of any type. The test tries JavaScript property names such as `__proto__`, HTML, and
-/// about a hundred other names.
+/// The page must draw a message whatever its `type` is. The test tries about a hundred type names, including HTML
+/// markup and `__proto__`.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn any_type_of_message_is_drawn() {
@@ -41,7 +41,7 @@ fn any_type_of_message_is_drawn() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// If two replicas are killed at the same moment, each kill has its own outage, button and lane on the page.
+/// If two replicas are killed at the same moment, the page must list two outages, each linking to the right replica.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn two_kills_at_the_same_moment_are_told_apart() {

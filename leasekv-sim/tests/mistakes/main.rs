@@ -50,8 +50,8 @@ fn play(mistake: &str, changes: &Value) -> Value {
     serde_json::from_str(&result).unwrap()
 }
 
-/// Runs the replica with each mistake, and checks the first cause that the test bench reports. The correct replica must
-/// pass, without any reported cause.
+/// Runs a simulation for each mistake, and checks the simulator's first diagnosis. Also checks that the correct replica
+/// passes without any diagnosis.
 fn check(changes: &Value, mistakes: &[Mistake]) {
     if Command::new("python3").arg("--version").output().is_err() {
         return;

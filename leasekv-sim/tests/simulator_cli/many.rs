@@ -72,7 +72,8 @@ exec "$ECHO" "$@""#;
         text.contains("\nmedian_latency (ms, 3 runs at a time)\n"),
         "{text}"
     );
-    // For each kind of failure, the trace of one run is kept. The printed command must create a report from this trace.
+    // For each kind of failure, the simulator saves one trace and prints a command that turns it into a report. Check
+    // that this command works.
     let told: Vec<&str> = text
         .lines()
         .filter_map(|line| line.strip_prefix("  ./run --from "))
@@ -149,8 +150,7 @@ fn ports_of(name: &str) -> BTreeSet<String> {
 fn many_runs_that_are_interrupted_leave_no_process_no_port_and_no_half_file() {
     let wrapped = r#""$ECHO" "$@" "$0"
 exit"#;
-    // A shell starts background programs with SIGINT ignored, and the simulator inherits that. In this case, use
-    // SIGTERM.
+    // Use SIGTERM if SIGINT is ignored. That happens when a shell runs the tests in the background.
     let (request, status) = match ignores(std::process::id(), 2) {
         true => ("-TERM", 143),
         false => ("-INT", 130),
@@ -183,9 +183,9 @@ exit"#;
         command.args(["--runs", "5", "--jobs", "3", "--report", "report.html"]);
         let child = command.stdout(Stdio::piped()).spawn().unwrap();
         let name = replica.display().to_string();
-        // Expect the simulator plus 3 runs of 5 replicas. A replica that is started by a script takes two processes.
+        // Expect the simulator plus 15 replicas (3 runs of 5). A wrapper script adds one process per replica.
         let expected = if own { 16 } else { 31 };
-        // Wait for all 15 ports too. A forked replica shows its port in its command line only after `exec`.
+        // Also wait until all 15 replicas show a port in their command line. Between `fork` and `exec`, they do not.
         wait_until("all run", || {
             processes_with(&name).len() == expected && ports_of(&name).len() == 15
         });

@@ -47,8 +47,8 @@ impl Follower {
         }
     }
 
-    /// Creates the follower state after a restart from disk. The cluster may have a healthy leader, which this replica
-    /// should not disrupt. So it acts as if a heartbeat had just arrived, unless it is the only voter.
+    /// Creates the follower state after a restart from disk. The replica acts as if a heartbeat had just arrived, so
+    /// that it does not disrupt a healthy leader. A cluster's only voter skips this.
     pub(crate) fn at_restart<C: Command>(core: &mut Core<C>) -> Follower {
         if core.term == Term(0) || core.members.votes_alone() {
             return Follower::at_start(core);
@@ -105,8 +105,8 @@ impl Follower {
         self.suspected
     }
 
-    /// Records a heartbeat or append from the leader, and restarts the election timeout. Not called if the leader
-    /// reports that it may have lost its quorum, because an election may then be needed.
+    /// Records a heartbeat or append from the leader, and restarts the election timeout. The caller skips this if the
+    /// message says that the leader may have lost its quorum. Such a leader should not hold off an election.
     pub(crate) fn hear_leader<C: Command>(&mut self, core: &mut Core<C>) {
         self.heard_at = Some(core.now);
         self.suspected = false;
@@ -120,11 +120,11 @@ impl Follower {
         self.suspected = false;
     }
 
-    /// Marks the leader as probably failed. This follower will campaign once the leader has been silent for
-    /// `suspicion_patience`. The wait is four times as long if the leader was already suspected earlier in this term.
+    /// Marks the leader as probably failed, and schedules an early election.
     ///
-    /// Without the wait, followers would campaign again and again against a leader that is alive but lacks a quorum.
-    /// The wait costs little, because a new leader cannot commit until the old lease has expired anyway.
+    /// The election starts only after the leader has been silent for `suspicion_patience`. This avoids repeated
+    /// campaigns against a leader that is still alive. From the second suspicion in a term on, the wait is four times
+    /// as long.
     pub(crate) fn suspect_leader<C: Command>(&mut self, core: &mut Core<C>) {
         let patience = core.options.timing.suspicion_patience * 4u32.pow(core.suspicions.min(1));
         let heard_at = self.heard_at.take().unwrap_or(core.now);

@@ -122,8 +122,7 @@ fn a_snapshot_that_replaces_the_log_does_so_in_the_order_of_batches() {
 fn a_failure_is_final_and_told_in_a_line() {
     let disk = SimulatedDisk::new(0);
     let (directory, _) = open(&disk);
-    // The fifth disk operation is the sync of the second batch: each batch takes a write and a sync, and the first one
-    // also extends the file.
+    // Fail the second batch's sync. The disk operations are: 1 extend the file, 2 write, 3 sync, 4 write, 5 sync.
     disk.set_faults(Faults {
         fail_at: Some(5),
         ..Faults::default()
@@ -175,7 +174,7 @@ fn a_full_disk_is_a_failure() {
         }
     };
     assert_eq!(failure.kind, std::io::ErrorKind::StorageFull);
-    // Extending a file allocates no space, so a full disk is noticed only when data is written.
+    // A full disk fails the write, not the earlier call that extends the file. Extending allocates no space.
     assert_eq!(failure.doing, "write to it");
     let durable = writer.close().durable;
     disk.lose_power();
@@ -202,8 +201,8 @@ fn large() -> Job {
     )]))
 }
 
-/// Starts a writer that pauses after each sync. The returned receiver signals each pause, and the sender resumes the
-/// writer. Dropping the sender ends the pausing.
+/// Starts a writer that pauses after each sync. Also returns two channels: the first reports each pause, and the second
+/// resumes the writer. Drop the second to let the writer run freely.
 fn start_stepwise(disk: &SimulatedDisk) -> (Writer, mpsc::Receiver<()>, mpsc::Sender<()>) {
     let ((woken, wakes), (go, wait)) = (mpsc::channel(), mpsc::channel());
     let writer = Writer::start(open(disk).0, move || {

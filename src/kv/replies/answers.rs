@@ -1,9 +1,11 @@
 //! Decides which replica answers the client of a put. A put's log entry travels along a *route*: a chain of followers
 //! that forward it to each other. Normally the last replica on the route answers, not the leader.
 //!
-//! If a replica fails, the others cannot tell which clients it has already answered. Therefore each put's log entry
-//! names the one replica that has to answer it, the *answerer*. The last replica on the route is a good choice: it is
-//! the first to see that a quorum holds the put, and it is normally a follower, so its failure causes no election.
+//! That replica is chosen because it is the first to see that a quorum holds the put. Also, it is normally a follower,
+//! so its failure causes no election.
+//!
+//! If a replica fails, the others must know which answers may be missing. So each put's log entry names the one replica
+//! that has to answer it, the *answerer*.
 //!
 //! **Normal operation**
 //!
@@ -58,19 +60,19 @@ pub(in crate::kv) struct Replies {
     own: Id,
     taken: Taken,
     ledger: Ledger,
-    /// The index through which each replica has applied the log, as last reported. For this replica it is exact.
+    /// Each replica's applied index. For a peer, this is the value that it last reported.
     applied: BTreeMap<Id, Index>,
     /// The index up to which all puts have been answered. This knowledge may come from another replica.
     told_settled: Index,
-    /// For each restarted peer, its last log index at the restart. The peer no longer knows whether it has answered the
-    /// puts up to that index.
+    /// The last log index that each restarted peer had when it restarted. The peer has forgotten which of the puts up
+    /// to that index it has answered.
     forgotten: BTreeMap<Id, Index>,
     /// This replica's last log index when it restarted. It may already have answered any put up to this index.
     own_forgotten: Index,
     leads: bool,
     /// The index at which this replica's most recent term as leader began.
     opening: Index,
-    /// Whether more puts may have been answered since `settle` last ran.
+    /// Whether more puts may have been answered since the last check. If not, `settle` skips its work.
     has_news: bool,
 }
 
@@ -94,18 +96,18 @@ impl Replies {
         self.applied.get(&id).copied().unwrap_or_default()
     }
 
-    /// The index through which all puts are known to have been answered. A snapshot may cover the log up to there.
+    /// All puts up to the returned index are known to have been answered, so the log may be compacted that far.
     pub(in crate::kv) fn settled_through(&self) -> Index {
         let applied = self.applied_by(self.own);
         let first = self.ledger.first();
         first.map_or(applied, |index| index.previous().min(applied))
     }
 
-    /// Finds the puts whose clients have been answered, and marks them as settled.
+    /// Marks puts as settled, which means that their clients are known to have been answered.
     ///
-    /// Each put is assigned to one replica, which answers the client when it applies the put. So the leader checks
-    /// whether that replica has applied the put. A follower relies on `told_settled` instead, because it may have
-    /// missed a [`TakeOver`] entry that reassigned the put.
+    /// Each put is assigned to one replica, which answers the client when it applies the put. So the leader checks that
+    /// replica's applied index. A follower cannot do that, because it may have missed a reassignment ([`TakeOver`]). It
+    /// waits to be told which puts are settled.
     fn settle(&mut self, leads: bool) {
         if !std::mem::take(&mut self.has_news) {
             return;
@@ -125,18 +127,18 @@ impl Replies {
         self.applied_by(duty.whose) >= duty.since
     }
 
-    /// Whether this replica may be about to lose its duty to answer the put `item`. The committed entry at `since` gave
-    /// it that duty, but an uncommitted [`TakeOver`] entry would reassign it.
+    /// Whether an uncommitted [`TakeOver`] entry would make another replica answer the put `item` in place of this one.
+    /// `since` is the index of the committed entry that told this replica to answer.
     fn is_contested(&self, item: &Item, since: Index, commit: Index) -> bool {
         let decided = item.duty_as_of(commit);
         decided.whose == self.own && decided.since == since && item.duty() != decided
     }
 
-    /// Whether it is too early to answer the put `item`. `since` is the index of the entry that assigned the put to
-    /// this replica. Applying that entry sends the answer, so the replica must wait if:
-    /// - an uncommitted entry may reassign the put to another replica;
-    /// - the entry at `since` is not yet durable on this replica; or
-    /// - this replica is not the leader and may have answered before a restart. The leader will answer instead.
+    /// Whether this replica must wait before it answers the put `item`. The log entry at `since` made this replica
+    /// responsible for the answer. It must wait in three cases:
+    /// - That entry is not yet on this replica's disk.
+    /// - An uncommitted entry may make another replica responsible.
+    /// - This replica is not the leader, and may have answered before a restart. The leader will answer instead.
     fn is_item_open(
         &self,
         log: &Log<Command>,
@@ -169,8 +171,8 @@ impl Replies {
             })
     }
 
-    /// Whether replica `from` may still have a put to answer. Considers only puts that were assigned to it at a log
-    /// index in `(after, through]`.
+    /// Whether replica `from` may still owe a client the answer to a put. A put counts only if the log entry that made
+    /// `from` responsible has an index in `(after, through]`.
     fn is_owed(
         &self,
         consensus: &Consensus<Command>,
@@ -190,8 +192,8 @@ impl Replies {
         TakeOver { from, by, after }
     }
 
-    /// Removes and returns all pending puts that this replica appended as leader. Only used to inject the bug
-    /// `RedirectInLimbo` in tests.
+    /// Removes and returns all pending puts that this replica appended as leader. Only tests use this, to inject a bug
+    /// (`RedirectInLimbo`).
     pub(in crate::kv) fn forget_all(&mut self) -> Vec<Arc<Put>> {
         self.taken.take_all()
     }
@@ -214,20 +216,19 @@ impl Replies {
         (forgotten, own_forgotten).hash(hasher);
         taken.fingerprint(hasher);
         ledger.fingerprint(hasher);
-        // `settled_through()` and `told_settled` both mean "all puts up to here are answered", so hash only the higher.
+        // All puts are answered up to each of these two indices, so only the higher one matters.
         let told_settled = self.settled_through().max(*told_settled);
         (applied, told_settled, has_news).hash(hasher);
-        // Hash `opening` only on a leader. Other replicas never read it, and overwrite it when they are elected.
+        // Only a leader uses `opening`, the first index of its term. On other replicas the value is stale, so skip it.
         leads.then_some(opening).hash(hasher);
     }
 }
 
 impl Replies {
-    /// Returns the replica that should answer the next put. To keep answers in order, this is the replica that answers
-    /// the last pending put.
+    /// Chooses the replica that will send the `ok` for the next put. To keep answers in order, it chooses the same
+    /// replica as for the last pending put.
     ///
-    /// Returns `None` if no put is pending, or if that replica has never responded to this leader. The leader may then
-    /// choose any replica.
+    /// Returns `None` if the leader is free to choose: no put is pending, or that replica has never responded to it.
     pub(in crate::kv) fn answerer(
         &self,
         consensus: &Consensus<Command>,
@@ -259,16 +260,15 @@ impl Replies {
         truncated_after: Option<Index>,
     ) {
         self.leads = consensus.leads();
-        // `own_forgotten` marks the end of the entries from before the restart. A truncation may remove some of them,
-        // so move the mark back.
+        // `own_forgotten` is the index of the last entry from before the restart. Lower it if that entry was truncated.
         self.own_forgotten =
             truncated_after.map_or(self.own_forgotten, |kept| self.own_forgotten.min(kept));
         self.ledger.follow(consensus.log(), truncated_after);
         self.settle(consensus.leads());
     }
 
-    /// Records a restart from disk. `last` is the last log index, and all puts through `settled` are known to be
-    /// answered. This replica will not answer the puts in between, because it may have done so before the restart.
+    /// Records a restart from disk, with a log that ends at `last`. The puts through index `settled` are known to be
+    /// answered. The later ones may have been answered too, so this replica will not answer them.
     pub(in crate::kv) fn start_again(&mut self, last: Index, settled: Index) {
         self.own_forgotten = last;
         self.told_settled = settled;
@@ -306,8 +306,8 @@ impl Replies {
         }
     }
 
-    /// Whether applying the committed entry at `index` must wait, because it would answer a client too early.
-    /// `is_item_open` lists the cases.
+    /// Whether the committed entry at `index` must not be applied yet. Applying an entry can send an `ok` to a client,
+    /// and `is_item_open` decides whether it is too early for that.
     pub(in crate::kv) fn is_open(&self, log: &Log<Command>, index: Index) -> bool {
         match log.entry(index).and_then(|entry| entry.command()) {
             None => false,
@@ -382,17 +382,18 @@ impl Replies {
         self.taken.take_covered(log);
     }
 
-    /// Removes and returns lost puts: this replica appended them as leader, but they can no longer be committed.
+    /// Removes and returns the puts that this replica appended as leader but that can no longer be committed.
     pub(in crate::kv) fn overwritten(&mut self, log: &Log<Command>) -> Vec<Arc<Put>> {
         self.taken.take_overwritten(log)
     }
 
-    /// Returns the index of the latest put to `key`, or zero if that put is already applied. A get of `key` must wait
-    /// for this index, because another replica may already have acknowledged the put.
+    /// Returns the log index that must be applied before a get of `key` is served, or zero if the get need not wait.
+    /// The get must see the latest put to `key` in the log, because another replica may already have sent its `ok`.
     pub(in crate::kv) fn needed_for_get(&self, key: &str) -> Index {
         let last = self.ledger.of_key(key).next_back();
         let last = last.map_or(Index::ZERO, |(index, _)| index);
-        // An applied index needs no waiting. Map it to zero, so that the model checker sees fewer distinct states.
+        // If the put is already applied, its index does not matter. Return zero, so that the model checker sees fewer
+        // distinct states.
         match last > self.applied_by(self.own) {
             true => last,
             false => Index::ZERO,
@@ -405,8 +406,8 @@ impl Replies {
         self.ledger.has_open(client, key)
     }
 
-    /// Returns the follower that should answer the pending puts, and the log index of its first one. `None` if the
-    /// leader is not waiting for a follower to answer.
+    /// If the leader is waiting for a follower to answer puts, returns that follower and the index of the first such
+    /// put.
     pub(in crate::kv) fn awaited(
         &self,
         consensus: &Consensus<Command>,
@@ -419,8 +420,8 @@ impl Replies {
         Some((awaited, from))
     }
 
-    /// Looks for a replica that still has puts to answer, but has restarted or seems dead. If there is one, returns a
-    /// [`TakeOver`] entry, which the leader must append to answer those puts itself.
+    /// Lets the leader answer puts in place of a replica that has restarted or seems dead. Returns the [`TakeOver`]
+    /// entry that the leader must append first, or `None` if no such replica owes any answers.
     pub(in crate::kv) fn take_over(
         &self,
         consensus: &Consensus<Command>,
@@ -453,8 +454,8 @@ impl Replies {
                 time >= timing.answerer_return || self.ledger.len() > options.limits.max_unsettled;
             let after = match (is_too_long, is_gone) {
                 (true, _) => answered,
-                // Take over only this term's puts for now. Puts from earlier terms wait for the longer timeout
-                // `answerer_return`.
+                // The replica seems dead, so the leader answers this term's puts in its place. For puts from earlier
+                // terms, the leader keeps waiting until a longer timeout expires.
                 (false, true) => answered.max(self.opening),
                 (false, false) => continue,
             };
@@ -466,7 +467,7 @@ impl Replies {
         None
     }
 
-    /// The next time at which the leader should call `take_over`, to answer the clients of a silent replica.
+    /// The next time at which the leader should check whether it must answer puts in place of a silent replica.
     pub(in crate::kv) fn take_over_at(
         &self,
         consensus: &Consensus<Command>,
@@ -497,8 +498,8 @@ impl Replies {
     }
 }
 
-/// How long the leader waits before it answers this term's puts in place of an unresponsive replica. Returns `None`
-/// while the missing responses could still be due to message loss.
+/// If a replica that should answer puts stops responding, the leader answers them after the returned delay. This
+/// applies to puts of the current term. Returns `None` while message loss could still explain the silence.
 fn patience(silence: Silence, timing: &Timing) -> Option<Duration> {
     let patience = match silence.may_have_heard {
         true => timing.answerer_doubt,

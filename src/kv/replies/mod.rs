@@ -11,7 +11,8 @@
 //! | `taken` | puts that this replica has added to the log as the leader |
 //! | [`note`] | what replicas report to each other about answered puts |
 //!
-//! This module sends nothing itself: it returns the clients to answer, and what it needs from consensus.
+//! This module sends nothing itself. It only tells its caller which clients to answer, which entries to append and
+//! which replica to wait for.
 
 mod answers;
 mod ledger;

@@ -1,4 +1,4 @@
-//! Random faults.
+//! Injects random faults into the simulated test cluster.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ pub(super) fn break_something(cluster: &mut Cluster, operators: &mut Operators) 
             let cut = cluster.cut;
             cluster.sides.fill(true);
             cluster.sides[at] = false;
-            // Members that joined the cluster later may also end up on the cut-off side.
+            // Also cut off some of the members that joined after the cluster was created.
             for new in cluster.founders..cluster.nodes.len() {
                 cluster.sides[new] &= cluster.rng.random_bool(0.7);
             }
@@ -46,8 +46,8 @@ pub(super) fn break_something(cluster: &mut Cluster, operators: &mut Operators) 
         }
         4 => {
             cluster.tell(|| format!("{at} stands still for {for_a_while:?}"));
-            // Never shorten a pause in progress. Some events are already postponed to the end of the pause, and newer
-            // events would overtake them.
+            // If the member is already paused, never shorten the pause. Its pending events are scheduled for the end of
+            // that pause. If it woke earlier, it would handle newer events before them.
             let node = &mut cluster.nodes[at];
             node.paused_until = node.paused_until.max(cluster.now + for_a_while);
         }
@@ -123,13 +123,13 @@ fn replace_directory(
     }
     operators.cancel_goals();
     cluster.crash_for(at, for_a_while);
-    // Restore the backup only if all other members will reject it as stale. They detect that from its write counter.
-    // But they record each other's counters with a delay, so a very recent backup can slip through.
+    // Restore the backup only if all other members will reject it as stale. They may not recognize a very recent backup
+    // as stale, because they record this member's progress with a delay.
     let copy = cluster.nodes[at].copy.take();
     let mut others = members.peers().iter().filter(|other| **other != id(at));
     let copy = copy.filter(|(_, kept)| others.all(|it| cluster.node(*it).refuses(id(at), kept)));
-    // Do not restore the backup if this member was ever the only voter. With a backup from that time, it would form a
-    // quorum by itself, and the others could not stop it from serving clients.
+    // Do not restore the backup if this member was ever the only voter. The backup might still list it as the only
+    // voter. It would then elect itself and serve clients, whatever the others do.
     let copy = copy.filter(|_| !cluster.nodes[at].was_alone);
     let is_empty = copy.is_none();
     cluster.tell(|| format!("{at}'s directory is replaced; by an empty one: {is_empty}"));
@@ -137,8 +137,8 @@ fn replace_directory(
     nodes[at].has_forgotten = true;
     match copy {
         Some((copy, _)) => nodes[at].disk.put_back(copy),
-        // A real server with `--join` and an empty directory would join again under a new ID. The old ID would never
-        // return, so switch this member off for good.
+        // This member was started with `--join`. After losing its data, a real server would rejoin under a new ID. Its
+        // old ID would be gone for good, so simulate that by switching the member off.
         None if at >= cluster.founders || cluster.founders == 1 => cluster.switch_off(at),
         None => nodes[at].disk.wipe(rng),
     }

@@ -26,8 +26,8 @@ pub(super) struct End<'a> {
 }
 
 impl End<'_> {
-    /// Returns the absolute time at which the key expires, in milliseconds of the replicated `clock`. The time may be
-    /// in the past, or even negative. `name` is the command's name, for error messages.
+    /// Converts this expiry time to a timestamp on `clock`, in milliseconds. The result may be in the past, or even
+    /// negative. `name` is the command's name, for error messages.
     fn ms(self, clock: Clock, name: &str) -> Result<i64, Error> {
         let number = integer(self.number).ok_or(Error::NOT_INTEGER)?;
         let ms = match self.unit {

@@ -11,7 +11,7 @@ use crate::redis::number::integer;
 use crate::redis::reply::Reply;
 use crate::trie::Place;
 
-/// The string of an item; `None` if there is no item. Returns an error for another type.
+/// Returns a key's string value, or `None` if the key does not exist. Fails with `WRONGTYPE` for any other type.
 fn string(item: Option<&Item>) -> Result<Option<&[u8]>, Error> {
     match item.map(Item::value) {
         None => Ok(None),

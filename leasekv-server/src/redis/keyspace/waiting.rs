@@ -22,10 +22,9 @@ pub type KeyMark = (usize, u64);
 pub struct Wait {
     /// The longest wait; zero if there is no limit.
     pub timeout: Duration,
-    /// The keys whose changes may end the wait.
+    /// The keys that the request is blocked on, each as (database number, hash).
     pub keys: Vec<KeyMark>,
-    /// The consumer group for XREADGROUP; empty for other commands. Readers in different groups do not take entries
-    /// away from each other.
+    /// The consumer group for XREADGROUP; empty for other commands. Only readers in the same group compete for entries.
     pub group: Vec<u8>,
     /// The encoded request, to be retried when one of `keys` changes.
     pub request: Vec<u8>,
@@ -81,8 +80,8 @@ impl Keyspace {
             .map(move |key| (database, self.databases.get(0).hash(key)))
     }
 
-    /// An upper bound on how many clients could be served now if they all sent this blocking request. For `BLPOP a b`,
-    /// this is the total length of both lists.
+    /// Several clients may be blocked on this same request. Returns an upper bound on how many of them can be served
+    /// now. For `BLPOP a b`, this is the total length of both lists.
     ///
     /// # Errors
     /// The error to reply with if a stream read cannot succeed, for example because its consumer group is gone.
@@ -100,7 +99,7 @@ impl Keyspace {
         })
     }
 
-    /// The keys of the collections that were changed by the latest log entry. A `None` item stands for all keys.
+    /// Lists the keys of the collections that the latest log entry changed. Yields `None` if any key may have changed.
     pub fn changed(&self) -> impl Iterator<Item = Option<KeyMark>> {
         self.databases.all().flat_map(|(database, items)| {
             items

@@ -18,7 +18,7 @@ pub(super) enum Capture {
     Part(usize, usize),
     /// A position in the text. In Lua, the empty capture `()` yields the current position.
     Place(usize),
-    /// The beginning of a capture whose end was not found yet. Using this capture is an error.
+    /// An unfinished capture: its `(` matched at this position, but its `)` has not been reached. Using it is an error.
     Open(usize),
 }
 
@@ -56,7 +56,7 @@ fn malformed(problem: &str) -> Thrown {
 /// Finds the first match that begins at `from` or later. If the pattern is anchored, the match must begin at `from`.
 ///
 /// # Errors
-/// If the pattern is invalid, or the script's budget is spent. The caller adds the line number to the message.
+/// If the pattern is invalid, or the script exceeds its execution limit. The caller adds the line number to the error.
 pub(super) fn find(
     text: &[u8],
     pattern: &[u8],

@@ -20,7 +20,7 @@ const MAX_BYTES: usize = 32 << 20;
 pub struct Texts {
     /// The recently used scripts, by SHA-1.
     new: HashMap<String, Arc<[u8]>>,
-    /// The total size of the scripts in `new`.
+    /// The total size of the recently used scripts (`new`).
     new_bytes: usize,
     old: HashMap<String, Arc<[u8]>>,
 }
@@ -50,7 +50,7 @@ impl Texts {
         self.new.contains_key(sha1) || self.old.contains_key(sha1)
     }
 
-    /// Evicts all scripts from both generations.
+    /// Evicts all scripts from the cache.
     pub fn clear(&mut self) {
         *self = Texts::default();
     }

@@ -1,5 +1,5 @@
-//! The collection types: lists, hashes, sets, sorted sets and streams. All are built on [ropes](crate::rope), so they
-//! share memory with snapshots and are freed incrementally.
+//! The collection types: lists, hashes, sets, sorted sets and streams. All are built on copy-on-write trees
+//! ([ropes](crate::rope)), which share memory with snapshots and are freed incrementally.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -76,8 +76,8 @@ impl Collection {
         }
     }
 
-    /// The number of [rows] that encode this collection in a snapshot: one per element, plus metadata rows for a
-    /// stream. A collection with no rows is empty, so its key is deleted.
+    /// The number of records ([rows]) that this collection takes in a snapshot. Each element takes one, and a stream
+    /// has extra ones for its metadata. Zero means that the collection is empty, and its key is deleted.
     pub(super) fn rows(&self) -> usize {
         match self {
             Collection::List(list) => list.len(),
@@ -88,10 +88,10 @@ impl Collection {
         }
     }
 
-    /// The collection's approximate memory use, in bytes. Every build must compute the same number. Otherwise a script
-    /// that calls MEMORY USAGE could make the members diverge.
+    /// The collection's approximate memory use, in bytes. The result must not depend on the platform or compiler.
+    /// Otherwise a script that stores the result of MEMORY USAGE would write different data on different members.
     pub(super) fn memory(&self) -> usize {
-        /// The fixed overhead of a collection: the root nodes of its ropes.
+        /// The fixed memory overhead of a collection, for the root nodes of its trees.
         const ROOT_BYTES: usize = 160;
         ROOT_BYTES
             + match self {

@@ -10,9 +10,9 @@ use crate::server::Shared;
 const OUT_OF_RANGE: Error =
     Error::constant("ERR value is out of range, value must between -2147483648 and 2147483647");
 
-/// Returns the number of databases that clients can select. There is only one if:
-/// - the store was created as a cluster (Redis Cluster has the same limit), or
-/// - the log is held at its first format version, so that the previous release can read it.
+/// Returns the number of databases that clients can select. Only database 0 is available in two cases:
+/// - The store was created as a cluster. Redis Cluster has the same limit.
+/// - The log still uses format version 1, for compatibility with the previous release.
 pub(super) fn count(shared: &Shared) -> usize {
     match !has_databases(shared) || is_held_back(shared) {
         true => 1,
@@ -34,8 +34,8 @@ fn is_cluster(shared: &Shared) -> bool {
     !members.votes_alone() || !members.peers().is_empty()
 }
 
-/// Whether the store supports several databases. Only a store that was created as a single server does. It keeps them
-/// when other members join.
+/// Whether the store supports several databases. It does if it was created as a single server, even if other members
+/// have joined since.
 fn has_databases(shared: &Shared) -> bool {
     let node = &shared.node;
     match node.member.consensus().log().configuration() {

@@ -205,8 +205,8 @@ fn filter(words: &[&[u8]]) -> Result<impl Fn(u64, &Client) -> bool, Error> {
         (Some(b"type"), [_, kind]) => match kind.to_ascii_lowercase().as_slice() {
             b"normal" => (|client| client.subscriptions.count() == 0, None),
             b"pubsub" => (|client| client.subscriptions.count() > 0, None),
-            // Redis uses these types for replication links. Here replication does not use client connections, so
-            // nothing matches.
+            // No client has one of these three types. Unlike Redis, this server does not count replication links as
+            // clients.
             b"master" | b"replica" | b"slave" => (|_| false, None),
             _ => {
                 let kind = text(kind);

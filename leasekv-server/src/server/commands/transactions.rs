@@ -1,5 +1,5 @@
 //! `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`. The commands between `MULTI` and `EXEC` are queued here. `EXEC`
-//! passes them to the member as a single [request](crate::redis::transaction), together with the watched keys.
+//! submits them as a single [request](crate::redis::transaction), together with the watched keys.
 //!
 //! As in Redis, the reply to a command that cannot be queued is an error, and then `EXEC` runs nothing.
 
@@ -17,8 +17,8 @@ use crate::server::client::Client;
 use crate::server::serving;
 use leasekv::consensus::Time;
 
-/// The maximum total size of a transaction's commands, in bytes. It equals the maximum size of one value, so a
-/// transaction fits into a message just as any other write does.
+/// The maximum total size of a transaction's commands, in bytes. A transaction must fit into one Raft message, so it
+/// has the same limit as a single value.
 const MAX_BYTES: usize = MAX_VALUE_BYTES;
 /// The maximum number of commands in a transaction. All other clients wait while a transaction runs.
 const MAX_COMMANDS: usize = 100_000;
@@ -33,8 +33,8 @@ const ABORTED: Error =
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
 const NESTED: Error = Error::constant("ERR MULTI calls can not be nested");
 const NO_WATCH_INSIDE: Error = Error::constant("ERR WATCH inside MULTI is not allowed");
-/// The error for `SELECT` in a transaction after `WATCH`. Such a transaction may still abort when it is applied. Until
-/// then, the server would not know which database the client's next pipelined request is for.
+/// The error for `SELECT` inside a transaction that uses `WATCH`. Such a transaction may abort, which cancels the
+/// `SELECT`. So the server would not know which database to use for requests that are pipelined after `EXEC`.
 const NO_SELECT_AFTER_WATCH: Error =
     Error::constant("ERR SELECT is not allowed in a transaction after WATCH");
 
@@ -46,8 +46,8 @@ pub struct Transaction {
     count: usize,
     /// The database that will be selected once the queued commands have run.
     database: usize,
-    /// Whether the transaction must go through the log: it contains a write or a `SELECT`. With `SELECT`, it may read
-    /// several databases, but a read outside the log can handle key expiry in only one.
+    /// Whether the transaction needs a log entry, which is the case if it contains a write or a `SELECT`. (A read that
+    /// bypasses the log can handle expired keys in only one database.)
     needs_entry: bool,
     /// Whether any command could not be queued. `EXEC` then runs nothing.
     is_aborted: bool,
@@ -172,8 +172,8 @@ pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<b
     if client.transaction.is_some() {
         return Err(NO_WATCH_INSIDE);
     }
-    // Skip a `WATCH` that adds no new keys, except with version 1 of the log format. There, `WATCH` is unsupported, and
-    // skipping it would hide the error.
+    // Skip a `WATCH` that adds no new keys. But never skip it while the log uses format version 1: that format does not
+    // support `WATCH`, and the client must get an error.
     if shared.node.member.has_switched() && watches_all(client, &args[1..]) {
         return Ok(false);
     }
@@ -199,14 +199,14 @@ fn watches_all(client: &Client, keys: &[&[u8]]) -> bool {
     keys.iter().all(|key| watched.contains(key))
 }
 
-/// Releases a client's watches without running its transaction. Watches are replicated, so this submits an empty
-/// `EXEC`, which releases them on all members. Pass [`Client::watches`] as `watches`.
+/// Stops watching a client's keys. Watches are part of the replicated state, and the client's `EXEC` clears them. So
+/// this submits an `EXEC` without commands. Pass [`Client::watches`] as `watches`.
 pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
     if watches.is_empty() {
         return;
     }
     let request = member::Request {
-        // No connection has this number, so the reply is dropped.
+        // Connection 0 does not exist, so the reply is dropped.
         connection: member::Connection(0),
         protocol: Protocol::Resp2,
         is_readonly: false,
@@ -299,16 +299,16 @@ pub fn discarded(error: &Error) -> Error {
     Error::new([b"EXECABORT Transaction discarded because of: ", reason].concat())
 }
 
-/// Records that the command `name` was refused because the client is not reading its replies. If the command was a
-/// `WATCH` or part of a transaction, the client's next `EXEC` must abort.
+/// Updates the transaction state after the server has refused the command `name` because the client is not reading its
+/// replies. Refusing a `WATCH` or a command inside `MULTI` makes the next `EXEC` abort.
 pub fn note_refusal(client: &mut Client, name: &[u8]) {
     let ends = name.eq_ignore_ascii_case(b"exec") || name.eq_ignore_ascii_case(b"discard");
     match &mut client.transaction {
         Some(_) if ends => client.transaction = None,
         Some(transaction) => transaction.abort(),
         None if name.eq_ignore_ascii_case(b"watch") => {
-            // Make the next `EXEC` abort: add a fake watch with ID 0. `EXEC` treats an unknown watch like a changed
-            // key.
+            // Make the next `EXEC` abort, by adding a watch with the invalid ID 0. `EXEC` will not find that watch, and
+            // will assume that its key has changed.
             let mut unknown = Vec::new();
             pack(&[b"watch", b"", &[0; 8]], &mut unknown);
             if !client.watches.ends_with(&unknown) {

@@ -5,6 +5,8 @@
 //! | `LIST` | a table of the members |
 //! | `JOIN address ticket id cluster` (the last two may be empty) | member ID, cluster ID and seed, in hexadecimal |
 //! | `ADD new`, `REMOVE old`, `REPLACE old new` | a sentence for the operator |
+//!
+//! In `JOIN`, `ticket` is a random number that lets the leader recognize a retry. The seed is used to hash keys.
 
 use std::net::SocketAddr;
 
@@ -83,8 +85,8 @@ fn run(words: &[&str], shared: &mut Shared) -> Result<String, Unreached> {
     })
 }
 
-/// Finds the ID of the new member at `address`. A previous server at that address may still be in the configuration, so
-/// two kinds of match are skipped: unreachable voters, and `old` (the member being replaced).
+/// Finds the ID of the new member at `address`. The configuration may still list an earlier member with the same
+/// address. To avoid that one, the search skips unreachable voters and `old`, the member being replaced.
 fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, Unreached> {
     let seats = node
         .member

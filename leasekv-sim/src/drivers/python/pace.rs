@@ -24,7 +24,8 @@ const fn span(shortest_us: u64, longest_us: u64) -> Span {
 pub enum Machine {
     /// An ordinary computer that has nothing else to do.
     Idle,
-    /// A grader's machine that runs many other programs. Processes are slow, and now and then they do not run at all.
+    /// A machine that runs many other programs, such as a shared grading server. Processes are slow and sometimes
+    /// stall.
     Overloaded,
 }
 

@@ -43,8 +43,7 @@ const HOP: [Duration; 2] = [Duration::from_micros(20), Duration::from_micros(50)
 const MAX_WAITING: usize = 300;
 /// The number of lines of stderr that are kept for the report of a crash.
 const TAIL_LINES: usize = 60;
-/// The largest number of turns in a run. In a turn, a replica runs until it waits again. This limit ends runs whose
-/// replicas wait only for very short times.
+/// The maximum number of times that replicas may wake up during a run. It stops runs whose replicas busy-poll.
 const MAX_TURNS: u64 = 5_000_000;
 /// The interval, in real time, at which signals are checked and the progress bar is updated.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -102,19 +101,19 @@ struct Replica {
     life: u32,
     /// The virtual time until which the replica is busy. Datagrams that arrive earlier have to wait.
     busy_until: Duration,
-    /// The time at which the replica continues if no datagram arrives.
+    /// The time at which the replica wakes up, unless a datagram arrives first.
     waits_until: Duration,
     /// The next simulated stall of the process, as `(start, duration)`.
     standstill: Option<(Duration, Duration)>,
-    /// Datagrams that have arrived, each with its number in the run's journal of messages.
+    /// Datagrams that the replica has not read yet, each with its sequence number within the run.
     waiting: VecDeque<(Rc<[u8]>, Number)>,
     is_paused: bool,
-    /// The arrival time of the last datagram to this replica. The next one must not overtake it. Datagrams with an
-    /// extra network delay are exempt.
+    /// The arrival time of the last datagram to this replica, used to keep datagrams in order. Only an injected network
+    /// delay can reorder them.
     last_in: Duration,
     /// The last lines that the replica has printed on stderr.
     tail: VecDeque<String>,
-    /// The destination of the replica's state reports, if they are recorded.
+    /// Forwards the replica's reported Raft state to the trace; `None` if states are not recorded.
     states: Option<StateSender>,
 }
 
@@ -191,7 +190,7 @@ impl<'o> Driver<'o> {
             });
             driver.start(index, true)?;
         }
-        // Start all processes before waiting for the first one, so that they start in parallel.
+        // Wait for the processes in a separate loop, so that they all start up in parallel.
         for index in 0..roster.replicas() {
             driver.listen(index)?;
         }
@@ -245,7 +244,7 @@ impl<'o> Driver<'o> {
         Ok(())
     }
 
-    /// Returns the earliest time at which a replica continues to run, and the index of this replica.
+    /// Finds the replica that runs next. Returns its wake-up time and its index.
     fn next_replica(&self) -> (Duration, usize) {
         let replicas = self.replicas.iter().enumerate();
         let able = replicas.filter(|(_, it)| it.process.is_some() && !it.is_paused);

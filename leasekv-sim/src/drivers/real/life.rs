@@ -166,8 +166,8 @@ impl Life {
                 self.hunt_strays();
             }
             (phase, Some(status)) => {
-                // Report a process that ignored SIGTERM and needed SIGKILL. Check the exit status for this, because the
-                // background thread (`hunt`) may have sent the SIGKILL.
+                // Report a process that ignored SIGTERM and needed SIGKILL. Another thread may have sent the SIGKILL,
+                // so only the exit status shows whether that happened.
                 let was_killed = status.signal() == Some(Signal::KILL.as_raw());
                 if was_killed && matches!(phase, Phase::Asked(_)) {
                     endings.push(Ending::HadToBeKilled);
@@ -189,7 +189,7 @@ impl Life {
     }
 
     pub(super) fn signal(&self, signal: Signal) {
-        // The child has not been reaped yet, so the kernel cannot have reused the group's ID.
+        // This cannot hit an unrelated process: the child is not reaped yet, so the group's ID is still reserved.
         let _ = kill_process_group(self.group, signal);
     }
 
@@ -201,7 +201,7 @@ impl Life {
 
     /// If the child has died, kills the rest of its process group and reaps the child.
     fn reap_if_dead(&mut self, watchdog: &Watchdog) -> Option<ExitStatus> {
-        // Kill the group first, then reap the child. Once the child is reaped, the kernel may reuse the group's ID.
+        // Kill the group before reaping the child. After reaping, the group's ID might belong to unrelated processes.
         if !self.is_dead() {
             return None;
         }

@@ -29,19 +29,19 @@ pub(super) struct Core {
     pub(super) clock: Clock,
     /// The inputs that have queued up while the replica is paused. `None` if it is not paused.
     pub(super) paused: Option<VecDeque<Input>>,
-    /// Set only with the injected bug `ClockReadTooEarly`: the time at which the replica was paused. The replica uses
-    /// this stale time in its first step after the pause.
+    /// The time at which the replica was paused. Only set when a test injects the bug `ClockReadTooEarly`, which makes
+    /// the replica use this stale time for one step after it resumes.
     pub(super) clock_read_at: Option<Duration>,
-    /// The time, on the run's clock, at which the replica must be called next.
+    /// The time at which the replica's next timer fires, on the simulator's clock.
     pub(super) deadline: Duration,
-    /// The arrival time of the previous datagram for this replica. The next one must not overtake it, because local
-    /// sockets preserve order. Datagrams with an injected delay are exempt.
+    /// The arrival time of the last datagram to this replica, used to keep datagrams in order as local sockets do. Only
+    /// an injected network delay can reorder them.
     pub(super) last_in: Duration,
 }
 
 impl Core {
-    /// Creates an embedded replica at the start of a run. Its clock gets a random initial value, drawn from `starts`,
-    /// and a random drift, drawn from `rates`. The drift is at most `drift_ppb` parts per billion.
+    /// Creates an in-process replica at the start of a run. Its clock gets a random initial value from the generator
+    /// `starts`, and a random drift from `rates`. The drift is at most `drift_ppb` parts per billion.
     pub(super) fn start(
         id: Id,
         peers: &[Id],
@@ -50,7 +50,7 @@ impl Core {
         starts: &mut StreamRng,
         rates: &mut StreamRng,
     ) -> Core {
-        // Clocks start at different values, because replicas must not depend on each other's clocks.
+        // Start each clock at a different value, to expose code that assumes synchronized clocks.
         let clock_start = Duration::from_millis(starts.random_range(0..100_000_000));
         let start = Time::from_epoch(clock_start);
         let seed = starts.random();

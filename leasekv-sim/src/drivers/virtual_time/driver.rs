@@ -38,8 +38,8 @@ use leasekv::machine::disk::{Disk, Found, Work};
 use leasekv::replica::{Input as CoreInput, Options, Output, Restored};
 use leasekv::stored::codec;
 
-/// The minimum latency of a datagram between a replica and the simulator. It is based on measurements of real processes
-/// on one machine, where the eight hops of a put take about 0.27 ms in total.
+/// The minimum latency of a datagram between a replica and the simulator. For comparison, real processes on one machine
+/// took about 34 µs per datagram.
 const HOP_MIN: Duration = Duration::from_micros(20);
 /// The maximum latency of a datagram between a replica and the simulator.
 const HOP_MAX: Duration = Duration::from_micros(50);
@@ -64,15 +64,15 @@ pub(super) struct Driver {
     pub(super) simulation: Simulation<Posted>,
     roster: Roster,
     cores: Vec<Core>,
-    /// The cached result of `Driver::next_core`. It is cleared when a replica takes a step, pauses or dies.
+    /// A cache of the earliest replica timer, as (time, replica index). Cleared when a replica runs, pauses or dies.
     next_core: Option<(Duration, usize)>,
-    /// The cached result of `Driver::next_disk`. It is cleared when a disk operation starts or finishes.
+    /// A cache of the earliest disk event, as (time, replica index). Cleared when a disk operation starts or finishes.
     next_disk: Option<(Duration, usize)>,
     queue: Queue<Parcel>,
     inboxes: Inboxes<Output>,
     /// A buffer for the outputs of a step. Empty between steps.
     outputs: Vec<Output>,
-    /// A buffer for the messages that a replica receives together. Empty between steps.
+    /// A reusable buffer for messages that reach a replica at the same moment. Empty between steps.
     together: Vec<CoreInput>,
     hops: StreamRng,
     disks: StreamRng,
@@ -412,7 +412,7 @@ impl Driver {
                     FaultKind::Resume { .. } => self.resume(replica),
                     _ => unreachable!("not a fault of a process"),
                 },
-                // Nothing to do: `trace.action` above has already logged the note.
+                // A note is only a log message, and `trace.action` above has already logged it.
                 Action::Note(_) => {}
             }
         }
@@ -531,7 +531,7 @@ impl Driver {
     // recover all committed entries, without clients or other help.
 
     /// Restarts all replicas from their disks, in a network without faults. Does nothing if half or more of the disks
-    /// were wiped during the run.
+    /// were wiped, because recovery needs a majority.
     pub(super) fn start_once_more(&mut self) {
         let has_disks = self.cores.iter().all(|core| core.disk.is_some());
         let kept = self.cores.iter().filter(|core| !core.is_wiped).count();
@@ -555,8 +555,8 @@ impl Driver {
 
     /// Runs the cluster until every replica has all committed entries.
     ///
-    /// If a replica's disk was wiped, waits only for a majority. The wiped replica may become the leader. Any peer that
-    /// has noticed the data loss ignores that leader, and so never catches up.
+    /// If a replica's disk was wiped, a majority is enough. Some peers ignore a wiped replica, so they would never
+    /// catch up if it became the leader.
     fn come_to_rest(&mut self) {
         let (through, end) = (self.checks.committed(), self.now + PATIENCE);
         while !self.checks.have_failed() && !self.enough_hold(through) {

@@ -10,11 +10,11 @@ use leasekv::id::Id;
 use leasekv::replica::{Input, Output};
 
 thread_local! {
-    /// The embedded replica that is running on this thread, and the present virtual time.
+    /// The current virtual time, and the simulated replica that is running on this thread.
     static SPEAKER: Cell<Option<(Duration, Id)>> = const { Cell::new(None) };
 }
 
-/// Returns the embedded replica that is running on this thread, and the present virtual time. Returns `None` if no
+/// Returns the current virtual time, and the simulated replica that is running on this thread. Returns `None` if no
 /// replica is running.
 pub fn speaker() -> Option<(Duration, Id)> {
     SPEAKER.get()

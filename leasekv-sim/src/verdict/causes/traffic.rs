@@ -6,8 +6,9 @@ use leasekv::text::printable;
 
 /// A leader counts as silent once it has sent nothing for this many milliseconds.
 const SILENT_MS: u128 = 50;
-/// The number of times that a symptom must occur before it is reported. This applies to two symptoms: overlapping
-/// leaders, and a silent leader in a lossy network.
+/// Two symptoms can occur by chance, so they are reported only after this many occurrences:
+/// - Two replicas both claim to be the leader.
+/// - A leader seems silent, in a network that loses messages.
 const OFTEN: usize = 3;
 /// A replica that prints at least this many bytes is reported for excessive output.
 const MUCH_PRINTED_BYTES: u64 = 5_000_000;
@@ -111,7 +112,7 @@ pub(crate) fn by_count(types: &[SeenType]) -> Vec<&SeenType> {
 pub(super) fn two_leaders(seen: &Seen<'_>) -> Option<Cause> {
     let two = &seen.observed.two_leaders;
     let first = two.first.first()?;
-    // Tolerate one or two overlaps between leaders, because a normal election can cause them.
+    // During a normal election, two replicas may briefly both claim to lead. So tolerate one or two such cases.
     if two.first.len() < OFTEN {
         return None;
     }

@@ -275,8 +275,8 @@ fn a_get_must_show_the_value_that_is_current_when_its_answer_arrives() {
         assert!(counts, "whatever its value");
         assert_eq!(bench.hear(&get, AnswerKind::Ok, wrong), Reaction::Duplicate);
     }
-    // The client is stricter than linearizability: once its put is acknowledged, it rejects the old value, even from a
-    // get that was already in flight.
+    // Once a client's put is acknowledged, the client treats the old value as wrong. This applies even to a get that it
+    // sent earlier, although linearizability would allow the old value there.
     let get = bench.make().request;
     let client = usize::from(get.client.0) - 21;
     let put = loop {

@@ -96,9 +96,9 @@ impl<'a> Reading<'a> {
         self.keys.iter().zip(self.ids).map(start).collect()
     }
 
-    /// Returns how many clients the streams' new entries could unblock, if every client had sent this request.
+    /// Several clients may be blocked on this same request. Returns how many of them the new stream entries can serve.
     ///
-    /// Returns an error if a blocked request must now fail:
+    /// Returns an error if the request must now fail:
     /// - XREADGROUP: a stream or the group no longer exists.
     /// - XREAD: one key holds a stream, and another key has the wrong type.
     pub(crate) fn supply(&self, items: &Items) -> Result<usize, Error> {
