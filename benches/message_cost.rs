@@ -20,8 +20,8 @@ const CLIENT: Id = Id(0x20);
 /// One in every `GET_EVERY` requests is a get; the rest are puts. The university course's tests use a similar mix.
 const GET_EVERY: u64 = 4;
 
-/// The number of warm-up requests. The measured requests are numbered from here, so that no message ID is used twice. A
-/// put with a reused ID would get no answer.
+/// The number of warm-up requests. The measured requests get higher message IDs, because a put with a reused ID would
+/// get no answer.
 const WARM_UP: u64 = 1_000;
 
 /// A phase of handling a message.

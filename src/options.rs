@@ -11,11 +11,11 @@ use crate::routes::Plan;
 /// The maximum value of an option that is a duration.
 const LONGEST: Duration = Duration::from_secs(3_600);
 
-/// A shorter heartbeat interval, used if the user sets timeouts that are too short for the default interval. It keeps
-/// option strings written for release b426002 valid.
+/// The heartbeat interval to use if the default one is too long for the user's timeouts. Without this fallback, some
+/// settings that release b426002 accepts would be rejected.
 const FALLBACK_HEARTBEAT: Duration = Duration::from_millis(1_500);
 
-/// Names of options in earlier releases, each with its present name; `None` if the option has no effect any more.
+/// Obsolete option names, as (old name, new name). The new name is `None` if the option no longer has any effect.
 const EARLIER_NAMES: [(&str, Option<&str>); 12] = [
     ("election_timeout_min", Some("election_timeout")),
     ("election_timeout_max", None),
@@ -54,7 +54,7 @@ pub enum Group {
     Tuning,
 }
 
-/// A reference to an option's value, by type.
+/// A mutable reference to an option's value, with one variant for each type of value.
 enum Slot<'a> {
     Time(&'a mut Duration),
     Count(&'a mut u32),
@@ -150,11 +150,10 @@ impl Options {
         self.check()
     }
 
-    /// Applies the preset `prompt`, which avoids long latencies but sends about a third more messages on a lossy
-    /// network:
-    /// - The leader resends lost messages without waiting for the next entry.
-    /// - The leader takes over a silent follower's clients sooner. Thanks to the quick retries, it usually knows which
-    ///   of them the follower has already answered.
+    /// Applies the preset `prompt`. It cuts tail latency, but costs about a third more messages on a lossy network.
+    /// - The leader resends a lost message without waiting for the next entry.
+    /// - Followers normally answer puts. If one goes silent, the leader answers in its place sooner. Duplicate answers
+    ///   stay rare, because the quick resends usually reveal which puts the follower has answered.
     fn be_prompt(&mut self) {
         self.routes.message_price = Duration::from_millis(1);
         self.kv.timing.answerer_doubt = self.kv.timing.answerer_patience;

@@ -106,7 +106,7 @@ fn gets(keyspace: &Keyspace, keys: u64) {
     println!("GET: {} ns in all", reading.as_nanos() as u64 / keys);
 }
 
-/// The memory of this process in bytes; 0 if the system does not report it.
+/// The resident memory of this process in bytes; 0 if the system does not report it.
 fn memory() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));

@@ -1,15 +1,15 @@
-//! Measures how close the replica comes to the shortest possible latency of a put.
+//! Compares leasekv's put latency with a lower bound: that of a program that only forwards puts, without Raft.
 //!
 //! This file contains two programs:
 //!
-//! - With a replica's arguments, `<UDP port> <own ID> <peer ID> ...`, it is a *bare relay*. The replica with the lowest
-//!   ID leads, without an election. A put travels from the leader along a fixed route over the next two replicas and
-//!   back, and is then answered. A get is answered immediately. There are no terms, no log and no lease, so all data
-//!   would be lost with the leader. The relay does resend a put that has not returned after 2 ms. This keeps the
-//!   comparison fair, because leasekv's latencies include resent puts too.
-//! - `cargo bench --bench bare_relay [-- ROUNDS [SECONDS]]` runs simple-1, simple-2 and unreliable-1 alternately with
-//!   the bare relay and with leasekv, and prints the medians of both and their ratio. The configs last SECONDS (default
-//!   30, as in the university course; 5 to 86,400), at the same rate of requests.
+//! - The *bare relay* is started like a replica, with `<UDP port> <own ID> <peer ID> ...`. The replica with the lowest
+//!   ID leads, without an election. A put travels from the leader through two fixed followers and back, and is then
+//!   answered. A get is answered immediately. There are no terms, no log and no lease, so all data would be lost with
+//!   the leader. The relay does resend a put that has not returned after 2 ms. This keeps the comparison fair, because
+//!   leasekv's latencies include resent puts too.
+//! - `cargo bench --bench bare_relay [-- ROUNDS [SECONDS]]` runs the configs simple-1, simple-2 and unreliable-1,
+//!   alternating between the bare relay and leasekv. It prints both median latencies and their ratio. Each run lasts
+//!   SECONDS (5 to 86,400; default 30, as in the university course). SECONDS does not affect the request rate.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -25,9 +25,10 @@ use serde_json::{Value, json};
 const CONFIGS: [&str; 3] = ["simple-1", "simple-2", "unreliable-1"];
 const ROUNDS: u64 = 3;
 const LIFETIME_SECONDS: u64 = 30;
-/// The largest acceptable ratio of leasekv's median latency to that of the bare relay.
+/// leasekv's median latency may be at most this multiple of the baseline's. The baseline only relays puts, without
+/// Raft.
 const BOUND: f64 = 1.15;
-/// The time after which the relay sends a put again. It is the same as the shortest timeout of leasekv's replicas.
+/// The timeout for resending a put. It equals leasekv's shortest retry timeout.
 const RETRY_AFTER: Duration = Duration::from_millis(2);
 
 fn main() -> ExitCode {
@@ -60,7 +61,7 @@ fn number(text: &str) -> Result<u64, String> {
     }
 }
 
-/// The format of all datagrams that a relay sends or receives.
+/// The JSON format of all datagrams that this benchmark's minimal replica sends or receives.
 #[derive(Deserialize, Serialize)]
 struct Datagram<'a> {
     #[serde(borrow)]
@@ -82,7 +83,7 @@ struct Datagram<'a> {
     client: Option<Cow<'a, str>>,
 }
 
-/// A put that the leader has forwarded and not yet got back. The datagram is kept for retransmission.
+/// A put that is on its way from the leader through the followers and back. The datagram is kept for resending.
 struct Underway {
     datagram: Vec<u8>,
     sent_at: Instant,
@@ -99,7 +100,7 @@ struct Relay {
     buffer: Vec<u8>,
 }
 
-/// Runs a bare relay until the simulator is gone.
+/// Acts as a minimal replica that only forwards puts, until the simulator exits.
 fn relay(port: &str, own: &str, peers: &[String]) -> Result<(), String> {
     let port: u16 = port
         .parse()
@@ -156,7 +157,7 @@ impl Relay {
         }
     }
 
-    /// Stores and acknowledges a put that has passed through the chain of followers and is back at the leader.
+    /// Handles a put that the followers have relayed back to the leader: answers the client, and stores the value.
     fn come_round(&mut self, datagram: Datagram<'_>, mid: Cow<'_, str>) {
         if self.underway.remove(&*mid).is_some() {
             let client = datagram.client.unwrap_or_default();
@@ -322,7 +323,7 @@ fn shorten(name: &str, seconds: u64, into: &Path) -> Result<(), String> {
     std::fs::write(into, config.to_string()).map_err(|error| error.to_string())
 }
 
-/// Makes one run, and returns its median latencies.
+/// Runs the simulator once with `program` as the replica, and returns the median latencies.
 fn play(program: &Path, config: &Path, seed: u64) -> Result<Shown, String> {
     let results = config.with_extension("results");
     let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))

@@ -133,8 +133,8 @@ fn main() {
         };
         let parts = [
             share(|taken| taken.whole.saturating_sub(taken.without_checks)),
-            // Disabling the history also disables the linearizability check. Subtract that check's time to get the cost
-            // of recording alone.
+            // The cost of recording the history. A run without a history also skips the linearizability check, so
+            // subtract the check's time from the difference.
             share(|taken| {
                 let more = taken.whole.saturating_sub(taken.without_history);
                 more.saturating_sub(taken.linearizability)

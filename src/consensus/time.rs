@@ -1,4 +1,4 @@
-//! Time as consensus sees it: points on a clock that the driver reads. This module never reads a clock.
+//! Timestamps for the Raft code. This module never reads a clock: the caller passes in the current time.
 //!
 //! A [`Time`] can only be compared with other times of the same replica.
 
@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A point in time on one replica's monotonic clock, in nanoseconds since an epoch that the driver chooses. Times of
-/// different replicas must never be compared.
+/// A point in time on one replica's monotonic clock, in nanoseconds since an arbitrary epoch. Times of different
+/// replicas must never be compared.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -18,7 +18,8 @@ use super::names;
 pub(super) struct Bounds {
     /// The index of the last entry that the snapshot covers.
     pub(super) through: u64,
-    /// The number of the frame at which log replay starts. Entries in earlier frames are superseded by the snapshot.
+    /// The log is written in numbered frames, one per sync. Replay starts at this frame. The snapshot replaces the
+    /// entries in earlier frames.
     pub(super) log_from: u64,
 }
 
@@ -29,7 +30,7 @@ pub(super) struct Segment {
     pub(super) number: u64,
     /// The number of the segment's first frame.
     pub(super) first_frame: u64,
-    /// An upper bound on the log's last index at the time when this segment was created.
+    /// When this segment was created, the log had no entries beyond this index.
     pub(super) last_index: u64,
     /// The length of the segment's intact frames, in bytes.
     pub(super) bytes: u64,
@@ -134,7 +135,8 @@ impl<F: Files> Reader<'_, F> {
         let mut last_frame = None;
         let mut at = 0;
         loop {
-            // The number of the very first frame cannot be predicted: earlier segments may have been removed.
+            // Frames are numbered consecutively. But the log's first frame may have any number, because older segments
+            // may have been deleted.
             let expected = (at > 0 || !is_first).then_some(self.log.next_frame);
             let frame = match self.frame(file, number, at, expected) {
                 Ok(Some(frame)) => frame,
@@ -255,7 +257,7 @@ impl<F: Files> Reader<'_, F> {
         Ok(())
     }
 
-    /// Processes an item that was read from the log. `frame` is the number of its frame.
+    /// Replays one log record, such as an entry or a truncation. `frame` is the number of the frame that contains it.
     fn item(&mut self, item: Item<'_>, frame: u64) -> Result<(), String> {
         let Bounds { through, log_from } = self.bounds;
         match item {
@@ -274,8 +276,7 @@ impl<F: Files> Reader<'_, F> {
                 let follows = self
                     .entries
                     .is_some_and(|(first, _)| (first..=last.saturating_add(1)).contains(&index));
-                // A gap between entries is only valid after an installed snapshot, which must cover all missing
-                // entries.
+                // Installing a snapshot can leave a gap in the log. Accept a gap only if the snapshot covers it.
                 if !follows && (index == 0 || index - 1 > through) {
                     return Err(format!(
                         "entry {index}, but the last one before it is entry {last}"

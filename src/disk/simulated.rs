@@ -13,8 +13,7 @@ use rand::{RngExt, SeedableRng};
 use super::files::Files;
 use super::frame::SECTOR_BYTES;
 
-/// A disk with one directory. Clones share the same disk, so that a test can hand over one clone and cause faults
-/// through another.
+/// A simulated disk with one directory. Clones share the same disk, so a test can keep a clone to inject faults.
 #[derive(Clone, Debug)]
 pub struct SimulatedDisk(Arc<Mutex<Disk>>);
 
@@ -24,8 +23,8 @@ pub struct Faults {
     /// `Some(n)` halts the machine partway through the nth call that modifies the disk. Later calls have no effect
     /// until [`SimulatedDisk::lose_power`] or [`SimulatedDisk::kill`] simulates a restart.
     pub stop_at: Option<u64>,
-    /// `Some(n)` makes the nth call that modifies the disk fail partway, with an I/O error. A failed sync leaves some
-    /// data readable but not durable. Later syncs skip that data, and still report success.
+    /// `Some(n)` injects an I/O error partway through the nth call that modifies the disk. If that call is a sync, some
+    /// data stays readable but is not durable. Later syncs report success without writing that data.
     pub fail_at: Option<u64>,
     /// The disk's capacity in bytes: the limit for [`SimulatedDisk::used`].
     pub capacity_bytes: Option<u64>,
@@ -49,7 +48,7 @@ struct Disk {
     faults: Faults,
     calls: u64,
     is_stopped: bool,
-    /// The number of correct reads before one returns a flipped bit; `None` if no such fault is planned.
+    /// A countdown of reads. At zero, the next read returns a flipped bit. `None` if no such fault is planned.
     right_reads: Option<u64>,
 }
 
@@ -109,14 +108,14 @@ impl File {
         let before = self.seen.len();
         self.seen.resize(length, 0);
         self.written = self.written.min(length);
-        // Mark the sectors between the two lengths as dirty. If a file is truncated and then extended, the next sync
-        // must overwrite the old data with zeros.
+        // Mark the added or removed sectors as dirty. Otherwise, truncating and then extending a file would leave old
+        // data on the disk instead of zeros.
         let changed = before.min(length) / SECTOR_BYTES..=before.max(length) / SECTOR_BYTES;
         self.dirty.extend(changed);
     }
 
-    /// Simulates a sync that sets the durable length to `length`. Each dirty sector is written only if `reaches()`
-    /// returns `true`, but all are marked clean.
+    /// Simulates a sync that may lose sectors. For each dirty sector, `reaches()` decides whether it reaches the disk.
+    /// Afterwards all sectors count as clean, and the durable contents are `length` bytes long.
     fn settle(&mut self, length: usize, mut reaches: impl FnMut() -> bool) {
         self.durable.resize(length, 0);
         for sector in std::mem::take(&mut self.dirty) {
@@ -159,7 +158,7 @@ impl SimulatedDisk {
         SimulatedDisk(Arc::new(Mutex::new(disk)))
     }
 
-    /// Sets the faults to inject, and resets the call counter that triggers them.
+    /// Sets the faults to inject. A fault hits the nth call that modifies the disk, counted from now.
     pub fn set_faults(&self, faults: Faults) {
         let mut disk = self.disk();
         disk.faults = faults;
@@ -171,7 +170,7 @@ impl SimulatedDisk {
         self.disk().calls
     }
 
-    /// Whether the machine is stopped, see [`Faults::stop_at`].
+    /// Whether a simulated crash has halted the disk; see [`Faults::stop_at`].
     pub fn is_stopped(&self) -> bool {
         self.disk().is_stopped
     }
@@ -279,8 +278,8 @@ impl Disk {
         self.files.values().map(|file| file.written as u64).sum()
     }
 
-    /// Counts a call that modifies the disk, and applies any fault planned for it. Returns whether the call runs
-    /// completely or in part. Returns an error if the machine has already stopped.
+    /// Every operation that modifies the disk calls this first, to learn whether it must fail partway because of an
+    /// injected fault. Returns `Err` if a simulated crash has already halted the disk.
     fn call(&mut self) -> io::Result<Carried> {
         if self.is_stopped {
             return Err(stands_still());
@@ -318,7 +317,7 @@ impl Disk {
     }
 }
 
-/// The outcome of a call: complete, or partial with an error.
+/// The outcome of a simulated disk operation: it completes, or fails partway with this error.
 enum Carried {
     Wholly,
     InPart(io::Error),
@@ -430,11 +429,11 @@ impl Files for SimulatedDisk {
         let it = files.get_mut(&file.0).expect("an open file is there");
         match carried {
             Carried::Wholly => it.settle(it.seen.len(), || true),
-            // The machine stopped during the sync. The sectors stay dirty, and may or may not survive a power loss.
+            // A simulated crash interrupted the sync. The sectors stay dirty, so a power loss may keep or lose them.
             Carried::InPart(_) if *is_stopped => {}
             Carried::InPart(_) => {
-                // After a failed sync, the file keeps its old durable length, which may end in mid-sector. Skip that
-                // sector: writing only its first part would break the rule that sector writes are atomic.
+                // A failed sync writes random sectors, but does not extend the file. So a sector that straddles the old
+                // end of the file would be written only in part. Skip it, because sector writes must be atomic.
                 it.dirty.remove(&(it.durable.len() / SECTOR_BYTES));
                 it.settle(it.durable.len(), || chance.random());
             }

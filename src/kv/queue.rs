@@ -15,7 +15,7 @@ pub(super) struct Held<T> {
     pub request: Request,
     /// The time at which the request arrived.
     pub since: Time,
-    /// The time at which the client is redirected to another replica if the request is still waiting.
+    /// The request's deadline. If the request is still waiting then, the client is redirected to another replica.
     pub until: Time,
     pub more: T,
 }
@@ -31,8 +31,8 @@ impl<T> Held<T> {
     }
 }
 
-/// A request's position in the queue: its arrival time, then a sequence number. A request that is queued again gets a
-/// new number, but keeps its arrival time.
+/// The queue's sort key: a request's arrival time, then a sequence number to break ties. A requeued request keeps its
+/// arrival time, but gets a new number.
 type Place = (Time, u64);
 
 /// Waiting requests, limited in number and total size.

@@ -5,9 +5,8 @@ use crate::id::Id;
 
 mod chance;
 
-/// Parses a history of the key `k`, with one operation in each line. The bars are drawn as in the output of
-/// `picture.rs`: `|` marks the invocation and the return, and `>` the end of an operation that never returned. A
-/// column is one millisecond.
+/// Parses an ASCII timeline, as `picture.rs` draws it. Each line is one operation on the key `k`, and each column is a
+/// millisecond. A bar runs from invocation to return. It ends in `>` if the operation never returned.
 ///
 /// ```text
 /// put a   |---|
@@ -15,7 +14,7 @@ mod chance;
 /// get -            |-|
 /// ```
 ///
-/// `-` stands for the empty value. The client's ID is the line number, from 1.
+/// `get -` reads the empty value. The client's ID is the line number, from 1.
 fn history(picture: &str) -> Vec<Operation> {
     let lines = picture.lines().filter(|line| !line.trim().is_empty());
     lines
@@ -178,8 +177,8 @@ fn a_retried_put_explains_a_value_that_comes_back() {
 
 #[test]
 fn equal_values_are_used_in_the_order_that_works() {
-    // The last get can only have read from the long `put a`. So the checker must match the first get with the short
-    // `put a`.
+    // There are two puts of `a`, and only the second lasts long enough to explain the last get. So the checker must use
+    // the first put for the first get.
     assert_linearizable(
         "
         put a   |-------|
@@ -298,8 +297,8 @@ fn a_value_comes_back_too_often() {
 
 #[test]
 fn a_put_that_could_explain_a_get_is_never_left_out() {
-    // The get in line 4 is valid: it reads the put in line 3. The checker must not omit that put and then report lines
-    // 1, 2 and 4 as a stale read.
+    // The checker reports only the operations that prove a violation. Lines 1, 2 and 4 alone would look like a stale
+    // read, but line 3 makes that read valid. The real violation is in lines 3, 5 and 6.
     assert_violation(
         "
         put a   |-|

@@ -1,11 +1,11 @@
 //! The disk of a machine in virtual time. A replica's directory is written exactly as on a real disk, but the files are
 //! simulated: they can lose data, tear writes and fail.
 //!
-//! A sync takes some time, and takes effect when it ends. Work that arrives meanwhile is batched into the next sync. A
-//! crash during a sync leaves only a part of its work on the disk.
+//! A sync takes some time, and takes effect when it ends. Writes that arrive meanwhile are batched into the next sync.
+//! After a crash during a sync, only some of the writes are on the disk.
 //!
-//! Each start checks the recovered data. All synced work must be there. Work that was unfinished at the crash may be
-//! there. Nothing else may.
+//! Whenever the replica starts, the recovered data is checked. It must contain all synced writes. Beyond those, it may
+//! contain only writes that were pending at the crash.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,8 +36,8 @@ const STUCK_SYNC: Millis = 1_000.0..=4_000.0;
 const STARTS_AGAIN: Millis = 100.0..=500.0;
 /// The range of log segment sizes, in bytes. Small segments ensure that a run creates and removes many of them.
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 2_000..=60_000;
-/// The limit for committed entries that stay in the log after recovery, in bytes. It is small, so that recovery
-/// compacts most entries into the store.
+/// Recovery keeps at most this many bytes of committed entries in the log, and compacts the rest. The limit is small,
+/// so that runs exercise this compaction.
 const LOG_BYTES: usize = 500;
 /// The probability that a replica crashes again during recovery.
 const INTERRUPTED: f64 = 0.1;
@@ -57,10 +57,10 @@ pub struct DiskFaults {
     pub flip: f64,
 }
 
-/// A piece of work for the disk.
+/// A queued disk operation.
 #[derive(Clone, Debug)]
 pub enum Work<C> {
-    /// Changes to the replica's Raft state, plus caller-defined bytes that are stored with them.
+    /// Changes to the replica's Raft state, plus opaque bytes to store with them.
     Write(Write<C>, Vec<u8>),
     /// A snapshot that the replica took itself, rather than received from a leader. The log entries after it are kept.
     Copy(Snapshot),
@@ -81,9 +81,9 @@ pub struct Disk<C> {
     sync_ms: Millis,
     /// The replica's directory, while the replica runs.
     directory: Option<Directory<SimulatedDisk>>,
-    /// The time at which the replica is restarted, if a disk fault has ended it.
+    /// The time at which the replica will restart, if it has exited because of a disk fault.
     starts_at: Option<Duration>,
-    /// The work that is being synced, and the time at which it will be durable.
+    /// The sync in progress: when it will finish, and the writes that it makes durable.
     under_way: Option<(Duration, Vec<Work<C>>)>,
     waiting: Vec<Work<C>>,
     /// The format version to which the directory was last raised.
@@ -105,7 +105,7 @@ pub struct OldCopy<C> {
 /// The result of reading the directory when a replica starts.
 #[derive(Debug)]
 pub enum Found<C, S> {
-    /// Recovery succeeded. Holds the replica's state, if any was stored, and the metadata saved with `Work::Keep`.
+    /// Recovery succeeded. The fields are the replica's stored state, if any, and the stored key-value metadata.
     Memory(Option<Box<Memory<C, S>>>, BTreeMap<u8, Vec<u8>>),
     /// Opening the directory failed with this error message. The replica cannot start this time.
     Refused(String),
@@ -115,8 +115,8 @@ pub enum Found<C, S> {
 }
 
 impl<C: Recorded> Disk<C> {
-    /// Creates a disk with a new directory. Without `settings`, the log has short segments, so that many are created
-    /// and removed.
+    /// Creates a disk with a new data directory. If `settings` is `None`, log segments are small, so that the run
+    /// exercises segment rotation.
     pub fn new(
         members: Members,
         faults: DiskFaults,
@@ -167,14 +167,13 @@ impl<C: Recorded> Disk<C> {
         self.faults = faults;
     }
 
-    /// Makes a normal sync take `sync`, plus or minus 20 %.
+    /// Sets the duration of a normal sync to `sync`, with 20 % jitter either way.
     pub fn slow_down(&mut self, sync: Duration) {
         let ms = sync.as_secs_f64() * 1e3;
         self.sync_ms = ms * 0.8..=ms * 1.2;
     }
 
-    /// Queues a replica's `write` for the next sync. Unless a snapshot is already pending, also calls `snapshot` and
-    /// queues the result.
+    /// Queues `write` for the next sync. If no snapshot is pending, also asks the callback `snapshot` for one to queue.
     pub fn take(
         &mut self,
         now: Duration,
@@ -192,7 +191,7 @@ impl<C: Recorded> Disk<C> {
         self.sync(now, rng);
     }
 
-    /// Queues an upgrade of the directory's format version. It takes effect before any work that is queued later.
+    /// Queues an upgrade of the data directory's format version. It takes effect before any write that is queued later.
     pub fn raise_format(&mut self, format: u32) {
         if format > self.format {
             self.format = format;
@@ -231,11 +230,11 @@ impl<C: Recorded> Disk<C> {
         self.starts_at.is_some()
     }
 
-    /// Ends the current sync. Returns the work that is durable now.
+    /// Completes the current sync. Returns the writes that it has made durable.
     ///
     /// # Errors
     ///
-    /// If the disk has failed. The replica must end.
+    /// If the disk has failed. The replica must then exit.
     pub fn end_sync(&mut self, now: Duration, rng: &mut impl Rng) -> Result<Vec<Work<C>>, Failure> {
         let (_, works) = self.under_way.take().unwrap_or_default();
         let mut faults = Faults::default();
@@ -260,7 +259,7 @@ impl<C: Recorded> Disk<C> {
         Ok(works)
     }
 
-    /// Carries out all of the work. Adjacent writes are combined into one batch.
+    /// Executes the disk operations `works`. Adjacent writes are combined into one batch.
     fn carry_out(&mut self, works: &[Work<C>]) -> Result<(), Failure> {
         let directory = self.directory.as_mut().expect("its replica runs");
         let mut batches: Vec<Batch> = Vec::new();
@@ -299,7 +298,7 @@ impl<C: Recorded> Disk<C> {
         write_all(directory, &mut batches)
     }
 
-    /// Ends the replica in an orderly way: all of its work becomes durable. Returns that work.
+    /// Simulates a clean shutdown: makes all pending writes durable, and returns them.
     pub fn end_all(&mut self) -> Vec<Work<C>> {
         let (_, mut works) = self.under_way.take().unwrap_or_default();
         works.append(&mut self.waiting);
@@ -396,7 +395,7 @@ impl<C: Recorded> Disk<C> {
         let opened = opening::read(self.files.clone(), self.settings.clone(), starting);
         let (directory, contents) = match opened {
             Ok(opened) => opened,
-            // Recovery failed although no read error was injected. That is a bug: no crash may damage the files.
+            // No read error was injected, so this failure is a bug: recovery must succeed after any crash.
             Err(problem) if !may_be_misread => return Found::Broken(problem),
             Err(problem) => {
                 self.files.kill();
@@ -469,8 +468,8 @@ fn copy(
     directory.finish_snapshot(valid)
 }
 
-/// Whether the recovered state `found` matches the expected `image`. Recovery may have folded committed entries into
-/// the snapshot.
+/// Whether the recovered state `found` matches the expected state `image`. They still match if recovery has compacted
+/// some entries into the snapshot.
 fn is_same<C: Recorded>(image: &Image<C>, found: Option<&Restored<C>>) -> bool {
     let mut image = image.clone();
     if let Some(snapshot) = found.and_then(|found| found.snapshot.as_ref())
@@ -482,7 +481,7 @@ fn is_same<C: Recorded>(image: &Image<C>, found: Option<&Restored<C>>) -> bool {
     image.restored().as_ref() == found
 }
 
-/// Applies `works` to `image`, the model of the disk's expected contents.
+/// Applies the disk operations `works` to `image`, a model of what the disk should contain.
 fn note<C: Recorded>(image: &mut Image<C>, works: &[Work<C>]) {
     for work in works {
         match work {

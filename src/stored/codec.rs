@@ -115,7 +115,7 @@ pub fn read_payload<C: Recorded>(bytes: &[u8]) -> Result<Payload<C>, String> {
     }
 }
 
-/// Encodes `state.is_newcomer` and `state.known`. The other fields are stored separately, in `disk::HardState`.
+/// Encodes `state.is_newcomer` and `state.known`, the two fields that `disk::HardState` does not store.
 pub fn write_others(state: &HardState) -> Vec<u8> {
     let known = state.known.iter();
     let mut bytes = Vec::new();
@@ -129,7 +129,7 @@ pub fn write_others(state: &HardState) -> Vec<u8> {
     bytes
 }
 
-/// Decodes the output of [`write_others`] into the `HardState` fields `(is_newcomer, known)`.
+/// The inverse of [`write_others`]. Returns two fields of the hard state: `is_newcomer` and `known`.
 ///
 /// # Errors
 ///

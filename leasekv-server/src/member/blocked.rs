@@ -28,8 +28,8 @@ struct Waiter {
 /// The blocking requests that wait for a change of their keys.
 #[derive(Debug, Default)]
 pub(super) struct Blocked {
-    /// The queue position and arrival time of each connection's latest blocking request. They stay unchanged when the
-    /// request is retried, and are removed when it is cancelled.
+    /// For each connection, the queue position and arrival time of its latest blocking request. A request that blocks
+    /// again keeps both. Cancelling the request removes the entry.
     turns: BTreeMap<Connection, (Turn, Time)>,
     last_turn: Turn,
     waiters: BTreeMap<Turn, Waiter>,
@@ -37,8 +37,8 @@ pub(super) struct Blocked {
     by_timeout: BTreeSet<(Time, Turn)>,
     /// The keys that may have changed. Requests that are blocked on them must be checked again.
     changed: BTreeSet<KeyMark>,
-    /// Maps each key with a pending pop to the log index that the pop is expected to get. When a push unblocks a
-    /// `BLPOP`, reads of the key wait for the pop, so that they do not see the pushed element.
+    /// The keys that an unblocked request, such as a `BLPOP`, is about to pop from. Each maps to the pop's expected log
+    /// index. Reads of these keys wait for the pop, because in Redis no read can come between the push and the pop.
     pub popping: BTreeMap<KeyMark, Index>,
 }
 
@@ -60,10 +60,10 @@ impl Blocked {
         Some(self.remove(turn)?.0)
     }
 
-    /// Called after a blocking request has run. If it found no data (`is_empty`) and has not been cancelled, it starts
-    /// to wait. Returns whether the request is now waiting.
+    /// Called after a command such as `BLPOP` has run. `is_empty` means that it found no data. In that case the request
+    /// is blocked, unless it was cancelled. Returns whether it is now blocked.
     pub(super) fn note_run(&mut self, request: Request, wait: Wait, is_empty: bool) -> bool {
-        // This request may have left data in its keys. Other blocked requests could use that data, so recheck them.
+        // This request may not have popped all elements. So recheck the other requests that are blocked on its keys.
         self.note_changes(wait.keys.iter().copied().map(Some));
         let Some(&(turn, since)) = self.turns.get(&request.connection).filter(|_| is_empty) else {
             return false;
@@ -121,7 +121,7 @@ impl Blocked {
             let (mut woken_by_group, mut unserved) = (BTreeMap::new(), None);
             for (_, turn) in self.by_key.range((key, 0)..=(key, Turn::MAX)) {
                 let Waiter { request, wait, .. } = &self.waiters[turn];
-                // Skip the check if its result is known:
+                // In two cases, there is no need to look for data for this request:
                 // - This request waits on several keys, and the loop has already visited it for an earlier key.
                 // - An identical request has just found no data. This is common among idle workers of a job queue.
                 if wait.keys.len() > 1 && !examined.insert(*turn) || unserved == Some(&wait.request)

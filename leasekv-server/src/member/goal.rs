@@ -34,11 +34,11 @@ pub enum Goal {
 /// A member's condition from the leader's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// The member has stored a recent entry.
+    /// The member's log is up to date, or nearly so.
     Current,
-    /// The member responds, but has not stored a recent entry yet.
+    /// The member responds, but its log lags behind the leader's.
     Behind,
-    /// The member cannot be reached, does not respond, or has had its connection rejected by the leader.
+    /// The member is unreachable or silent, or the leader has rejected its connection.
     Lost,
 }
 
@@ -63,7 +63,7 @@ pub(super) enum Step {
 impl Goal {
     /// Returns the next step towards this goal. `present` is the committed configuration.
     ///
-    /// A change must not stall writes. So it is made only if a quorum of the new configuration is up to date.
+    /// A change is made only if a quorum of the new configuration is up to date. Otherwise writes would stall.
     pub(super) fn step(
         &self,
         present: &Configuration,

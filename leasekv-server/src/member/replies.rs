@@ -37,7 +37,8 @@ impl Replies {
         self.ends.push((to, Some(self.bytes.len())));
     }
 
-    /// Discards the last reply if `is_withheld(reply)` is true. `start` is the reply's offset in the buffer.
+    /// Passes the last reply to `is_withheld`, and discards the reply if the callback returns `true`. `start` is the
+    /// reply's offset in the buffer.
     pub(super) fn withhold(&mut self, start: usize, is_withheld: impl FnOnce(&[u8]) -> bool) {
         if is_withheld(&self.bytes[start..]) {
             self.bytes.truncate(start);

@@ -22,7 +22,7 @@ pub struct Reply<'a> {
     protocol: Protocol,
     /// Whether the reply is being saved for later replay instead of sent; see [`stored`](Self::stored).
     is_stored: bool,
-    /// The approximate size of the strings and scores written so far; see [`weight`](Self::weight).
+    /// The approximate size of the reply so far, in bytes; see [`weight`](Self::weight).
     weight: usize,
     to: &'a mut Vec<u8>,
 }
@@ -38,8 +38,8 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Creates an encoder that saves a reply, so that [`again`](Self::again) can replay it later as RESP2 or RESP3. The
-    /// saved form is RESP3 plus a few private type bytes, such as `N` for RESP2's null array.
+    /// Creates an encoder for a reply that is stored instead of sent. Later, [`again`](Self::again) converts it to
+    /// RESP2 or RESP3. The stored form is RESP3 with a few extra types, such as `N` for RESP2's null array.
     pub(super) fn stored(to: &'a mut Vec<u8>) -> Reply<'a> {
         Reply {
             protocol: Protocol::Resp3,
@@ -250,10 +250,10 @@ impl<'a> Reply<'a> {
         self.to.len()
     }
 
-    /// The approximate size of the strings and scores written so far, for checking size limits.
+    /// The approximate size of the reply so far, for checking size limits. Only strings and scores count.
     ///
-    /// All members must agree on whether a reply is too large. They cannot use its encoded length for that, because
-    /// followers do not know the client's protocol version.
+    /// All members must agree on whether a reply is too large. The exact length differs between RESP2 and RESP3, and
+    /// followers do not know which protocol the client uses.
     pub(super) fn weight(&self) -> usize {
         self.weight
     }

@@ -11,8 +11,8 @@ use super::table::Kind::{Connection, Read, Write};
 use super::table::{Command, Kind, Run, Spec};
 use super::types::{Hash, Set, SortedSet};
 
-/// Default fields for a command that has no handler function. A handler sees only the keys of one database. If a
-/// command needs more, the keyspace or the server runs it directly.
+/// A template for the `Spec` of a command that the keyspace or the server runs directly. Such a command cannot use an
+/// ordinary handler function, because handlers see only the keys of one database.
 const fn special(command: Command, kind: Kind) -> Spec {
     let version = match kind {
         Connection => FIRST_VERSION,
@@ -27,7 +27,7 @@ const fn special(command: Command, kind: Kind) -> Spec {
     }
 }
 
-/// Default fields for a read command with this handler.
+/// A template for the `Spec` of a read command. `function` implements the command.
 const fn read(function: Reader) -> Spec {
     Spec {
         run: Run::Read(function),
@@ -35,7 +35,7 @@ const fn read(function: Reader) -> Spec {
     }
 }
 
-/// Default fields for a write command with this handler.
+/// A template for the `Spec` of a write command. `function` implements the command.
 const fn write(function: Writer) -> Spec {
     Spec {
         run: Run::Write(function),

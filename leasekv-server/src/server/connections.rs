@@ -41,8 +41,8 @@ pub struct Connection {
     pub is_dirty: bool,
     /// Whether the server has paused reading from this connection, because too many requests or replies are pending.
     pub is_stopped: bool,
-    /// The time at which the connection stalled with unsent output. Sending or receiving any bytes resets it. `None` if
-    /// all output is sent.
+    /// The time at which the connection stalled: output is waiting, but no bytes have moved in either direction since.
+    /// `None` if all output is sent.
     pub stuck_since: Option<Time>,
     /// The memory that the connection used when it was last measured.
     pub counted: Held,
@@ -54,7 +54,7 @@ pub struct Held {
     /// The memory for unprocessed input, a transaction's queued commands, subscriptions and the like; see
     /// [`Client::queued_bytes`].
     pub requests: usize,
-    /// The memory for unsent replies, plus an estimate for each request that has no reply yet.
+    /// The memory for unsent replies, including the estimated size of replies that are still to come.
     pub replies: usize,
 }
 
@@ -68,7 +68,7 @@ impl Held {
 /// The kind of program that has opened a connection.
 #[derive(Debug)]
 pub enum Remote {
-    /// Not known yet, because the first bytes have not arrived.
+    /// The kind of connection is not known yet, because no bytes have arrived.
     Unknown {
         /// Whether the server was already at its client limit when it accepted the connection. If so, the connection is
         /// kept only if it comes from another member.
@@ -106,15 +106,15 @@ impl Connection {
         match &self.remote {
             Remote::Client(client) => Held {
                 requests: self.input.len() + client.queued_bytes(),
-                // Count the whole output buffer, including the part that is already sent.
+                // Sent bytes take up memory while they remain in the output buffer, so count them too.
                 replies: self.output.end().len() + client.held_bytes(),
             },
             _ => Held::default(),
         }
     }
 
-    /// If requests were refused for lack of memory, adds their error replies to `output`. Does nothing while earlier
-    /// replies are unsent. Returns whether there is output to send.
+    /// Writes the error replies for requests that were refused for lack of memory, but only once all earlier replies
+    /// are sent. Returns whether there is output to send.
     pub fn write_refusals(&mut self) -> bool {
         if let Remote::Client(client) = &mut self.remote {
             client.write_refusals(&mut self.output);

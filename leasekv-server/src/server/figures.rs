@@ -11,7 +11,7 @@ use super::connections::Connections;
 use super::links::Links;
 use super::node::Node;
 
-/// Counters and durations since the start.
+/// The server's request count and latency histograms since startup.
 #[derive(Debug)]
 pub struct Figures {
     /// The number of requests from clients.

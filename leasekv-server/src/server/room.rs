@@ -11,12 +11,12 @@ use log::{info, warn};
 
 use leasekv::disk::Failure;
 
-/// The interval between checks of the free disk space. If space runs low between two checks, writes use the reserve.
+/// The interval between checks of the free disk space. A safety margin of free space absorbs the writes in between.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The default reserve: the disk space to keep free, in bytes.
 const RESERVE_BYTES: u64 = 128 << 20;
-/// On a small disk, the default reserve is reduced to `disk size / RESERVE_PER_DISK`.
+/// The server keeps some disk space free as a reserve. The default reserve is capped at `disk size / RESERVE_PER_DISK`.
 const RESERVE_PER_DISK: u64 = 8;
 
 /// The free space on the disk that contains the data directory.
@@ -31,7 +31,7 @@ pub struct Room {
 /// The results of the last check of the file system.
 #[derive(Debug)]
 struct Seen {
-    /// The free space in bytes. Unfinished and obsolete snapshot files count as free space.
+    /// The free space in bytes, plus the size of any unfinished or obsolete snapshot files.
     free_bytes: AtomicU64,
     /// Whether the directory is empty or does not exist.
     is_emptied: AtomicBool,
@@ -40,7 +40,8 @@ struct Seen {
 impl Room {
     /// Starts watching a directory. The checks run in their own thread, because they can block on the disk.
     ///
-    /// The disk must have room for the next snapshot plus `reserve_bytes`. `None` selects the default reserve.
+    /// `reserve_bytes` is the space to keep free in addition to the room for the next snapshot. `None` selects the
+    /// default.
     ///
     /// # Errors
     ///
@@ -82,7 +83,7 @@ impl Room {
         }
     }
 
-    /// Whether the disk lacks room for a snapshot of `snapshot_bytes` plus the reserve.
+    /// Whether the disk lacks room for a snapshot of `snapshot_bytes`, plus the safety margin `--disk-reserve`.
     pub fn is_short(&mut self, snapshot_bytes: usize) -> bool {
         let free = self.seen.free_bytes.load(Ordering::Relaxed);
         let mut needed = self.reserve_bytes.saturating_add(snapshot_bytes as u64);
@@ -134,7 +135,7 @@ fn bytes(directory: &Path) -> (u64, u64) {
         snapshots.partition(|(name, _)| name.ends_with(".tmp"));
     // Two kinds of files count as free space:
     // - Old snapshots, because they will soon be removed.
-    // - Unfinished snapshots, because `is_short` already budgets for their full size.
+    // - Unfinished snapshots, because `is_short` already requires room for a whole new snapshot.
     whole.sort_unstable();
     whole.pop();
     let passing = unfinished.iter().chain(&whole).map(|(_, bytes)| bytes);

@@ -40,8 +40,8 @@ pub struct Settings {
     pub cluster: Option<u128>,
     /// The password for clients and other members.
     pub password: Option<Password>,
-    /// Why the password could not be read. This error is reported only if the password turns out to be needed. Always
-    /// `None` for [`Purpose::Serve`], which fails at once instead.
+    /// The error from reading the password, kept until the password is needed. A server ([`Purpose::Serve`]) does not
+    /// defer this error: it fails at once.
     pub no_password: Option<String>,
     /// The files for TLS. `None` if connections are not encrypted.
     pub tls: Option<TlsFiles>,
@@ -69,8 +69,8 @@ pub struct Settings {
 pub enum Purpose {
     /// Run a server.
     Serve,
-    /// Print all keys, from a running server or from its data directory. A missing password file is tolerated, because
-    /// reading the directory needs no password. (systemd removes that file when it stops the service.)
+    /// Print all keys, from a running server or from its data directory. The password file may be missing, because
+    /// systemd removes it when the service stops. The directory can still be read without it.
     Dump,
     /// Act as a client of a running server. No data directory is needed.
     Ask,
@@ -92,7 +92,7 @@ pub struct TlsFiles {
 pub struct Password(String);
 
 impl Password {
-    /// Compares the password with a guess. The time that this takes does not reveal which part of the guess is right.
+    /// Compares the password with a guess in constant time, to prevent timing attacks.
     pub fn is(&self, guess: &[u8]) -> bool {
         self.0.as_bytes().ct_eq(guess).into()
     }
@@ -109,8 +109,8 @@ impl fmt::Debug for Password {
     }
 }
 
-/// The largest allowed value of `--max-request`. A request may be batched with others in one log entry, and that entry
-/// must still fit into one frame of the protocol between members.
+/// The largest allowed value of `--max-request`. A log entry may hold several requests, and must still fit into one
+/// message between members.
 const MOST_REQUEST_BYTES: usize = 32 << 20;
 
 impl Settings {
@@ -241,14 +241,13 @@ impl Settings {
         })
     }
 
-    /// Chooses the address at which others reach this member. `configured` is the address that the cluster has on
-    /// record for it, if any. In order of preference:
+    /// Chooses the address at which others reach this member. `configured` is the member's address in the cluster
+    /// configuration. `--advertise` always wins. Otherwise:
     ///
-    /// 1. `--advertise`.
-    /// 2. This member's entry in `--peers`. If an address is on record, the entry must have the port of `--listen`.
-    /// 3. `--listen`, unless it is a wildcard, `--peers` lists this member, or the address on record is a host name.
-    /// 4. The address on record.
-    /// 5. `--listen`, even if it is a wildcard.
+    /// - Without `configured`, use this member's address in `--peers`, or else `--listen`.
+    /// - If `--peers` lists this member, use that address, provided that it has the same port as `--listen`.
+    /// - If `--peers` does not, use `--listen`, unless that is a wildcard or `configured` is a host name.
+    /// - In all other cases, keep `configured`.
     pub fn own_address(&self, id: Id, configured: Option<&str>) -> String {
         if let Some(address) = &self.advertise {
             return address.clone();

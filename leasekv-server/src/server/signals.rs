@@ -40,8 +40,8 @@ impl Signals {
         asked.set_nonblocking(true)?;
         let (end, reload) = (Arc::default(), Arc::default());
         for signal in [SIGINT, SIGTERM] {
-            // Handlers run in the order of their registration. This one ends the process if the flag is already set,
-            // and the next one sets the flag. So only a second signal ends the process.
+            // Make a second signal end the process at once. This handler exits if `end` is already set. It must be
+            // registered before the handler that sets `end`, because handlers run in registration order.
             flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&end))?;
         }
         for (signal, flag) in [(SIGINT, &end), (SIGTERM, &end), (SIGHUP, &reload)] {

@@ -54,8 +54,8 @@ pub const WORDS: &[Word] = &[
 pub struct Said(BTreeMap<&'static str, (String, String)>);
 
 impl Said {
-    /// Parses a command line, and stores the server's options in `self`. `others` defines extra options that the caller
-    /// handles. Those are returned as a map from name to value.
+    /// Parses a command line, and stores the server's options in `self`. The caller can allow extra options by listing
+    /// them in `others`. Returns the values of those extra options, by name.
     ///
     /// # Errors
     ///
@@ -143,7 +143,7 @@ impl Said {
     ///
     /// # Errors
     ///
-    /// An error message with the option, its value and the text `expected`, if `read` returns `None`.
+    /// If `read` rejects the value. The message shows the option, its value and the hint `expected`.
     pub fn take<T>(
         &mut self,
         name: &str,
@@ -179,8 +179,8 @@ fn without_comment(text: &str) -> Option<&str> {
     (behind.is_empty() || behind.starts_with('#')).then_some(value)
 }
 
-/// Splits a command line into `(positional arguments, options with their values)`. `others` defines options in addition
-/// to `WORDS`.
+/// Splits a command line into positional arguments and options. An option's value stays with the option. `others` lists
+/// any options to recognize besides the server's own.
 pub fn split_operands<'a>(arguments: &'a [String], others: &[Word]) -> (Vec<&'a str>, Vec<String>) {
     let (mut operands, mut options) = (Vec::new(), Vec::new());
     let mut arguments = arguments.iter();

@@ -1,4 +1,4 @@
-//! The requests and replies of a test's clients, as lines of a history.
+//! Records the clients' requests and replies as JSON lines, for the linearizability check.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -58,7 +58,7 @@ impl Log {
         Over(&self.is_over)
     }
 
-    /// Adds a line that a script has printed.
+    /// Adds a request or reply to the history. `line` is the JSON that a client script has printed for it.
     pub(crate) fn add(&self, line: &str) {
         let event: Value = serde_json::from_str(line).unwrap_or_default();
         let mut lines = self.lines.lock().expect("nobody panics");
@@ -96,7 +96,7 @@ impl Log {
         if let Some(value) = value {
             line["value"] = value;
         }
-        // The lock is held while the time is read, so that the times of the lines never decrease.
+        // Read the clock while holding the lock, so that the lines are in timestamp order.
         let mut lines = self.lines.lock().expect("nobody panics");
         line["time_ns"] = json!(self.started.elapsed().as_nanos() as u64);
         lines.text.push_str(&line.to_string());

@@ -5,12 +5,12 @@
 //! - The history of all requests must be linearizable.
 //! - No acknowledged write may be lost. To check this, each key is read once more at the end.
 //!
-//! Each key is written by one worker only. Clients retry a put after a broken connection, so the put may take effect
-//! twice. If another worker wrote the key in between, the history would not be linearizable.
+//! Clients retry a put after a broken connection, so the put may take effect twice. Another client's write between the
+//! two would break linearizability. To rule that out, each key has only one writer.
 //!
-//! Other tests make typical calls with default settings while a follower is down, or freeze the leader. `libraries.py`
-//! and `libraries.js` use libraries that are built on these clients, before and after the leader is killed. `queues`
-//! tests job queues.
+//! Other tests make typical calls with default settings while a follower is down. One test freezes the leader.
+//! `libraries.py` and `libraries.js` test higher-level libraries, before and after the leader is killed. `queues` tests
+//! job queues.
 //!
 //! If a client is not installed, its test is ignored. The Debian package for redis-cli is `redis-tools`. The other
 //! clients are found by `PYTHONPATH` and `NODE_PATH`: `pip install --target DIR redis`, `npm install --prefix DIR
@@ -51,7 +51,7 @@ const KEYS: usize = 3;
 /// The number of replies that each worker must receive between two faults.
 const ANSWERS: usize = 25;
 
-/// Runs clients for the given servers until the test ends.
+/// A function that runs Redis clients against the given servers until the test ends.
 type Work = fn(&[SocketAddr], &Log);
 
 fn main() {
@@ -121,7 +121,8 @@ fn trial(client: &str, is_there: bool, work: Work) -> Trial {
     Trial::test(name, test).with_ignored_flag(!is_there)
 }
 
-/// Creates a test that runs a script with the ports of the leader and a follower, while the other follower is down.
+/// Creates a test that kills one of two followers, and then runs a client script. The script's arguments are the ports
+/// of the leader and the surviving follower.
 fn everyday(program: &'static str, script: &'static str, is_there: bool) -> Trial {
     let name = match is_there {
         true => script.to_owned(),
@@ -146,7 +147,8 @@ fn everyday(program: &'static str, script: &'static str, is_there: bool) -> Tria
     Trial::test(name, test).with_ignored_flag(!is_there)
 }
 
-/// Creates a test that runs a script with the port of a single server.
+/// Creates a test of Redis' numbered databases. It starts one server, and passes its port to the client script.
+/// `is_there` says whether the script's client libraries are installed.
 fn databases(program: &'static str, script: &'static str, is_there: bool) -> Trial {
     let name = match is_there {
         true => script.to_owned(),
@@ -165,7 +167,7 @@ fn databases(program: &'static str, script: &'static str, is_there: bool) -> Tri
 /// Creates a test that stops the leader while a client script runs. The script prints "ready" and waits. The test then
 /// stops the leader with `stop`, and closes the script's stdin to let it continue.
 ///
-/// The script gets three ports as arguments, with the leader's last.
+/// The script's arguments are the ports of the two followers and then of the leader.
 fn interrupted(
     program: &'static str,
     script: &'static str,

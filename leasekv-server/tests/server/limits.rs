@@ -56,8 +56,8 @@ fn writes_that_need_memory_are_refused_beyond_the_limit() {
     let info = client.ask(&["INFO", "memory"]).text();
     assert!(info.contains("maxmemory:1048576\r\n"), "{info}");
     assert_eq!(client.ask(&["FLUSHALL"]), Value::ok());
-    // Short requests can create long values. The first two of these requests together exceed the memory limit, so the
-    // third one is refused.
+    // Each of these short requests creates a 1 MB value. After two of them, the server is over its memory limit, so it
+    // refuses the third.
     let requests = ["d", "e", "f"].map(|key| ["SETRANGE", key, "1000000", "x"]);
     let requests = requests.map(|words| crate::client::request(&words));
     client.send(&requests.concat()).expect("it is read");

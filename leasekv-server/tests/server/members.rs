@@ -32,7 +32,7 @@ fn a_lost_member_is_replaced_and_ends_if_it_returns() {
 
     cluster.spawn(1, &[]);
     cluster.assert_leaves(1);
-    // The majority now depends on the new member.
+    // Kill an old member, so that a write can reach a majority only with the new member.
     cluster.kill(0);
     assert_eq!(cluster.insist(&["SET", "a", "1"]), Value::ok());
 }

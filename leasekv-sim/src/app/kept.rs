@@ -34,8 +34,8 @@ impl Kept {
         }
     }
 
-    /// Records a failed run with the error message `said`. Saves its trace if no earlier run with this kind of failure
-    /// was as bad. Runs are ranked by their number of failed requests, then by their number of messages.
+    /// Records a failed run; `said` is its error message. Saves the trace if the run is the worst so far with this kind
+    /// of failure. Worse means more failed requests or, in a tie, more messages.
     pub fn take(&mut self, report: &Report, said: &str, trace: &Trace, written: &mut Written) {
         let mut what = kinds::without_particulars(said);
         let mut common = report.why().map_or_else(|| what.clone(), kinds::common);

@@ -22,11 +22,10 @@ use crate::trace::compile::Circumstances;
 use leasekv::course::arguments::OPTIONS_VARIABLE;
 use leasekv::replica::Options;
 
-/// A planned run, and its output files. If the replicas run inside the simulator, one `Task` covers all seeds of a
-/// config.
+/// A planned run and its output files. With in-process replicas, one `Task` stands for several runs: one per seed.
 #[derive(Debug)]
 pub struct Task {
-    /// The test in the university course's suite that this task runs. `None` outside the suite.
+    /// The test that this task runs. `None` unless the task is part of a run of the university course's test suite.
     pub test: Option<&'static Test>,
     /// The scenario to simulate.
     pub config: Arc<Config>,
@@ -91,8 +90,8 @@ impl Task {
 
     /// Returns the shell command that repeats the run. The caller must append `--seed`.
     pub fn command(&self, replicas: &Replicas) -> String {
-        // By default, the simulator runs the student's program in the current directory. If such a program exists, the
-        // command must select the built-in replica explicitly.
+        // If the current directory contains a replica program, the simulator runs that one by default. To run the
+        // built-in replica instead, the command then needs `--replica`.
         let own = program::chosen(None).map(|_| OWN_REPLICA);
         match replicas {
             Replicas::Embedded(options) => {
@@ -123,13 +122,13 @@ impl Task {
 /// All runs to be made, and the settings that they share.
 #[derive(Debug)]
 pub struct Plan {
-    /// The planned runs, in order. If the replicas run inside the simulator, one task covers all seeds of a config.
+    /// The runs to execute, in order. With in-process replicas, one `Task` stands for several runs: one per seed.
     pub tasks: Vec<Task>,
     /// Whether to show the runs as a suite, with one line for each test and a table at the end.
     pub is_suite: bool,
     /// Whether every test is run several times. If so, the output has one line per run, followed by summary tables.
     pub is_repeated: bool,
-    /// The replicas' program, and whether it runs in real or in virtual time.
+    /// The way to run the replicas: which program, and in real or in virtual time.
     pub replicas: Replicas,
     /// The number of runs to execute in parallel.
     pub jobs: usize,
@@ -139,7 +138,7 @@ pub struct Plan {
     pub directories: Option<PathBuf>,
     /// The directory for the traces of the worst failed runs.
     pub keep: PathBuf,
-    /// The output files that summarize all runs, and the baseline for comparing results.
+    /// The output files that summarize all runs, and earlier results to compare with.
     pub ends: Ends,
 }
 
@@ -152,7 +151,7 @@ impl Plan {
     }
 }
 
-/// The output files that summarize all runs, and the baseline to compare the results with.
+/// The output files that summarize all runs, and earlier results to compare with.
 #[derive(Debug, Default)]
 pub struct Ends {
     /// The output file for the results, in JSON Lines format.
@@ -174,7 +173,7 @@ pub struct Grades {
     pub junit: Option<Target>,
 }
 
-/// The program of a run's replicas, and whether it runs in real or in virtual time.
+/// The way to run the replicas: which program, and in real or in virtual time.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Replicas {
     /// Each replica runs the given executable in its own process, in real time.

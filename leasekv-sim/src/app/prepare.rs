@@ -103,7 +103,8 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     }
     let tasks = match (&options.seeds, options.runs) {
         (Some(seeds), _) if is_embedded || seeds.count() == 1 => {
-            // Embedded (in-process) replicas need no task per seed: a single task runs all seeds.
+            // Keep one task per config. Either there is only one seed, or the replicas run in-process, where one task
+            // runs all seeds.
             let first = seeds.iter().next();
             tasks
                 .iter_mut()
@@ -142,7 +143,8 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     })
 }
 
-/// Prepares for `--merge`, which only combines earlier results: checks the output files and reads the baseline.
+/// Prepares for `--merge`, which combines result files without running anything. Checks the output files, and reads the
+/// old results to compare with.
 ///
 /// # Errors
 ///
@@ -198,7 +200,7 @@ fn refuse_same(wanted: &[(&str, PathBuf)]) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns an error if the config has simulated disks, which only embedded replicas support.
+/// Rejects a config that asks for simulated disks. They work only for replicas that run inside the simulator.
 fn refuse_disks(config: &Config) -> Result<(), String> {
     match config.disk {
         None => Ok(()),
@@ -231,7 +233,7 @@ fn replicas(options: &Options) -> Result<Replicas, String> {
     }
     if options.r#virtual {
         for warning in option_warnings(std::env::var_os(OPTIONS_VARIABLE)) {
-            // Ignore an error: stderr may not be read any more.
+            // Ignore write errors: stderr may be a closed pipe.
             let _ = writeln!(std::io::stderr(), "{warning}");
         }
         return Ok(Replicas::Embedded(Box::new(read()?)));
@@ -257,7 +259,7 @@ fn single_task(test: &Path, options: &Options) -> Result<Task, String> {
 }
 
 fn task(test: Option<&'static Test>, found: Found, called: &str, seed: Option<u64>) -> Task {
-    // A seed of only 32 bits is easier to copy.
+    // Keep random seeds to 32 bits, so that they are short enough to retype.
     let drawn = || u64::from(rand::random::<u32>());
     Task {
         test,

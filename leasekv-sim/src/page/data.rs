@@ -19,14 +19,14 @@ use leasekv::id::Id;
 /// The maximum size of the data in an HTML page, in bytes. It keeps the page below 10 MB. If a trace is too large, the
 /// page leaves out details.
 const MAX_BYTES: usize = 9_000_000;
-/// The initial limits for a page's contents. They are halved until the data is small enough.
+/// The size limits for the first try at building the HTML page. They are halved until the page is small enough.
 const FIRST: Budget = Budget {
     datagrams_bytes: 6_000_000,
     messages: 30_000,
     states: 60_000,
     output_bytes: 1_000_000,
 };
-/// An oversized page is never reduced to fewer messages than this.
+/// An oversized HTML page is shrunk by omitting messages. The shrinking stops at about this many messages.
 const LEAST_MESSAGES: usize = 1_000;
 /// The minimum number of bytes that remain of a truncated datagram.
 const MIN_CUT_BYTES: usize = 64;
@@ -59,28 +59,28 @@ struct Data<'a> {
     violations: &'a [Violation],
 }
 
-/// A table of messages, stored by column: message `i` is `from[i]`, `to[i]`, and so on. Participants, message types and
-/// client attempts are stored as indices, with -1 for none.
+/// A table of messages, stored by column: message `i` is `from[i]`, `to[i]`, and so on. Senders, receivers, message
+/// types and client requests are indices into other tables, with -1 for none.
 #[derive(Default, Serialize)]
 struct Messages<'a> {
     from: Vec<i32>,
     to: Vec<i32>,
     kind: Vec<usize>,
     sent: Vec<u64>,
-    /// Each message's arrival time. A lost message has `-t`, where `t` is the time at which the simulator processed it.
+    /// Each message's arrival time. A negative value `-t` means that the simulator dropped the message at time `t`.
     end: Vec<i64>,
     fate: Vec<u8>,
     effect: Vec<i8>,
     attempt: Vec<i32>,
     copies: BTreeMap<usize, usize>,
-    /// Each message's position in the full trace. Empty if the page leaves out no messages.
+    /// Each message's index in the full trace. Filled only if the HTML page omits some messages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     number: Vec<usize>,
-    /// The Raft term in each message, or -1 if it has none. Empty if the replicas send state reports, which already
-    /// contain the terms.
+    /// Each message's Raft term, or -1 if it has none. Left empty if the replicas report their terms to the simulator
+    /// themselves.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     term: Vec<i64>,
-    /// For each message between replicas, the client requests whose message IDs (MIDs) occur in it.
+    /// Maps a message between replicas to the client requests that it mentions by message ID.
     related: BTreeMap<usize, Vec<usize>>,
     data: Vec<Cow<'a, RawValue>>,
 }
@@ -90,7 +90,7 @@ struct Attempts<'a> {
     mid: Vec<&'a str>,
     request: Vec<u32>,
     client: Vec<i32>,
-    /// For each attempt, the index of its request message.
+    /// For each client request or retry, the index of the message that carried it.
     message: Vec<usize>,
     put: Vec<u8>,
     key: Vec<String>,
@@ -103,12 +103,11 @@ struct States<'a> {
     replica: Vec<i32>,
     causes: Vec<Option<Vec<usize>>>,
     change: Vec<Cow<'a, StateChange>>,
-    /// Whether there were too many state changes for the page, so that most were left out. The trace still has them
-    /// all.
+    /// Whether most replica state changes were omitted to keep the HTML page small. The trace still has them all.
     thinned: bool,
 }
 
-/// Limits for a page's contents.
+/// Limits on how much of a trace its HTML page includes.
 #[derive(Clone, Copy, Debug)]
 struct Budget {
     /// The maximum total size of the datagrams, in bytes. To stay within it, the longest datagrams are truncated first.
@@ -191,8 +190,8 @@ fn within(trace: &Trace, term_key: &str, budget: Budget) -> String {
     serde_json::to_string(&data).expect("plain data can be written to memory")
 }
 
-/// Reads the Raft term from the JSON field `key` of each message. Client traffic and messages without a term yield -1.
-/// Returns an empty list if no message has a term.
+/// Returns each message's Raft term, read from the JSON field `key`. The term is -1 for a client message or if the
+/// field is missing. If all terms would be -1, the list is empty.
 fn terms(messages: &[&Message], key: &str) -> Vec<i64> {
     let term = |it: &&Message| -> i64 {
         let value: Option<Value> = match it.mid {
@@ -312,7 +311,8 @@ fn kinds<'a>(messages: &[&'a Message]) -> (Vec<String>, HashMap<&'a str, usize>)
     (names, number_of)
 }
 
-/// Searches a datagram for the message IDs (MIDs) of client requests. Returns their indices from `by_mid`.
+/// Finds the client requests whose message IDs occur in a datagram, and returns their indices. `by_mid` maps each
+/// message ID to its index.
 fn related(datagram: &str, by_mid: &HashMap<&str, usize>) -> Vec<usize> {
     let mut found: Vec<usize> = Vec::new();
     // Splitting at quotes is enough to find a message ID: it has only letters and digits, so JSON never escapes it.
@@ -353,8 +353,8 @@ fn shortened(data: &RawValue, cut: usize) -> Cow<'_, RawValue> {
     Cow::Owned(to_raw_value(&short).expect("a text can be written"))
 }
 
-/// Returns the changes of state that replicas reported. If there are too many, only changes of role, term, vote and
-/// leader are included.
+/// Builds the HTML page's table of replica state changes. If there are more than `limit`, it keeps only changes of
+/// role, term, vote and leader.
 fn states<'a>(
     states: &'a [State],
     party: &impl Fn(Id) -> i32,

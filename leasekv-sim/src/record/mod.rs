@@ -12,8 +12,8 @@
 //! | [`time`] | times in files |
 //! | [`ended`] | all data about a finished run |
 //!
-//! The simulation and the drivers fill these records. This module must not depend on them, on the verdict or on the
-//! output, and must never influence a run.
+//! The simulation and its real-time and virtual-time drivers fill in these records. This module must not depend on that
+//! code, on the verdict or on the output, and must never influence a run.
 
 pub mod ended;
 pub mod history;

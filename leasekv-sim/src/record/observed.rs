@@ -26,7 +26,7 @@ pub struct Observed {
     pub most_redirected: Option<Redirected>,
     /// The first [`MAX_EXAMPLES`] duplicate answers.
     pub duplicates: Vec<Duplicate>,
-    /// The first [`MAX_EXAMPLES`] unanswered attempts.
+    /// The first [`MAX_EXAMPLES`] request messages that got no answer.
     pub unanswered: Vec<Unanswered>,
     /// Messages between replicas, by type.
     pub types: Vec<SeenType>,
@@ -112,7 +112,7 @@ pub struct SeenReplica {
     pub no_greeting: Option<String>,
     /// The first message that was addressed to the replica before it had sent `hello`, as (time, sender).
     pub too_early: Option<(Duration, Id)>,
-    /// The replica's death, if it was not caused by a planned event.
+    /// The replica's unexpected death, if any. Scheduled kills do not count.
     pub death: Option<Death>,
     /// When a scheduled fault killed the replica. `None` if it was never killed, or has restarted since.
     pub killed: Option<Duration>,
@@ -157,14 +157,14 @@ impl SeenReplica {
     }
 }
 
-/// The death of a replica that was not killed by a planned event.
+/// A replica's unexpected death, as opposed to a scheduled kill.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Death {
     /// The time of death.
     pub time: Duration,
     /// The exit status of the process, or the reason why the simulator killed the replica.
     pub how: String,
-    /// Whether the simulator killed the replica because of an unreadable datagram.
+    /// Whether the simulator killed the replica for sending an unreadable datagram.
     pub closed: bool,
     /// The last lines of the replica's stderr.
     pub last_words: Vec<String>,
@@ -221,7 +221,7 @@ pub struct Redirected {
     pub hops: Vec<(Id, Id)>,
 }
 
-/// A second answer to an attempt that had already been answered with `ok`.
+/// A second answer to a request message that had already been answered with `ok`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Duplicate {
     /// The time of the duplicate answer.
@@ -232,26 +232,26 @@ pub struct Duplicate {
     pub first: (Duration, Id),
     /// The request's number.
     pub request: u32,
-    /// The message ID of the client's attempt.
+    /// The ID of the request message. Each retry has its own ID.
     pub mid: Mid,
     /// The requested operation.
     pub op: Op,
 }
 
-/// A client's attempt that was never answered.
+/// A request message that was never answered. Each retry counts separately.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Unanswered {
-    /// The time at which the attempt was made.
+    /// The time at which the client sent the request message.
     pub time: Duration,
     /// The request's number.
     pub request: u32,
-    /// The message ID of the client's attempt.
+    /// The ID of the request message. Each retry has its own ID.
     pub mid: Mid,
     /// The requested operation.
     pub op: Op,
-    /// The replica to which the attempt was sent, or `None` if the client knew no living replica.
+    /// The replica that the request was sent to. `None` if the client knew of no live replica.
     pub to: Option<Id>,
-    /// What happened to the attempt's message, for example that it was lost.
+    /// The request message's delivery status, such as "lost".
     pub fate: Fate,
 }
 
@@ -264,7 +264,7 @@ pub struct EarlyAnswer {
     pub by: Id,
     /// The request's number.
     pub request: u32,
-    /// The replicas that could have confirmed the put before its `ok`, judging by the messages exchanged.
+    /// The replicas that had the put, as far as the answering replica could know.
     pub had: Vec<Id>,
 }
 
@@ -281,13 +281,13 @@ pub struct WrongValue {
     pub origin: Origin,
     /// The request number of the put that wrote the expected value.
     pub current: u32,
-    /// The acknowledgement of the put that wrote the expected value, as (time, replica). `None` if there was none.
+    /// The `ok` for the put that wrote the correct value, as (time, sender). `None` if that put got no `ok`.
     pub acknowledged: Option<(Duration, Id)>,
     /// The `leader` field of the answer.
     pub named: Id,
     /// The apparent leader at the time of the answer: the last replica that had claimed to lead.
     pub leader: Option<Id>,
-    /// Whether this was the run's first incorrect message or value.
+    /// Whether this was the first incorrect message of any kind in the run.
     pub is_first: bool,
 }
 

@@ -30,7 +30,7 @@ pub struct Look {
     pub columns: Option<u16>,
     /// Whether the chart may use non-ASCII characters.
     pub unicode: bool,
-    /// The colours.
+    /// The colouring of the chart in the terminal.
     pub paint: Paint,
 }
 
@@ -126,8 +126,7 @@ fn digits(replicas: usize) -> String {
     }
 }
 
-/// Returns the character that stands for the replica with this index. With more than 16 replicas, letters beyond F are
-/// needed.
+/// Returns a replica's symbol in the chart: its index as a base-36 digit (0 to 9, then A to Z).
 fn sign(replica: u32) -> char {
     let digit = char::from_digit(replica % 36, 36).unwrap_or('?');
     digit.to_ascii_uppercase()

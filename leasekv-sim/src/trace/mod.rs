@@ -5,7 +5,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | [`record`] | the kinds of lines |
-//! | [`recording`] | converts a driver's journal to records |
+//! | [`recording`] | converts a run's messages, state changes and output to trace lines |
 //! | [`compile`] | combines a run's report and recording into a trace |
 //! | [`mod@file`] | writes and reads the lines |
 //! | [`sound`] | checks whether records are consistent |

@@ -22,9 +22,9 @@ const MAX_LISTED: usize = 200;
 ///
 /// - `linearizable`: `null` if the history was not checked or the check took too long
 /// - `late`: signs that the host machine was overloaded, such as stalls; `null` if there were none
-/// - `reachable`: the best tiers (bonus, full or partial credit) that any replica could have reached in this run
-/// - `doomed`: the number of attempts whose replica was killed before it had time to answer
-/// - `bursts`: a histogram of the number of requests per round of the simulator's main loop
+/// - `reachable`: for each metric, the best grade that any implementation could have earned in this run
+/// - `doomed`: the number of request messages whose receiver was killed before it could answer
+/// - `bursts`: a histogram of how many requests the simulator sent in each iteration of its main loop
 /// - `bursts_with_events`: like `bursts`, but events such as faults are counted too
 /// - `jobs`: the number of runs in parallel
 pub fn object(report: &Report) -> Value {
@@ -53,7 +53,7 @@ pub fn object(report: &Report) -> Value {
         "metrics": by_metric(&|index| match (Metric::ALL[index], verdict.values[index]) {
             (_, None) => Value::Null,
             (Metric::MedianLatency, Some(seconds)) => json!(seconds),
-            // All other metrics are counts.
+            // All metrics except the latency are integers.
             (_, Some(number)) => json!(number as u64),
         }),
         "linearizable": report.linearizability.known(),
@@ -98,7 +98,7 @@ pub fn object(report: &Report) -> Value {
 }
 
 /// Returns the line that `--json` writes for a run. `command` is the command line that reproduces the run, and
-/// `violation` describes the run's first violation.
+/// `violation` describes the first correctness violation, if any.
 pub fn line(report: &Report, is_virtual: bool, command: &str, violation: Option<&str>) -> String {
     let mut object = object(report);
     object["virtual"] = json!(is_virtual);

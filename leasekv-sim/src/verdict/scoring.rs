@@ -1,7 +1,6 @@
-//! The verdict by the university course's rules: whether a run has passed, and the tier of credit that each metric
-//! earns.
+//! Grades a run by the university course's rules: pass or fail, plus a grade for each metric.
 //!
-//! It depends only on the config and on the run's counters and findings. It must never use anything else.
+//! The verdict must depend only on the config and on the run's `Counters` and `Evidence`.
 
 use crate::config::Config;
 use crate::record::ended::Evidence;
@@ -12,16 +11,16 @@ use crate::record::stats::Counters;
 pub enum Tier {
     /// Extra credit: the value is strictly below the lowest of the metric's three thresholds.
     Bonus,
-    /// Full credit: the value is strictly below the metric's middle threshold.
+    /// Full credit: the metric is strictly below the second of its three thresholds.
     Full,
-    /// Partial credit: the value is strictly below the metric's highest threshold.
+    /// Partial credit: the metric is strictly below the highest of its three thresholds.
     Partial,
-    /// No credit: the value is not below any threshold, or was not judged.
+    /// No credit: the metric has missed all three thresholds, or was not graded.
     None,
 }
 
 impl Tier {
-    /// The tier as a number, from 0 for the best to 3 for the worst.
+    /// The grade as a number, from 0 for the best to 3 for the worst.
     pub fn number(self) -> u8 {
         match self {
             Tier::Bonus => 0,
@@ -31,7 +30,7 @@ impl Tier {
         }
     }
 
-    /// The tier's name as the university course writes it.
+    /// The grade's name, as the university course prints it.
     pub fn title(self) -> &'static str {
         match self {
             Tier::Bonus => "Bonus!",
@@ -67,7 +66,7 @@ pub struct Verdict {
     /// The metrics' values, in the order of [`Metric::ALL`](crate::config::Metric::ALL). The latency is `None` if no
     /// request was answered.
     pub values: [Option<f64>; 4],
-    /// The tiers of credit that the metrics earn. All are [`Tier::None`] if the run has not passed.
+    /// Each metric's grade. All are [`Tier::None`] if the run has failed.
     pub tiers: [Tier; 4],
     /// For each metric, the grade that an ideal implementation would have earned in this run.
     pub reachable: [Tier; 4],
@@ -123,8 +122,8 @@ pub fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdi
     }
 }
 
-/// Returns the grades that ideal replicas would have earned in this run: no duplicates, the fewest messages allowed,
-/// and no avoidable failures. If even they would have failed, all grades are `Tier::None`.
+/// Returns the best grades that were possible in this run. Assumes ideal replicas: no duplicate answers, the fewest
+/// messages allowed, and no avoidable failures. If passing was impossible, all grades are `Tier::None`.
 fn reachable(config: &Config, counters: &Counters, evidence: &Evidence) -> [Tier; 4] {
     let least = least_msgs(config).ceil();
     let best = Counters {
@@ -202,9 +201,9 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         config.maximum_put_fail_fraction,
         "puts drawn",
     );
-    // A client that has not stored a key yet sends a put instead of a get. The course limits how often that may happen.
-    // But it also happens by chance. So apply the limit only if the replicas are to blame, because they left an
-    // answerable put unanswered.
+    // A client that has stored nothing has no key to read, so it sends a put instead of a get. Too many such
+    // substitutions fail the run. But they also happen by chance, so count them only if the replicas ignored a put that
+    // they could have answered.
     let unanswered = evidence.unanswered_get + evidence.unanswered_put;
     let all_answered = evidence.unanswered_put == 0 || unanswered <= evidence.doomed;
     let without_key = match evidence.stored && !all_answered {
@@ -242,7 +241,7 @@ mod tests {
     use serde_json::json;
     use std::time::Duration;
 
-    /// A run with 5 gets and 5 puts that barely passes.
+    /// A test fixture: a run with 5 gets, 5 puts and just enough messages to pass.
     fn flawless() -> (Config, Counters, Evidence) {
         let config = config(json!({"mix": 0.5, "tests": {
             "maximum_get_fail_fraction": 0.2, "maximum_put_fail_fraction": 0.4,
@@ -329,14 +328,14 @@ mod tests {
         // With 5 gets and 5 puts, the limits are:
         // - at most 1 unanswered get (0.2 × 5)
         // - at most 2 unanswered puts (0.4 × 5)
-        // - no get replaced by a put (0.1 × 5, rounded down)
+        // - 0 gets skipped for lack of a key to read (0.1 × 5, rounded down)
         // - at least 12.5 messages (5 puts × 5 replicas × 0.5 for batching)
         assert_eq!(error_of(|_, evidence| evidence.unanswered_get = 1), "");
         assert!(error_of(|_, evidence| evidence.unanswered_get = 2).contains("at most 20% of"));
         assert_eq!(error_of(|_, evidence| evidence.unanswered_put = 2), "");
         assert!(error_of(|_, evidence| evidence.unanswered_put = 3).contains("3 puts unanswered"));
-        // A client had no key to read, so it sent a put instead of a get. This is not an error here: the replicas
-        // answered every put, so they are not to blame.
+        // A client had stored no key yet, so it could not send a get. That does not fail the run as long as the
+        // replicas have answered every put.
         assert_eq!(
             error_of(|counters, _| counters.failed_to_generate_get = 1),
             ""
@@ -373,7 +372,7 @@ mod tests {
                 .reachable
                 .map(Tier::number)
         };
-        // The bonus is out of reach: it requires fewer than 13 messages, but passing requires at least 13.
+        // No run can earn the bonus grade: that takes fewer than 13 messages, and such a run fails.
         assert_eq!(reachable(&counters, &evidence)[0], 1);
         for (doomed, best) in [(0, 0), (1, 1), (2, 2), (10, 3)] {
             evidence.doomed = doomed;

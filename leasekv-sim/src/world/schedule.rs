@@ -1,11 +1,10 @@
-//! The times of the users' requests, of the events, and of the run's end.
+//! The schedule of a run: the times of the client requests, of events such as faults, and of the end.
 //!
-//! A request and an event may be planned for the same time. In the university course's simulator, rounding errors then
-//! decide which comes first, because it keeps Unix times as floating-point seconds. This module reproduces those
-//! errors: it adds a constant step for each request, and rounds each sum. If the times are still equal, the request
-//! comes first.
+//! A request and an event may be due at the same time. The university course's simulator keeps Unix times as floats, so
+//! rounding errors decide which comes first. This module uses the same arithmetic to get the same order. In an exact
+//! tie, the request comes first.
 //!
-//! A config can ask for a *punctual* run instead. Then the times are exact, and the event comes first.
+//! If the config sets `punctual`, there are no rounding errors, and the event comes first.
 //!
 //! This module must not depend on what a request or an event does, nor on any clock.
 
@@ -13,14 +12,14 @@ use std::time::Duration;
 
 use crate::config::Config;
 
-/// The assumed Unix time at the start of every run, in seconds. Only its magnitude matters, which determines the `f64`
-/// rounding errors. Any value between 2^30 and 2^31 (the years 2004 to 2038) would do.
+/// The simulated Unix time at which every run starts, in seconds. It serves only to give `f64` times realistic rounding
+/// errors. These are the same for any value from 2^30 to 2^31 (the years 2004 to 2038).
 const START: f64 = 1.8e9;
 
 /// An item of the schedule: a request, an event, or the end of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
-    /// The user request with this number, from 0.
+    /// The client request with this number, counted from 0.
     Request(u32),
     /// The event with this index in the config's list.
     Event(usize),
@@ -51,7 +50,7 @@ enum Times {
         /// The time between two requests.
         step: f64,
     },
-    /// Each request's time is calculated from its number, so rounding errors do not add up.
+    /// Exact times: each is computed directly from the request's number, so rounding errors do not add up.
     Punctual {
         start_wait: Duration,
         lifetime: Duration,
@@ -147,8 +146,8 @@ impl Schedule {
     }
 }
 
-/// Converts a Unix time to the time since the start of the run. Distinct times never become equal: a Unix time in an
-/// `f64` has a resolution of 238 ns, and a `Duration` has 1 ns.
+/// Converts a Unix time to the time since the start of the run. This preserves the order of any two times, because a
+/// `Duration` is more precise (1 ns) than a Unix time in an `f64` (238 ns).
 fn since_start(time: f64) -> Duration {
     Duration::from_secs_f64((time - START).max(0.0))
 }
@@ -181,7 +180,7 @@ mod tests {
         }))
     }
 
-    /// Request 2 and event 0 are both due at 3 s. For the event, that is `start_wait` (1 s) plus its `time` (2 s).
+    /// Request 2 and event 0 are both due at 3 s. (The event's `time` is 2 s, and counts from a `start_wait` of 1 s.)
     #[test]
     fn of_what_coincides_the_request_comes_first_and_in_a_punctual_run_the_event() {
         let first = [(3, Due::Request(2)), (3, Due::Event(0))];
@@ -205,7 +204,8 @@ mod tests {
         }
     }
 
-    /// The expected times come from Python: start at `1.8e9 + 5`, and add `30 / requests` once per request.
+    /// The times must have the same rounding errors as in the university course's Python simulator. The expected values
+    /// were computed in Python: start at `1.8e9 + 5`, and add `30 / requests` for each request.
     #[test]
     fn times_are_added_up_and_rounded_as_the_program_does() {
         let of = |requests: u32, number: u32| {
@@ -222,8 +222,8 @@ mod tests {
         assert_eq!(of(500, 250), 19_999_985_695);
     }
 
-    /// Some of the university course's 17 configs schedule an event and a request for the same time. The request must
-    /// come first. All other events are at least 19 ms away from any request, so rounding cannot reorder them.
+    /// Checks the university course's 17 configs. If an event and a request are due at the same time, the request must
+    /// come first. Otherwise they must be at least 19 ms apart, so that rounding cannot swap them.
     #[test]
     fn at_every_tie_of_the_seventeen_the_request_comes_first() {
         let mut ties = Vec::new();

@@ -13,7 +13,7 @@ pub struct Standings {
     /// can be borrowed as a `&[bool]`.
     alive: Vec<bool>,
     all: Vec<Standing>,
-    /// The replicas that died although no planned event killed them, each with a description.
+    /// The unexpected deaths, as (replica, description). Scheduled kills do not count.
     deaths: Vec<(usize, String)>,
 }
 
@@ -23,14 +23,13 @@ struct Standing {
     ready: bool,
     /// Whether the replica's socket is closed, so that its messages are ignored.
     silenced: bool,
-    /// Whether the replica's process has ended. This stays `true` after a restart until the replica has sent a new
-    /// hello.
+    /// Whether the replica's process has ended. After a restart, this stays `true` until the new process sends `hello`.
     dead: bool,
     /// Whether the replica counts as dead because it started too late: a message was sent to it before it said `hello`.
     taken_for_dead: bool,
     /// The end of the replica's pause, if it is paused.
     paused_until: Option<Duration>,
-    /// The time of the replica's restart, and whether it will have an empty directory.
+    /// The replica's planned restart, as (time, whether its data directory is wiped).
     starts: Option<(Duration, bool)>,
 }
 
@@ -80,8 +79,7 @@ impl Standings {
         self.all[replica].ready
     }
 
-    /// Whether the replica's process has ended. This stays `true` after a restart until the replica has sent a new
-    /// hello.
+    /// Whether the replica's process has ended. After a restart, this stays `true` until the new process sends `hello`.
     pub fn is_dead(&self, replica: usize) -> bool {
         self.all[replica].dead
     }
@@ -115,8 +113,8 @@ impl Standings {
         self.all[replica].starts = Some((at, wiped));
     }
 
-    /// If the replica's restart is due, marks it as restarted and returns `Some(wiped)`. `wiped` means that it starts
-    /// with an empty data directory. Its messages are accepted again from now on.
+    /// Marks the replica as restarted if its restart is due, so that its messages are accepted again. Returns whether
+    /// it starts with an empty data directory, or `None` if no restart is due.
     pub fn start_in_time(&mut self, replica: usize, now: Duration) -> Option<bool> {
         let standing = &mut self.all[replica];
         let (_, wiped) = standing.starts.take_if(|(at, _)| *at <= now)?;
@@ -137,25 +135,25 @@ impl Standings {
         starts.map(|(at, _)| at).min().unwrap_or(Duration::MAX)
     }
 
-    /// Marks a replica as dead because it was sent a message before its `hello`, as the course's simulator does.
-    /// Returns whether this is the first such message.
+    /// Called when a message is sent to a replica that has not announced itself with `hello` yet. As in the university
+    /// course's simulator, the replica then counts as dead. Returns `true` the first time.
     pub fn take_for_dead(&mut self, replica: usize) -> bool {
         self.alive[replica] = false;
         !std::mem::replace(&mut self.all[replica].taken_for_dead, true)
     }
 
-    /// Notes that a replica died although no planned event killed it.
+    /// Records that a replica died unexpectedly. `text` describes how.
     pub fn note_death(&mut self, replica: usize, text: String) {
         self.deaths.push((replica, text));
     }
 
-    /// Whether the replica has died although no planned event killed it.
+    /// Whether the replica has died unexpectedly. Scheduled kills do not count.
     pub fn has_died(&self, replica: usize) -> bool {
         self.deaths.iter().any(|(dead, _)| *dead == replica)
     }
 
-    /// Returns a description of each unplanned death. A replica also counts as dead if a message was sent to it before
-    /// it said `hello`.
+    /// Describes each unexpected death. This includes replicas that started too late: they were sent a message before
+    /// they had announced themselves with `hello`.
     pub fn into_deaths(self, roster: Roster) -> Vec<String> {
         let taken = self.all.iter().enumerate();
         let taken = taken.filter(|(replica, it)| it.taken_for_dead && !self.has_died(*replica));

@@ -1,8 +1,8 @@
-//! A run in virtual time depends only on the build, the config and the seed. It does not depend on the thread or the
-//! process in which it is made, nor on what else this process does.
+//! Tests that a run in virtual time depends only on the build, the config and the seed. The thread, the process and
+//! other activity in the process must not matter.
 //!
-//! The tests compare the MD5 sums of the runs' transcripts, which contain everything that happens. The file `golden`
-//! contains some of these sums. `UPDATE_GOLDENFILES=1 cargo test --test determinism` updates it.
+//! Each run logs all its events, and the tests compare the MD5 sums of these logs. The file `golden` pins some of the
+//! sums. `UPDATE_GOLDENFILES=1 cargo test --test determinism` updates it.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -21,16 +21,16 @@ use rayon::prelude::*;
 /// - `extra/chaos` has delays, duplicates, clock drift, pauses, lost requests and answers, and shared keys.
 const RUNS: [(&str, u64); 3] = [("advanced-4", 7), ("advanced-4", 8), ("extra/chaos", 7)];
 
-/// The prefix of the line on which the test's child process prints its MD5 sums.
+/// The prefix of the line on which the test's child process prints the checksums of its simulations.
 const SHOWN: &str = "sums of this process: ";
-/// The test reruns itself in a child process with this environment variable set. The child only prints its MD5 sums.
+/// The environment variable that marks the test's child process. The child only prints a checksum of each simulation.
 const SHOW_SUMS: &str = "LEASEKV_TEST_SHOW_SUMS";
 
 fn in_repository(path: &str) -> PathBuf {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join(path)
 }
 
-/// Runs a config with a seed, and returns the MD5 sum of the transcript as a fingerprint of the run.
+/// Simulates a config with a seed, and returns the MD5 sum of the run's full event log.
 fn sum(name: &str, seed: u64) -> String {
     let file = in_repository("configs").join(format!("{name}.json"));
     let config = Config::load(&file).expect("a config of this repository");
@@ -81,8 +81,8 @@ fn a_run_is_the_same_on_any_number_of_threads_and_in_any_process() {
     assert_eq!(shown, Some(Some(&*expected.join(" "))), "{text}");
 }
 
-/// The runner for the golden file. For each command `trace CONFIG seed=N`, it outputs the MD5 sum of the run's
-/// transcript.
+/// Executes the commands in the golden file. `trace CONFIG seed=N` runs a simulation, and outputs the MD5 sum of its
+/// event log.
 struct Traces;
 
 impl goldenscript::Runner for Traces {

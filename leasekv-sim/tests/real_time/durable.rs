@@ -23,10 +23,11 @@ use serde_json::{Value, json};
 
 const REPLICAS: usize = 3;
 const REQUESTS_PER_SECOND: f64 = 200.0;
-/// The number of keys. With many keys, puts are rarely overwritten, so a lost put still shows at the end of the test.
+/// The number of keys. It is large, so that a lost put is rarely hidden by a later put to the same key.
 const KEYS: usize = 1_000;
 
-/// Returns the command that starts the replica that is built into the simulator's program.
+/// Returns the command that starts a leasekv replica. The simulator's binary acts as one when it is invoked as
+/// `leasekv`.
 fn replica() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"));
     command.arg0("leasekv");

@@ -35,8 +35,8 @@ pub(crate) struct Replicator {
 }
 
 impl Replicator {
-    /// The state at the beginning of a term. `known` contains the last log entry of each replica that responded
-    /// during the election.
+    /// Creates the replication state of a newly elected leader. For each peer that responded during the election,
+    /// `known` has the ID of its last log entry.
     pub(in crate::consensus) fn new<C: Command>(
         core: &Core<C>,
         known: &BTreeMap<Id, LogId>,
@@ -106,8 +106,8 @@ impl Replicator {
         self.commits_from
     }
 
-    /// The index of the last entry that is replicated on a quorum. The leader's own copy counts even before it is
-    /// durable, so use this only to decide what to send.
+    /// The index of the last entry that a quorum has. This counts the leader's own copy even if it is not synced yet.
+    /// So the result may decide what to send, but never what to commit.
     pub(in crate::consensus) fn held_by_quorum<C: Command>(&self, core: &Core<C>) -> Index {
         self.reached_with(core, core.log.last_index())
     }
@@ -142,8 +142,8 @@ impl Replicator {
         late.min(timing.overdue()).max(timing.retry_min)
     }
 
-    /// When the leader will suspect that it has lost its quorum: after waiting `quorum_doubt` for responses. `None` if
-    /// a quorum has already responded.
+    /// The time at which the leader will suspect that it is cut off. That happens once it has waited `quorum_doubt` for
+    /// a quorum to respond. `None` if a quorum has already responded.
     pub(in crate::consensus) fn doubts_from<C: Command>(&self, core: &Core<C>) -> Option<Time> {
         let due = self.voters(core);
         let due = due.map(|progress| progress.contact.awaiting.unwrap_or(Time::NEVER));
@@ -187,8 +187,9 @@ impl Replicator {
             let due = self
                 .followers()
                 .filter(|(_, progress)| core.now >= self.heartbeat_at(core, progress, resends));
-            // Keep requesting responses until all sent entries are acknowledged. One response is not enough: a follower
-            // may respond before it has synced the entries, and its later acknowledgement may be lost.
+            // A heartbeat asks for a response as long as any sent entries are unacknowledged. Asking once is not
+            // enough: the follower may respond before its disk sync, and the acknowledgement after the sync may be
+            // lost.
             let wanted = |progress: &Progress| {
                 let lacks_receipt = resends && progress.sent_through > progress.matched;
                 lacks_receipt || progress.owes_response() || is_far_behind(core, progress)
@@ -292,10 +293,10 @@ impl Replicator {
         core.send(id, Body::Snapshot(part));
     }
 
-    /// Handles an append response. If followers forwarded the append along a chain, the last one responds for all.
+    /// Handles an append response. Returns a new commit index for the leader to adopt, or 0 if there is none.
     ///
-    /// The last follower sees the quorum first, so it may commit before the leader. Returns the follower's commit index
-    /// if the leader should adopt it, and 0 otherwise.
+    /// Followers may forward an append along a chain, and the last one responds for all. That follower learns before
+    /// the leader that a quorum has the entries, so its commit index can be ahead of the leader's.
     pub(in crate::consensus) fn on_response<C: Command>(
         &mut self,
         core: &mut Core<C>,
@@ -366,26 +367,27 @@ impl Replicator {
         self.round_trips.note(core.now.since(response.sent_at));
     }
 
-    /// Records that a follower is alive. Called when its vote response arrives after the election is already won.
+    /// Records that follower `id` is alive. Called when a late vote response from `id` reaches the new leader.
     pub(crate) fn note_present(&mut self, id: Id) {
         if let Some(progress) = self.find_mut(id) {
             progress.contact.missing = false;
         }
     }
 
-    /// Records that a follower does not know this leader, as shown by a pre-vote request or a request with an old term.
-    /// The leader will reply with an append instead of a rejection, so the follower also gets its missing entries.
+    /// Records that follower `id` is unaware of this leader: it has sent a pre-vote request, or a request with an old
+    /// term. Instead of a rejection, the leader will send an append, which also delivers any missing entries.
     pub(crate) fn note_seeks_leader(&mut self, id: Id) {
         if let Some(progress) = self.find_mut(id) {
             progress.contact.seeks_leader = true;
         }
     }
 
-    /// Validates `told`, the commit index that a follower has reported. Returns it if it is new and plausible, and zero
-    /// otherwise. For example, it is implausible if the leader has not sent that entry to a quorum.
+    /// Checks `told`, the commit index that a follower has reported. Returns `told` if the leader can adopt it. Returns
+    /// zero if it is outdated or impossible, for example because the entry was never sent to a quorum.
     ///
-    /// Unlike in Raft, a follower can commit before the leader. An append collects acknowledgements as followers
-    /// forward it, so the last follower sees the quorum first. Those acknowledgements may never reach the leader.
+    /// Unlike in standard Raft, a follower can commit before the leader. Followers forward an append along a chain, and
+    /// each adds its acknowledgement. So the last follower can see a quorum of acknowledgements that the leader never
+    /// receives.
     fn committed_as_told<C: Command>(&self, core: &Core<C>, from: Id, told: Index) -> Index {
         if told <= core.log.commit() {
             return Index::ZERO;
@@ -420,7 +422,7 @@ impl Replicator {
         let Replicator {
             followers,
             commits_from,
-            // The measured round-trip times affect behaviour only through `patience`, which is hashed below.
+            // Not hashed: round-trip times only affect the retry timeout (`patience`), which is hashed below.
             round_trips: _,
         } = self;
         for (_, progress) in followers {

@@ -25,7 +25,7 @@ impl RoundTrips {
         }
     }
 
-    /// The time after which a response is late; zero if nothing has been measured.
+    /// How long to wait for a response before treating it as late. Zero until a round trip has been measured.
     pub(crate) fn timeout(&self) -> Duration {
         self.smoothed.unwrap_or_default() + 4 * self.variation
     }

@@ -1,19 +1,20 @@
-//! The report by which replicas tell each other which puts have been answered.
+//! Any replica may answer a client's put. So replicas send each other a `Note` that says which puts are answered.
 
 use std::fmt;
 
 use crate::consensus::Index;
 
-/// A report on which puts have been answered. A replica attaches one to every message to its peers.
+/// A report on which puts have been answered. It is needed because followers answer clients too. A replica attaches one
+/// to every message to its peers.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Note {
-    /// The sender's applied index. Up to this index, the sender has answered the puts assigned to it. (Each put is
-    /// assigned to one replica, which answers the client.)
+    /// The sender's applied index. Replicas share the job of answering puts, and the sender has answered its share up
+    /// to this index.
     pub applied: Index,
-    /// As far as the sender knows, every put up to this index has been answered by some replica. At most `applied`.
+    /// The sender knows that every put up to this index has been answered by some replica. Never above `applied`.
     pub settled: Index,
-    /// The sender's last log index when it restarted. The sender answers no puts up to this index, because it may have
-    /// answered them before the restart. Zero if it never restarted, or once it has applied this index.
+    /// After a restart, the sender does not know which puts in its log it has already answered. So it answers none up
+    /// to this index, where its log ended at the restart. Zero without a restart, or once this index is applied.
     pub forgotten: Index,
 }
 

@@ -17,14 +17,14 @@ use leasekv::consensus::mistakes::Mistake;
 pub(super) struct Plan {
     pub(super) members: usize,
     pub(super) mistake: Option<Mistake>,
-    /// A fixed lease duration. With `None`, the duration adapts to the commit latency.
+    /// The duration of the leader's lease. With `None`, it adapts to the commit latency.
     pub(super) lease: Option<Duration>,
     /// Whether there are random faults.
     pub(super) has_faults: bool,
-    /// Whether the run tests membership changes. If so, the cluster starts with a log format that supports them. Random
-    /// changes are made only if `has_faults` is also set.
+    /// Whether the cluster starts with a log format that allows membership changes. If `has_faults` is set too, the run
+    /// makes random membership changes.
     pub(super) has_changes: bool,
-    /// Whether reads on `READONLY` connections are checked.
+    /// Whether a wrong reply to a follower read (on a `READONLY` connection) fails the test.
     pub(super) judges_followers: bool,
     /// Whether clients take locks.
     pub(super) has_locks: bool,

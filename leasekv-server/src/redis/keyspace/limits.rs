@@ -3,7 +3,7 @@
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 
-/// The maximum size of a key, a string, an element or the entry of a stream, in bytes.
+/// The maximum size in bytes of a key, a string value, a collection element or a stream entry.
 pub const MAX_VALUE_BYTES: usize = 16 * 1024 * 1024;
 /// The maximum length in bytes of an idempotency token, which the command `ONCE` uses to run a write at most once.
 pub const MAX_TOKEN_BYTES: usize = 128;

@@ -19,7 +19,7 @@ fn is_right(name: &[u8]) -> bool {
     is(&name[..1], "r") || is(&name[..2], "br")
 }
 
-/// The size of a list in bytes, as calculated in log versions before [`TYPES_VERSION`].
+/// The size of a list in bytes, as old log formats (before [`TYPES_VERSION`]) calculate it.
 pub(super) fn early_bytes(list: &List) -> usize {
     list.bytes() + 4 * list.len()
 }
@@ -215,8 +215,8 @@ fn matches(
     from_right: bool,
     most: usize,
 ) -> impl Iterator<Item = usize> {
-    /// The number of scanned elements that count as one visit towards a Lua script's step limit. Scanning them takes
-    /// about as long as one set lookup.
+    /// A Lua script may do only a limited amount of work. Scanning this many list elements counts as much as one set
+    /// lookup, because both take about the same time.
     const PER_VISIT: usize = 16;
     let seen = list.iter().directed(from_right).take(most).enumerate();
     let found = seen.filter(move |(at, it)| {

@@ -120,8 +120,8 @@ pub(crate) fn zrank(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome
     Ok(())
 }
 
-/// Pops the lowest or highest members, and replies with them. `begin(reply, count)` writes the header of the whole
-/// reply, and `before(reply)` writes the header of each member.
+/// Pops the `count` lowest or highest members, and replies with them. Two callbacks write the RESP headers: `begin`
+/// runs once, with the number of members, and `before` runs before each member.
 fn take(
     items: &mut Items,
     key: &[u8],

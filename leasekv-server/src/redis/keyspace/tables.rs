@@ -17,7 +17,7 @@ const MAX_SMALL: usize = 512;
 /// The maximum number of members that a command like SRANDMEMBER returns for a negative count, which allows repeats.
 const MAX_REPEATED: u64 = 1 << 20;
 
-/// A type whose members are in a [`Table`].
+/// A Redis collection that is stored in a [`Table`]: a hash, a set or a sorted set.
 pub(crate) trait Tabled: Type {
     type Value: Element;
 
@@ -32,7 +32,7 @@ pub(crate) trait Tabled: Type {
     /// Writes a value. With `as_text`, it is written as a bulk string even in RESP3.
     fn write(value: &Self::Value, as_text: bool, reply: &mut Reply);
 
-    /// Returns all members. Small collections are sorted to match Redis; large ones stay in the table's order.
+    /// Returns all members. A small collection is returned in the order that Redis uses, a large one in hash order.
     fn members(&self) -> Vec<&Slot<Self::Value>> {
         let mut members: Vec<_> = self.table().slots().iter().collect();
         if members.len() <= MAX_SMALL {

@@ -22,8 +22,9 @@ pub(super) fn run(
                 (Command::Ping, [_]) => reply.simple("PONG"),
                 (Command::Ping | Command::Echo, [_, text]) => reply.bulk(text),
                 (Command::Ping, _) => return Err(Error::wrong_arity(spec.name)),
-                // `SELECT` has nothing to do, because each queued command is already tagged with its database. Nor has
-                // `UNWATCH`, because `EXEC` has already cleared all watches.
+                // Both commands are no-ops here:
+                // - `SELECT`, because each queued command is already tagged with its database.
+                // - `UNWATCH`, because `EXEC` has already cleared all watches.
                 (Command::Select | Command::Unwatch, _) => reply.ok(),
                 _ => run(spec, &args, reply),
             }

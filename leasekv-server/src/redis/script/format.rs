@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-/// The options of a conversion, such as `%-5.2f`.
+/// The flags, width and precision of a `printf` specifier, such as `%-5.2f`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Options {
     /// `-`: the text is padded on the right.

@@ -1,4 +1,4 @@
-//! The functions of Lua's `string` library. Creating a string counts towards the script's step limit.
+//! Lua's `string` library. A script may do only a limited amount of work, and creating a string counts as work.
 
 use mlua::{IntoLuaMulti, MultiValue, Result, Value};
 
@@ -12,7 +12,7 @@ use super::thrown::Thrown;
 /// The maximum number of return values of a library function such as `string.byte`. Lua has such a limit too.
 pub(super) const MAX_RESULTS: usize = 7_900;
 
-/// The functions that scripts call.
+/// The `string.*` functions that Lua scripts can call.
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("byte", byte),
     ("char", char),
@@ -34,7 +34,7 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
 /// The Rust helpers with which `library.lua` implements `string.gsub` and `string.gmatch`.
 pub(super) const PARTS: &[(&str, Function)] = &[("gsub", gsub), ("gmatch", gmatch)];
 
-/// Returns `text` as a Lua string. Its length counts towards the script's step limit.
+/// Returns `text` as a Lua string. Its length counts towards the limit on how much work a script may do.
 pub(super) fn made(args: &Arguments, host: &Host, text: &[u8]) -> Result<MultiValue> {
     host.budget.make(text.len())?;
     args.lua.create_string(text)?.into_lua_multi(args.lua)
@@ -262,10 +262,10 @@ fn gsub(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(results)
 }
 
-/// Finds the matches for `string.gsub`, and leaves the replacing to Lua code. Returns two tables:
+/// The Rust half of `string.gsub`: finds the matches, which Lua code then replaces. Returns two tables:
 ///
-/// 1. The unmatched pieces of the text, at indices 1, 3, 5 and so on. The even indices are for the replacements.
-/// 2. One table per match, with the captures, their number (`count`) and the matched text (`whole`).
+/// 1. The text around the matches, at indices 1, 3, 5 and so on. The replacements will go at the even indices.
+/// 2. For each match, a table of its captures. The field `count` says how many, and `whole` is the matched text.
 fn split(args: &Arguments, host: &Host, text: &[u8], pattern: &[u8]) -> Result<MultiValue> {
     let lua = args.lua;
     let parts = lua.create_table()?;
@@ -275,8 +275,8 @@ fn split(args: &Arguments, host: &Host, text: &[u8], pattern: &[u8]) -> Result<M
         host.budget.spend(20)?;
         let part = |start, end| captured(args, host, text, Capture::Part(start, end));
         parts.raw_set(2 * number - 1, part(copied, found.start)?)?;
-        // `false` is a placeholder for the replacement, which `library.lua` fills in. `nil` would leave a gap, and the
-        // length of a table with gaps is undefined.
+        // Reserve a slot for this match's replacement, which `library.lua` fills in. Use `false` as the placeholder,
+        // because a Lua table with `nil` holes has no defined length.
         parts.raw_set(2 * number, false)?;
         copied = found.end;
         let captures = lua.create_table()?;
@@ -337,7 +337,7 @@ fn format(args: &Arguments, host: &Host) -> Result<MultiValue> {
                 host.budget.make(text.len())?;
                 match options.precision.is_none() && text.len() >= 100 {
                     true => text.to_vec(),
-                    // As in Lua, `%s` stops at the first zero byte if the string is short or a precision is given.
+                    // As in Lua, `%s` stops at a zero byte if the string is under 100 bytes or a precision is given.
                     false => options.text(first_part(&text)),
                 }
             }
@@ -352,7 +352,7 @@ fn format(args: &Arguments, host: &Host) -> Result<MultiValue> {
     made(args, host, &result)
 }
 
-/// Reads the options between `%` and the letter of a conversion.
+/// Parses the flags, width and precision of a format specifier, such as the `-5.2` in `%-5.2f`.
 fn options(args: &Arguments, rest: &mut &[u8]) -> Result<Options> {
     let mut options = Options::default();
     let mut flags = 0;

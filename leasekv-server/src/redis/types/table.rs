@@ -10,7 +10,7 @@ use crate::rope::{Element, Rope};
 /// A map from names to values, sorted by the hash of the name. The hashes serve as scan cursors, and are the same on
 /// all servers.
 ///
-/// The hash needs no secret seed against hash flooding, because collisions do not slow down a lookup.
+/// Lookups use binary search, so colliding hashes do not slow them down. The hash therefore needs no secret seed.
 #[derive(Clone, Debug)]
 pub(crate) struct Table<V: Element>(Rope<Slot<V>>);
 
@@ -62,7 +62,8 @@ impl<V: Element> Table<V> {
             .map(|(_, slot)| &slot.value)
     }
 
-    /// Sets a name's value to `change(old_value)`, unless that is `None`. Returns whether the name was added.
+    /// Adds or updates an entry. `change` gets the old value, and returns the new one or `None` for no change. Returns
+    /// whether the entry is new.
     fn update(&mut self, name: Text, change: impl FnOnce(Option<&V>) -> Option<V>) -> bool {
         let cursor = cursor(&name);
         let found = self.search(cursor, &name);
@@ -197,7 +198,8 @@ impl SortedSet {
         Some(rank(&self.ranked, self.score(name)?, name))
     }
 
-    /// Sets a member's score to `change(old_score)`, unless that is `None`. Returns whether the member was added.
+    /// Adds or updates a member. `change` gets the old score, and returns the new one or `None` for no change. Returns
+    /// whether the member is new.
     pub(crate) fn update(
         &mut self,
         name: Text,
@@ -223,8 +225,8 @@ impl SortedSet {
             .is_some()
     }
 
-    /// Removes the members with these ranks. The cost grows with the number of removed or remaining members, whichever
-    /// is lower.
+    /// Removes the members with these ranks. If that is more than half of the set, it rebuilds the score table from the
+    /// remaining members, which is cheaper.
     pub(crate) fn remove_ranks(&mut self, ranks: Range<usize>) {
         if ranks.len() <= self.len() / 2 {
             for member in self.ranked.range(ranks.clone()) {

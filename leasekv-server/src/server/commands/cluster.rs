@@ -1,9 +1,10 @@
 //! `CLUSTER`: describes the cluster in the terms of Redis Cluster.
 //!
 //! The leader is the only master and has all slots, the other members are its replicas, and the Raft term is the epoch.
-//! While there is no leader, the last known leader is reported as the master, because clients stop working if a slot
-//! has no master. `CLUSTER SLOTS` omits replicas that this member cannot reach, because some clients do not start until
-//! they are connected to all replicas.
+//!
+//! Clients stop working if a slot has no master. So while there is no leader, the last known leader is reported.
+//!
+//! Some clients do not start until they have connected to every replica. So `CLUSTER SLOTS` omits unreachable replicas.
 
 use crate::redis::Reply;
 use crate::server::Shared;
@@ -23,8 +24,8 @@ pub(super) struct Seen {
     pub(super) is_reachable: bool,
 }
 
-/// Returns the members to report to clients, the leader first. Non-voting members other than this one are left out,
-/// because they may have no keys yet.
+/// Returns the members to report to clients, the leader first. Learners are omitted, because they may have no data yet.
+/// But a server always lists itself.
 pub(super) fn members(shared: &Shared) -> Vec<Seen> {
     let (node, leader) = (&shared.node, shared.node.leader());
     let mut ids = [

@@ -17,8 +17,8 @@ const LOCK: &str = "lock";
 
 /// Reads all keys from the data directory. Returns `None` if a server is using the directory.
 ///
-/// The result may include writes that were never acknowledged. A single member's directory does not show which of the
-/// last log entries are committed.
+/// One member's files do not show which of the last log entries are committed. So the result may include writes that
+/// were never acknowledged.
 ///
 /// # Errors
 ///

@@ -16,7 +16,7 @@ use leasekv::id::Id;
 
 /// The interval between checks for scheduling delays.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Only every nth check also looks for overflowed socket buffers.
+/// The monitor looks for socket buffer overflows only once in this many checks.
 const SOCKETS_EVERY: u32 = 10;
 /// A process is reported if it has waited at least this long for a processor between two checks.
 const LONG_WAIT: Duration = Duration::from_millis(20);
@@ -31,7 +31,7 @@ pub(super) struct Watch {
     processes: Arc<[AtomicU32]>,
 }
 
-/// The detected delays.
+/// The monitor's results: long waits for a CPU, and socket buffer overflows.
 #[derive(Debug, Default)]
 struct Found {
     waits: Vec<(Waiter, Duration)>,
@@ -111,13 +111,13 @@ impl Watch {
         self.processes[replica].store(process, Ordering::Relaxed);
     }
 
-    /// Stores the port of a replica's socket, so that datagrams which the socket lost can be attributed to the replica.
+    /// Records a replica's port, so that buffer overflows on that port can be attributed to the replica.
     pub(super) fn greet(&self, replica: usize, port: u16) {
         self.ports[replica].store(port, Ordering::Relaxed);
     }
 
-    /// Stops monitoring, and stores the detected delays and datagram losses in `lateness`. `own` lists the simulator's
-    /// ports. Call this before any socket is closed.
+    /// Stops monitoring, and stores the results in `lateness`: waits for a CPU, and lost datagrams. `own` lists the
+    /// simulator's ports. Call this before any socket is closed.
     pub(super) fn end(&mut self, own: &[u16], lateness: &mut Lateness) {
         self.stop = None;
         let found = self.thread.take().and_then(|thread| thread.join().ok());

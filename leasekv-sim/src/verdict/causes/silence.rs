@@ -10,16 +10,15 @@ use leasekv::id::Id;
 
 /// A replica must leave at least this many requests unanswered before it is reported as having stopped answering.
 const MANY_WAIT: usize = 3;
-/// The threshold for reporting that a replica ignores clients but still talks to its peers. It applies to the time from
-/// the replica's last answer to its last peer message.
+/// A replica may stop answering clients but keep messaging its peers. That is reported once it has lasted this long.
 const STILL: Duration = Duration::from_secs(1);
 
 /// Reports answers that a replica sent to itself instead of to clients.
 pub(super) fn misdirected(seen: &Seen<'_>) -> Option<Cause> {
     let first = seen.observed.misdirected.as_ref()?;
     let all = &seen.observed.replicas;
-    // A replica may send itself an `ok`, `redirect` or `fail` on purpose. So report a misaddressed answer only if the
-    // replica has never answered a client.
+    // Some implementations send answers to themselves on purpose. Treat it as a mistake only if the replica has never
+    // answered a client.
     let answers = all.iter().any(|it| it.id == first.by && it.answers > 0);
     if answers || !seen.failed() {
         return None;
@@ -102,8 +101,8 @@ fn no_put_since(
     Some(Cause::new("no_recovery", text).shown_by(evidence.into_iter(), 0))
 }
 
-/// If too many requests went unanswered, blames the live replica that ignored the most. Replicas that are cut off from
-/// the majority are not blamed.
+/// Diagnoses a run with too many unanswered requests: reports the replica that ignored the most. Skips replicas that
+/// are dead or cut off from the majority.
 pub(super) fn unanswered(seen: &Seen<'_>) -> Option<Cause> {
     if !seen.has_few_answers() {
         return None;

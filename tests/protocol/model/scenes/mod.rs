@@ -1,5 +1,5 @@
-//! Scenes: the states from which the model checker starts. Many are set in the middle of a run, so that the search can
-//! reach events that would otherwise lie too deep. Each scene is built from ordinary steps of the model.
+//! Scenes: the model checker's initial states. The search depth is limited, so many scenes start in the middle of a
+//! run, close to the events of interest. Each scene is built from ordinary steps of the model.
 
 pub(crate) mod five;
 pub(crate) mod three;

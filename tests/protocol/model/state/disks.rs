@@ -18,8 +18,8 @@ impl State {
         self
     }
 
-    /// The number of parts in a replica's pending writes. A part is a snapshot, a truncation, one entry or the hard
-    /// state; a crash can happen between any two.
+    /// Counts a replica's unsynced changes. Each snapshot, truncation, entry and hard state counts as one, because a
+    /// crash can happen between any two.
     pub(crate) fn parts_under_way(&self, id: Id) -> usize {
         self.node(id).disk.under_way().map(Image::parts).sum()
     }

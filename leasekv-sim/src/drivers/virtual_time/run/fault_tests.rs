@@ -83,15 +83,15 @@ fn between(trace: &str, from: f64, to: f64) -> Vec<&str> {
         .collect()
 }
 
-/// Returns the ID at the end of the first line in `trace` that contains `beginning`.
+/// Finds the first line of `trace` that contains `beginning`. Returns the line's last word, a replica ID.
 fn noted<'t>(trace: &'t str, beginning: &str) -> &'t str {
     let line = trace.lines().find(|line| line.contains(beginning));
     line.and_then(|line| line.split_whitespace().last())
         .unwrap_or_else(|| panic!("no note {beginning:?}"))
 }
 
-/// Finds stale reads: gets whose value had already been overwritten by an acknowledged put when the get began. Assumes
-/// that no value is written to the same key twice.
+/// Finds stale reads. A get is stale if it returns a value that an acknowledged put had overwritten before the get
+/// began. Assumes that no value is written to the same key twice.
 fn stale_gets(history: &[HistoryEvent]) -> Vec<String> {
     #[derive(Clone, Copy)]
     struct Write {
@@ -281,8 +281,8 @@ fn a_one_way_cut_lets_the_other_way_through() {
     assert!(back > 10, "{back}");
 }
 
-/// Wiping a replica's disk destroys data that the replica has acknowledged. This must not count as an invariant
-/// violation, either when the replica restarts or when it crashes again later.
+/// A replica with a wiped disk has lost entries that it acknowledged. The invariant checks must tolerate that loss,
+/// both at the restart and after a later crash.
 #[test]
 fn a_replica_that_has_lost_its_disk_may_crash_and_come_back() {
     let events = json!([

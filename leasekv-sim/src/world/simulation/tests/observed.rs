@@ -3,8 +3,8 @@
 use super::*;
 use crate::record::observed::{Phase, Unanswered};
 
-/// Runs until `seconds`, and returns the requests that are made in this time. All of them go to replica 0, the known
-/// leader.
+/// Advances the simulation to the time `seconds`, and returns the client requests sent meanwhile. They all go to the
+/// leader, replica 0.
 fn asked(stage: &mut Stage, seconds: f64) -> Vec<ClientRequest> {
     let asked = requests(&stage.until(seconds)).into_iter();
     asked.map(|(_, request)| request).collect()
@@ -102,8 +102,8 @@ fn a_leader_is_followed_without_a_fault_or_with_one() {
     speak(&mut quiet, 1, 4.5);
     speak(&mut quiet, 0, 4.6);
     let seen = quiet.report().observed;
-    // The leadership moves from replica 0 to replica 1 and back. This counts as two leader changes. It does not count
-    // as two leaders at once, because replica 0 was silent for over a second.
+    // Replica 0 leads, then replica 1, then replica 0 again: two leader changes. The observer must not report two
+    // simultaneous leaders, because replica 0 had been silent for over a second when replica 1 took over.
     assert_eq!(seen.deposed.count, 2);
     assert_eq!(seen.deposed.first[1].silence, Duration::from_millis(100));
     let deposed = &seen.deposed.first[0];
