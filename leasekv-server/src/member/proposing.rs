@@ -60,11 +60,17 @@ impl Member {
 
     pub(super) fn can_propose(&self) -> bool {
         let may_lead_on = match self.leadership {
-            Leadership::Leading(_) => true,
+            Leadership::Leading(_) => !self.awaits_switch(),
             Leadership::Doubting(_) => self.must_inform_successor(),
             Leadership::Following(_) | Leadership::Leaderless => false,
         };
         may_lead_on && self.requests.proposed().len() < self.options.max_under_way
+    }
+
+    /// Whether the log format will be upgraded as soon as this leader has committed its first entry. Requests wait for
+    /// the upgrade, because commands that need the new format would fail without it.
+    fn awaits_switch(&self) -> bool {
+        self.log_time.version() < self.allowed_version && !self.must_switch()
     }
 
     /// Whether this leader must now log an upgrade of the log format.
@@ -119,9 +125,9 @@ impl Member {
     /// member is not the leader, or an entry is in flight.
     pub(super) fn next_end_of_keys(&self) -> Option<Time> {
         let is_leading = matches!(self.leadership, Leadership::Leading(_));
-        let at_ms = self
-            .ends_at_ms()
-            .filter(|_| is_leading && self.requests.proposed().len() == 0)?;
+        let at_ms = self.ends_at_ms().filter(|_| {
+            is_leading && !self.awaits_switch() && self.requests.proposed().len() == 0
+        })?;
         let left = Duration::from_millis(at_ms.saturating_sub(self.log_ms()));
         Some(self.consensus.now() + left)
     }

@@ -11,13 +11,9 @@ fn ask(client: &mut Client, line: &str) -> Value {
     client.ask(&line.split(' ').collect::<Vec<_>>())
 }
 
-/// Starts a cluster and connects to the leader. Commands such as LPOP need the latest log format, so this waits until
-/// the cluster has upgraded to that format.
+/// Starts a cluster and connects to the leader.
 fn start(count: usize) -> (Cluster, Client) {
     let cluster = Cluster::start(count, &[]);
-    wait_until("the log has switched", || {
-        (cluster.insist(&["LPOP", "none"]) == Value::Null).then_some(())
-    });
     let client = cluster.leaders_client();
     (cluster, client)
 }

@@ -58,6 +58,13 @@ impl Cluster {
             processes: (0..count).map(|_| None).collect(),
         };
         (0..count).for_each(|place| cluster.restart(place));
+        // A new cluster refuses some commands until all of its members have connected to each other.
+        wait_until("the members have connected", || {
+            let connected = |place| cluster.log(place).matches("has connected from").count();
+            (0..count)
+                .all(|place| connected(place) + 1 >= count)
+                .then_some(())
+        });
         cluster
     }
 

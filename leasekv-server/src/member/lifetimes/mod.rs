@@ -24,6 +24,22 @@ fn ttl(machines: &mut Machines, key: &str) -> i64 {
 }
 
 #[test]
+fn a_new_cluster_accepts_newer_commands_that_arrive_before_its_first_commit() {
+    let replies = [0, 1, 2].map(|place| {
+        let mut machines = Machines::new(3);
+        machines.allow_version(LATEST_VERSION);
+        machines.ask_at(place, "hset a field 1")
+    });
+    let is_served = |reply: &String| reply == ":1";
+    let is_redirected = |reply: &String| reply.starts_with("-MOVED");
+    assert!(replies.iter().any(is_served), "{replies:?}");
+    assert!(
+        replies.iter().all(|it| is_served(it) || is_redirected(it)),
+        "{replies:?}"
+    );
+}
+
+#[test]
 fn the_switch_waits_for_permission_and_reaches_every_member() {
     let mut machines = Machines::new(3);
     machines.run(2 * SECOND);
