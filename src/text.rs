@@ -67,7 +67,7 @@ impl<R: BufRead> Lines<R> {
         }
     }
 
-    /// Reads the next line. Returns its number, from 1, and its text without surrounding white space; at the end `None`.
+    /// Reads the next line. Returns its 1-based number and its trimmed text, or `None` at the end of the file.
     ///
     /// # Errors
     ///

@@ -42,8 +42,8 @@ enum Node<T: Element> {
     Branch(Vec<Tree<T>>),
 }
 
-/// Locks the global list of subtrees that are waiting to be freed. The list cannot grow without bound, because a few
-/// subtrees are freed whenever a node is allocated.
+/// Dropped ropes are freed gradually, and their subtrees wait in this global list. Allocating a node frees a few of
+/// them, so the list cannot grow without bound.
 fn dropped() -> MutexGuard<'static, Vec<Box<dyn Send>>> {
     static DROPPED: Mutex<Vec<Box<dyn Send>>> = Mutex::new(Vec::new());
     DROPPED.lock().unwrap_or_else(PoisonError::into_inner)

@@ -42,8 +42,8 @@ fn run_page_lists_the_options() {
 #[test]
 fn configs_page_lists_the_keys() {
     let mut program = known(&json!({"tea": 1}));
-    // This key belongs under `tests`, but the university course's configs put it at the top level. There it is accepted
-    // and ignored, so the page does not list it.
+    // The university course's configs misplace this key: it is at the top level instead of under `tests`. The simulator
+    // ignores it there, so the docs do not list it as a top-level key.
     assert!(program.remove("maximum_get_generation_fail_fraction"));
     let mut page = first_column("configs.md", "## Keys of the course");
     page.extend(first_column("configs.md", "## Further keys"));
@@ -211,7 +211,7 @@ fn written(option: &str, config: &str) -> Vec<Value> {
         .collect()
 }
 
-/// Runs the bench. Returns everything that it prints.
+/// Runs the simulator. Returns everything that it prints.
 fn run(arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
         .current_dir(ROOT)

@@ -1,8 +1,10 @@
 //! The leader's lease, which is based on the log (LeaseGuard, Davis et al., SIGMOD 2026, arXiv 2512.15659).
 //!
-//! When a leader commits an entry of its own term, it may serve reads without asking other replicas until Δ after the
-//! *creation* of that entry. A new leader starts to replicate immediately, but commits nothing until it has held its
-//! last inherited entry for a time W, which is Δ plus a margin for clock drift.
+//! A leader with a lease serves reads without asking other replicas. It gets the lease by committing an entry of its
+//! own term. The lease lasts for a time Δ, counted from the *creation* of that entry.
+//!
+//! A new leader replicates immediately, but waits for a time W before it commits. W is Δ plus a margin for clock drift.
+//! It is counted from when this replica received its last entry of an earlier term.
 //!
 //! Why no read can be stale, even on a deposed leader:
 //! 1. The deposed leader's lease rests on a committed entry e, created at time c. The lease ends at c + Δ.
@@ -75,7 +77,8 @@ impl Lease {
     }
 }
 
-/// The lease duration Δ that a leader may use now. While a change of Δ is uncommitted, the shorter value applies.
+/// The lease duration that a leader may use now. A log entry can change the duration. Until that entry is committed,
+/// the shorter of the old and new values applies.
 pub(super) fn duration<C: Command>(core: &Core<C>) -> Duration {
     let committed = duration_at(core, core.log.commit());
     let latest = duration_at(core, core.log.last_index());
@@ -94,10 +97,10 @@ fn duration_at<C: Command>(core: &Core<C>, index: Index) -> Duration {
         .map_or(core.options.timing.lease, |it| it.lease)
 }
 
-/// The earliest time at which a new leader may commit. It must first wait for all earlier leaders' leases to expire.
+/// The earliest time at which a new leader may commit: when the leases of all earlier leaders have expired.
 ///
-/// A lease starts at the creation of a committed entry, and a new leader has all committed entries. So every old lease
-/// started before this replica received its last entry. The wait is measured from that moment.
+/// The wait is counted from when this replica received its last entry. Every old lease started before then: it started
+/// with the creation of a committed entry, and a new leader has all committed entries.
 ///
 /// After a leadership transfer to this replica there is no wait, because no lease is left:
 /// - The previous leader has given up its own lease.
@@ -106,8 +109,7 @@ fn duration_at<C: Command>(core: &Core<C>, index: Index) -> Duration {
 ///
 /// # Panics
 ///
-/// If the log does not record when this replica received its last entry. Without that time the wait cannot be
-/// computed.
+/// If the log does not record when this replica received its last entry.
 pub(super) fn commits_from<C: Command>(core: &Core<C>) -> Time {
     let (log, now) = (&core.log, core.now);
     if log.last_index() == Index::ZERO || core.released == Some(log.last().term) {

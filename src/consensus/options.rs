@@ -27,15 +27,13 @@ pub struct Options {
 /// The timeouts for elections, replication and the lease.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Timing {
-    /// The duration of the leader's lease (Δ), during which the leader serves reads locally. Each committed entry
-    /// renews the lease, counted from when the entry was created. A shorter lease needs more frequent entries; a longer
-    /// one delays the first commit after an election.
+    /// The lease duration Δ. A committed entry lets the leader serve reads locally for this long, counted from the
+    /// entry's creation. A short lease needs more renewals; a long one delays the first commit after an election.
     ///
-    /// In this implementation, membership entries in the log also carry a lease duration, which overrides this setting.
+    /// A configuration entry in the log overrides this setting.
     pub lease: Duration,
-    /// The maximum drift of a replica's clock, in parts per million. When a new leader waits for the old lease to
-    /// expire, it adds about twice this fraction as a margin. Quartz clocks drift by less than 100 ppm; 1,000 is
-    /// generous.
+    /// The maximum drift of a replica's clock, in parts per million. It determines the safety margin when a new leader
+    /// waits for the old lease to expire. Quartz clocks drift by less than 100 ppm; 1,000 is generous.
     pub max_clock_drift_ppm: u32,
     /// The maximum time between two messages from the leader to a follower. An idle leader sends empty appends.
     pub heartbeat_interval: Duration,
@@ -52,24 +50,23 @@ pub struct Timing {
     /// so a replica that returns from a partition cannot depose a healthy leader. Model checkers set it to 0 to allow
     /// an election at any time.
     pub leader_stickiness: Duration,
-    /// A shorter `leader_stickiness`, for pre-vote requests whose sender suspects that the leader has failed. A false
-    /// suspicion is rare and does little harm: the leader gets the request too, and its response ends the campaign.
+    /// Replaces `leader_stickiness` with a shorter time if a pre-vote request says that the leader seems dead. A false
+    /// alarm is rare and does little harm: the leader gets the request too, and its response ends the campaign.
     pub suspected_stickiness: Duration,
-    /// A shorter election timeout, used when a follower suspects that the leader has failed. If the follower suspects
-    /// this again in the same term, it waits four times as long.
+    /// A shorter election timeout, used when a follower suspects that the leader has failed. It is multiplied by 4 for
+    /// later suspicions in the same term.
     ///
-    /// A new leader must wait for the old lease to expire anyway. So values up to about half the lease do not slow down
-    /// failover.
+    /// A value below about half the lease duration gains nothing. The new leader would be elected sooner, but could not
+    /// commit until the old lease has expired.
     pub suspicion_patience: Duration,
     /// How long a pre-candidate waits for all replicas to respond, even if a quorum has granted the pre-vote. A late
     /// response may reveal a longer log or a live leader.
     ///
-    /// The wait is cut to an eighth if the leader seems to have failed and only one response (presumably the leader's)
-    /// is missing.
+    /// If the leader seems dead and only one response is missing, the pre-candidate waits only an eighth as long.
     pub objection_time: Duration,
     /// The initial delay before a candidate repeats an unanswered request. Each retry multiplies the delay by 4, so
-    /// that an isolated candidate does not flood the network. For pre-votes, the factor is 16 while fewer than a quorum
-    /// have responded.
+    /// that an isolated candidate does not flood the network. A pre-candidate multiplies it by 16 until a quorum has
+    /// responded.
     pub campaign_retry_min: Duration,
     /// The maximum time before a candidate repeats its request to replicas that have not responded.
     pub campaign_retry_max: Duration,
@@ -83,8 +80,8 @@ pub struct Timing {
     pub retry_max: Duration,
     /// How long a leader must go without acknowledgements from a quorum before it suspects that it is cut off.
     ///
-    /// If followers relay the entries (see the module `routes`), the timeout alone is not enough. The leader first
-    /// retries until random message loss is an unlikely explanation. Then it makes one last attempt, to all followers.
+    /// If appends are relayed from follower to follower (see `routes`), the leader may wait longer. It first retries
+    /// often enough to make random message loss unlikely, and then tries all followers once.
     pub quorum_doubt: Duration,
 }
 
@@ -145,12 +142,11 @@ impl Default for Limits {
 }
 
 impl Timing {
-    /// How long a new leader must wait before its first commit, so that the old leader's lease has expired. The wait
-    /// starts when the last entry of an earlier term arrived at this replica.
+    /// How long a new leader must wait before its first commit, so that the old leader's lease has expired. The wait is
+    /// counted from when this replica received its last entry of an earlier term.
     ///
-    /// With a maximum drift of ρ, the old leader's clock may be slow and the new leader's clock fast. A lease of Δ on
-    /// the old leader's clock then lasts up to Δ / (1 − ρ), and a wait of W on the new leader's clock may be as short
-    /// as W / (1 + ρ). So W = Δ · (1 + ρ) / (1 − ρ), rounded up.
+    /// Let ρ be the maximum clock drift. In the worst case, the old leader's clock runs at the rate 1 − ρ, and the new
+    /// leader's at 1 + ρ. So the wait is `lease` · (1 + ρ) / (1 − ρ), rounded up.
     pub fn commit_deferral(&self, lease: Duration) -> Duration {
         let lease = lease.as_nanos();
         let drift = u128::from(self.max_clock_drift_ppm);
@@ -158,9 +154,10 @@ impl Timing {
         Duration::from_nanos(u64::try_from(nanos).expect("leases are far below 584 years"))
     }
 
-    /// The time after which the leader considers the response to an append overdue. It has two uses:
-    /// - It is the upper limit for the leader's adaptive response timeout.
-    /// - Once a response is overdue, new appends stop resetting the retry timer. So steady load cannot prevent a retry.
+    /// The time after which the response to an append is overdue. It caps the leader's adaptive response timeout.
+    ///
+    /// Normally, each new append restarts the leader's retry timer. That stops once a response is overdue. Otherwise
+    /// steady load would keep the timer from firing.
     pub(crate) fn overdue(&self) -> Duration {
         self.retry_max / 5
     }

@@ -17,7 +17,7 @@ use super::types::{LogId, Term};
 
 /// An immutable copy of the replicated state.
 pub trait State: Debug + Send + Sync {
-    /// The number of items.
+    /// The number of items (such as key-value pairs) that make up the state.
     fn items(&self) -> u64;
 
     /// Encodes as many items as fit into `max_bytes`, starting at the zero-based item `start`. At least one item is
@@ -60,7 +60,7 @@ pub struct Snapshot {
 
 impl PartialEq for Snapshot {
     fn eq(&self, other: &Snapshot) -> bool {
-        // Committed entries are the same on all replicas, so the last entry determines the state.
+        // Two snapshots that end at the same entry cover the same committed entries, so their states are equal.
         self.last == other.last
     }
 }
@@ -69,7 +69,7 @@ impl Eq for Snapshot {}
 
 impl Hash for Snapshot {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        // Committed entries are the same on all replicas, so the last entry determines the state.
+        // Hashing `last` is enough: snapshots that end at the same committed entry have equal states.
         self.last.hash(hasher);
     }
 }
@@ -82,8 +82,7 @@ pub(super) struct Incoming {
     last: LogId,
     /// The number of items received.
     have: u64,
-    /// The terms of the entries that the snapshot covers. The leader sends them with the last part, so `Some` means
-    /// that the snapshot is complete.
+    /// The terms of the entries that the snapshot covers. `None` until the snapshot's last part has arrived.
     whole: Option<Spans>,
     /// The cluster configuration in the snapshot. The leader sends it with the last part.
     pub configuration: Option<Configuration>,
@@ -109,7 +108,7 @@ pub(super) struct Parts {
 }
 
 impl Incoming {
-    /// Starts receiving a snapshot through `last` from the leader of `term`.
+    /// Starts receiving a snapshot from the leader of `term`. `last` is the last entry that the snapshot covers.
     pub(super) fn begin(term: Term, last: LogId) -> Incoming {
         Incoming {
             term,
@@ -143,8 +142,9 @@ impl Incoming {
         self.whole.as_ref()
     }
 
-    /// Whether to abandon this partly received snapshot for another one, which ends at `last` and was sent in `term`.
-    /// The other snapshot must either reach further, or be a different snapshot from a newer leader.
+    /// Whether to abandon this partly received snapshot for a new one, which ends at `last` and was sent in `term`. The
+    /// new one wins if it covers more entries. It also wins if it comes from a later leader, unless it is the same
+    /// snapshot.
     pub(super) fn gives_way_to(&self, term: Term, last: LogId) -> bool {
         last.index > self.last.index || term > self.term && last != self.last
     }

@@ -13,7 +13,7 @@ pub(super) enum Timer {
     Election,
     /// Candidate or pre-candidate: resend the vote or pre-vote request to replicas that have not responded.
     Request,
-    /// Pre-candidate: stop waiting for the response of a leader that is suspected to have failed.
+    /// Pre-candidate: stop waiting for the old leader, which seems dead, to answer the pre-vote request.
     LeaderResponse,
     /// Pre-candidate: stop waiting for all voters to respond. From now on, a quorum of pre-votes is enough.
     OtherResponses,
@@ -27,23 +27,23 @@ pub(super) enum Timer {
 
 const COUNT: usize = Timer::Heartbeat as usize + 1;
 
-/// The running timers, with the time at which each ends.
+/// Each timer's deadline, or `None` if the timer is not running.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Timers([Option<Time>; COUNT]);
 
 impl Timers {
-    /// Starts a timer, or changes its end.
+    /// Sets the timer to fire at `end`, replacing its previous deadline.
     pub(super) fn start(&mut self, timer: Timer, end: Time) {
         self.0[timer as usize] = Some(end);
     }
 
-    /// Makes a timer end at `end` at the latest.
+    /// Makes the timer fire no later than `end`. Starts the timer if it is not running.
     pub(super) fn hasten(&mut self, timer: Timer, end: Time) {
         let slot = &mut self.0[timer as usize];
         *slot = Some(slot.map_or(end, |before| before.min(end)));
     }
 
-    /// Makes a timer end at `end` at the earliest.
+    /// Makes the timer fire no earlier than `end`. Starts the timer if it is not running.
     pub(super) fn postpone(&mut self, timer: Timer, end: Time) {
         let slot = &mut self.0[timer as usize];
         *slot = (*slot).max(Some(end));
@@ -54,17 +54,17 @@ impl Timers {
         *self = Timers::default();
     }
 
-    /// Whether a timer has ended by `now`, or does not run.
+    /// Whether the timer has expired or is not running.
     pub(super) fn is_over(&self, timer: Timer, now: Time) -> bool {
         self.0[timer as usize].is_none_or(|end| end <= now)
     }
 
-    /// Stops a timer if it has ended by `now`, and returns whether it has.
+    /// If the timer has expired, clears it and returns `true`.
     pub(super) fn take_end(&mut self, timer: Timer, now: Time) -> bool {
         self.0[timer as usize].take_if(|end| *end <= now).is_some()
     }
 
-    /// The time at which the next timer ends; `None` if none runs.
+    /// The time at which the next timer fires; `None` if no timer is running.
     pub(super) fn next(&self) -> Option<Time> {
         self.0.iter().flatten().min().copied()
     }

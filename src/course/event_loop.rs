@@ -18,8 +18,8 @@ use crate::replica::{Input, Options, Output, Replica, Restored};
 
 /// The maximum number of datagrams read per iteration of the event loop. The limit keeps a flood from starving timers.
 ///
-/// The limit is more than a Linux socket buffer holds. So a process that was paused reads its whole backlog in one
-/// iteration, before it answers any client.
+/// A Linux socket buffer holds fewer datagrams than this. So after a pause, a replica reads its whole backlog before it
+/// answers any client.
 const MAX_RECEIVED_AT_ONCE: usize = 512;
 
 /// Runs a replica until the simulator has ended. `open` opens the replica's storage, and returns the state found there.
@@ -62,8 +62,8 @@ pub fn serve<M: Memory>(
             };
             debug!("<- {}", String::from_utf8_lossy(bytes));
             if let Some(input) = read(bytes, arguments) {
-                // Read the clock after each datagram arrives. The process can be paused at any time, and a reading from
-                // before the pause could make an expired lease look valid.
+                // Read the clock after each datagram arrives. The process can be paused at any time, and a timestamp
+                // from before the pause could make an expired lease look valid.
                 replica.receive(clock.now(), input);
             }
         }
@@ -85,7 +85,8 @@ pub fn serve<M: Memory>(
             debug!("-> {}", String::from_utf8_lossy(&datagram));
             mailbox.send(&datagram, care, poll.registry());
         }
-        // Write to disk only after sending the messages, so that the other replicas can start their work sooner.
+        // Send first and write afterwards, so that the other replicas can start sooner. This is safe: the replica holds
+        // back any message that depends on the write.
         memory.store(&mut replica);
         // Print the replica's state to stderr. This comes last, so that it delays nothing else.
         if let Some(teller) = &mut teller {

@@ -4,7 +4,7 @@
 //! synced once (group commit). The thread then calls a callback, and [`Writer::progress`] reports the highest durable
 //! sequence number.
 //!
-//! The thread also encodes and writes snapshots, a few pieces between one log sync and the next. The first failed write
+//! The thread also encodes and writes snapshots, a little at a time between writes to the log. The first failed write
 //! or sync ends the thread.
 
 use std::collections::VecDeque;
@@ -36,7 +36,7 @@ pub trait Pieces: Iterator<Item = Vec<u8>> + Debug + Send {}
 
 impl<T: Iterator<Item = Vec<u8>> + Debug + Send> Pieces for T {}
 
-/// A thread that writes into a directory.
+/// A background thread that writes a replica's log and snapshots to disk.
 #[derive(Debug)]
 pub struct Writer {
     shared: Arc<Shared>,
@@ -107,8 +107,8 @@ impl Job {
 struct Copy {
     about: About,
     pieces: Box<dyn Pieces>,
-    /// The sequence number of the last batch submitted before the snapshot. The snapshot is not finalized until that
-    /// batch is durable. Otherwise the snapshot on disk could be ahead of the log.
+    /// The sequence number of the last log write queued before this snapshot. The snapshot is completed only once that
+    /// write is durable. Otherwise the snapshot on disk could be ahead of the log.
     after: u64,
 }
 
@@ -241,8 +241,8 @@ impl Drop for Writer {
     }
 }
 
-/// The writing thread's end of a `Writer`. It is also a drop guard: if the thread panics, it reports a failure, so that
-/// no other thread waits forever.
+/// The writing thread's handle to the shared state. If the thread panics, dropping the handle reports a failure, so
+/// that no other thread waits forever.
 struct End<W: Fn()> {
     shared: Arc<Shared>,
     wake: W,
@@ -298,8 +298,8 @@ impl State {
             }
         }
         self.bytes -= turn.bytes;
-        // Start the snapshot in `self.copy` only when no `Replace` job is queued. Such a job cancels any snapshot in
-        // progress, even a newer one.
+        // Do not start the compaction snapshot (`self.copy`) while a `Replace` job is queued. That job would cancel it,
+        // even if the compaction snapshot is newer.
         let is_replace = |(_, job): &(u64, Job)| matches!(job, Job::Replace(..));
         turn.copy = self.copy.take_if(|_| !self.jobs.iter().any(is_replace));
         turn

@@ -1,11 +1,9 @@
-//! A map from each key to its latest put. The keys are stored in chunks, and the chunks in groups.
+//! A map from each key to its latest put. It is a two-level tree: groups contain chunks, and chunks contain puts.
 //!
-//! Keys are sorted by their hashes, and the hashes are stored in the same array as the pointers to the puts. So a
-//! search reads only a few cache lines, and no key except the one it finds. With a million keys, memory access takes
-//! most of the time.
+//! With a million keys, cache misses dominate the lookup time. So the puts are sorted by key hash, and each hash is
+//! stored next to its pointer. A search compares the hashes, and reads only the key that matches.
 //!
-//! A copy shares the groups, so copying is cheap for any number of keys. Changing a shared chunk copies that chunk
-//! and its group, which are short.
+//! Cloning the map is cheap, because groups and chunks are copy-on-write. A write copies one small chunk and its group.
 
 use std::sync::Arc;
 
@@ -15,16 +13,16 @@ use super::hash::hash;
 /// The maximum number of keys in a chunk, and of chunks in a group. At this size, copying a chunk takes a few
 /// microseconds, and a million keys need only a few hundred groups.
 const MOST: usize = 128;
-/// Splitting and bulk loading leave chunks and groups half full, so that they have room to grow.
+/// The size of a chunk or group after a split or a bulk load. It leaves room to grow.
 const HALF: usize = MOST / 2;
 
-/// The number of chunks freed in one step, so that a step stays short.
+/// The number of chunks that one call of `dismantle` frees. It is small to avoid long pauses.
 const DISMANTLED_AT_ONCE: usize = 4;
 
 /// The approximate memory overhead per put, in bytes, on top of its key and value.
 const FRAME: usize = 160;
 
-/// A put, chunk or group, with the key hash by which it is sorted. Chunks and groups use the hash of their first key.
+/// An element of the tree, with the key hash by which it is sorted. An inner node uses the hash of its first key.
 #[derive(Clone, Debug)]
 struct Keyed<T> {
     hash: u64,
@@ -124,7 +122,7 @@ impl Chunks {
         }
     }
 
-    /// Appends a put whose key must come after all others in the order of hashes.
+    /// Appends a put. The map is sorted by key hash, and the new key must sort last.
     ///
     /// # Errors
     ///
@@ -157,8 +155,8 @@ impl Chunks {
         }
     }
 
-    /// Frees a few chunks, because freeing a million puts in one step would take too long. Returns whether any are
-    /// left. The map must not be used for anything else afterwards.
+    /// Frees a small part of the map, and returns whether more is left. Dropping a large map at once would stall the
+    /// replica. After the first call, the map must not be read or written.
     pub(super) fn dismantle(&mut self) -> bool {
         match self
             .groups

@@ -18,27 +18,27 @@ pub struct Options {
 /// The timeouts of the key-value service.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Timing {
-    /// The minimum time that a replica holds a request while it waits for a leader. Afterwards it redirects the client.
-    /// During a long outage, the time grows up to `client_hold_max`.
+    /// While no leader is known, a replica holds a request for at least this long before it redirects the client.
+    /// During a long outage, the wait grows up to `client_hold_max`.
     pub client_hold: Duration,
-    /// The maximum time that a replica holds a request while it waits for a leader. A replica in contact with a quorum
-    /// always waits up to this limit, because an election should succeed soon.
+    /// The maximum time that a replica holds a request while no leader is known. A replica that can reach a quorum
+    /// expects a new leader soon, so it does not redirect the client earlier.
     pub client_hold_max: Duration,
-    /// A replica suspects that the leader has failed if a redirected client comes back with the same request within
-    /// this time.
+    /// If a redirected client comes back with the same request within this time, the redirect has not helped. The
+    /// replica then suspects that the leader has failed.
     pub suspicion_window: Duration,
-    /// The leader delegates the answer to each put to a follower, the *answerer*. If the leader hears nothing from the
-    /// answerer for this long, it answers the client itself.
+    /// The leader picks a follower, the *answerer*, to reply to each put. If that follower is silent for this long, the
+    /// leader replies to the client itself.
     ///
-    /// This timeout applies when few messages are lost. A silent answerer has then probably crashed, so the client is
-    /// unlikely to get two answers.
+    /// This short timeout is for reliable networks. There, silence usually means a crash, so a duplicate reply is
+    /// unlikely.
     pub answerer_patience: Duration,
-    /// On a lossy network, how long the leader waits before it answers a put on behalf of a silent follower. The
-    /// follower may have answered already. To avoid a duplicate answer, the timeout is long enough to outlast many
-    /// partitions. Reads of that key wait, too.
+    /// Followers reply to puts for the leader. On a lossy network, the leader waits this long for a silent follower
+    /// before it replies itself. The follower may only be cut off and have replied already, so a short wait would risk
+    /// a duplicate reply. Reads of that key wait too.
     pub answerer_doubt: Duration,
-    /// How long the leader waits before it answers a put from an earlier term on behalf of a silent follower. The
-    /// follower has probably answered already, so a short timeout would cause duplicate answers.
+    /// Followers reply to puts for the leader. For a put from an earlier term, the leader waits this long for a silent
+    /// follower before it replies itself. The wait is long because the client probably has its reply already.
     pub answerer_return: Duration,
 }
 
@@ -50,17 +50,17 @@ pub struct Limits {
     /// The maximum total size of the requests in each queue, in bytes. Only their strings count, such as keys and
     /// values. Further requests are answered with `fail`.
     pub max_held_bytes: usize,
-    /// The maximum number of clients in the table of recent redirects. A full table is cleared.
+    /// How many recently redirected clients a replica remembers. At the limit, it forgets them all.
     pub max_remembered_clients: usize,
-    /// How many recent puts a replica remembers, to detect those that the network delivers twice.
+    /// How many recent puts a replica remembers, to detect a put that the network delivers twice.
     pub max_remembered_puts: usize,
-    /// The maximum number of puts that are in the log but not yet known to be answered. Further puts wait in a queue.
+    /// The maximum number of puts in the log whose clients may still be waiting for an answer. Further puts are queued.
     pub max_unsettled: usize,
     /// The maximum encoded size of a put, in bytes; the size is estimated conservatively. A larger put is answered with
     /// `fail`, because no datagram could carry it to the followers.
     pub max_put_bytes: usize,
-    /// The size in bytes below which the log is never compacted. The default costs little memory, and is high enough
-    /// that the university course's tests never cause a compaction.
+    /// A log smaller than this many bytes is never compacted. The default costs little memory, and the university
+    /// course's tests never reach it.
     pub log_floor: usize,
     /// The log is compacted when it exceeds both `log_floor` and this percentage of the store's size. So snapshots
     /// become rarer as they become more expensive.

@@ -15,9 +15,8 @@ pub enum Kind {
 
 /// A client's get or put that took effect or may have taken effect. Each retry is a separate operation.
 ///
-/// Times are in nanoseconds, and the whole history shares one arbitrary origin. If one operation returns exactly when
-/// another is invoked, they count as concurrent. A return time before the invocation is impossible, and is replaced by
-/// the invocation time.
+/// All times are nanoseconds on the same clock. If one operation returns exactly when another is invoked, they count as
+/// concurrent. An operation with a negative duration is treated as returning immediately.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     /// The client.
@@ -32,8 +31,8 @@ pub struct Operation {
     pub value: Arc<str>,
     /// The time of the invocation.
     pub invoked_ns: u64,
-    /// The time of the return; `None` if the operation never returned. Such a put may take effect at any time after
-    /// its invocation, or never. Such a get is ignored.
+    /// The time at which the operation returned, if it did. A put that never returned may take effect at any time after
+    /// its invocation, or never. A get that never returned is ignored.
     pub returned_ns: Option<u64>,
 }
 
@@ -63,8 +62,9 @@ pub enum Outcome {
 pub struct Violation {
     /// The affected key. If several keys have violations, this is the one that appears first in the history.
     pub key: Arc<str>,
-    /// The operations that prove the violation, ordered by invocation time. Each get comes with every put that it could
-    /// have read. The checker shrinks the list until it is minimal, or until a work limit is reached.
+    /// The operations that prove the violation, ordered by invocation time. For each get, the list includes all puts
+    /// that may have written its value. The checker shrinks the list until it is minimal, or until a work limit is
+    /// reached.
     pub operations: Vec<Operation>,
     /// An explanation in one sentence.
     pub explanation: String,

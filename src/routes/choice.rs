@@ -40,7 +40,7 @@ fn rank(progress: &Progress, now: Time, delivery: Delivery) -> Rank {
     // A follower that is receiving a snapshot cannot store new entries yet, so it ranks like a failed follower.
     let gone = seems_gone(progress, delivery) || progress.transfer().is_some();
     let trusted = has_acknowledged(progress) && !gone;
-    // Rank doubtful followers by how recently they were heard from. Healthy ones all rank as if heard just now.
+    // Prefer followers that were heard from recently. All healthy followers get `now`, so that they tie.
     let heard_at = if trusted {
         now
     } else {
@@ -68,8 +68,8 @@ pub(super) fn next_in_turn<'a>(
     order.min().map(|(.., id)| id)
 }
 
-/// Returns the followers that have not yet acknowledged index `last`. Leaves out those that seem to have failed, unless
-/// they are needed to get `count` acknowledgements in total.
+/// Returns the followers that have not yet acknowledged index `last`. The leader needs `count` acknowledgements. If it
+/// can get them without the followers that seem dead, those are left out.
 pub(super) fn lacking<'a>(
     followers: impl Iterator<Item = (Id, &'a Progress)> + Clone,
     last: Index,

@@ -1,13 +1,13 @@
 //! Decides whether a retransmission saves enough time to justify the traffic. Only this module makes that trade-off.
 //!
-//! Each message has a price, expressed as the waiting time that it must save. The leader retransmits as soon as the
-//! expected saving covers the price:
+//! Messages have a price. For example, a price of 50 ms means that a message must save 50 ms of latency to be worth
+//! sending. The leader retransmits as soon as:
 //!
 //! > (probability that it is needed) × (probability that it helps) × (expected further waiting time)
 //! > ≥ (number of messages) × (price of a message)
 //!
-//! Some waiting is risky, and therefore has a higher weight. If the leader fails, it loses its unreplicated entries and
-//! all reads that wait for a commit. Those requests never get an answer.
+//! Waiting counts more for requests that only the leader knows about: reads and unreplicated entries. If the leader
+//! fails, these never get an answer.
 //!
 //! The further waiting time is estimated as follows:
 //!
@@ -19,14 +19,14 @@ use std::time::Duration;
 
 use super::delivery::{DEATH, Delivery, power};
 
-/// An entry that exists only on the leader may be lost. One second of this risk counts as 18 s of latency.
+/// The cost of keeping an entry only on the leader for one second, expressed in seconds of latency.
 ///
-/// The model assumes that a leader fails every 10 s, and that a lost request is as bad as a wait of 180 s. That gives
-/// 180 / 10 = 18.
+/// Assume that the leader fails with probability 0.1 in that second, and that a lost request is as bad as a wait of
+/// 180 s. The cost is then 0.1 × 180 = 18.
 const SINGLE_COPY_COST: f64 = 18.0;
 
-/// How many times worse it is to delay a read than a log entry. A waiting read exists only on the leader, so it is lost
-/// if the leader fails.
+/// The cost of delaying a read, where delaying a write costs 1. It is higher because only the leader knows about a
+/// waiting read: if the leader fails, the read is lost.
 const READ: f64 = 1.0 + SINGLE_COPY_COST;
 
 /// The inputs for deciding whether to resend entries that have not been acknowledged.
@@ -36,11 +36,11 @@ pub(crate) struct Unanswered {
     pub delivery: Delivery,
     /// The probability that a single message arrives.
     pub arrival: f64,
-    /// The number of followers that an append is relayed through: just enough to form a quorum with the leader.
+    /// An append is relayed along a chain of this many followers. Together with the leader, they form a quorum.
     pub route: u32,
-    /// How often the leader has sent the entries without getting a response.
+    /// The number of times that the leader has sent the unacknowledged entries.
     pub failures: u32,
-    /// The number of followers that were sent a backup copy of the unacknowledged entries.
+    /// The number of extra followers that were sent the unacknowledged entries, in case the leader fails.
     pub copies: u32,
     /// The number of uncommitted entries, but at least 1.
     pub entries: u32,
@@ -57,10 +57,9 @@ pub(crate) struct Unanswered {
 pub(crate) struct Offer {
     /// The expected number of messages, responses included.
     pub messages: f64,
-    /// The expected benefit for each waiting entry. For example, 0.5 is as good as halving the entry's remaining wait.
+    /// The expected benefit of this transmission to each uncommitted entry. 0.5 is as good as halving the entry's wait.
     pub for_entry: f64,
-    /// The expected benefit for each waiting read: the probability that this transmission unblocks the read, weighted
-    /// by the constant `READ`.
+    /// The expected benefit of this transmission to each waiting read: `READ` × the probability of unblocking the read.
     pub for_read: f64,
 }
 
@@ -98,7 +97,7 @@ impl Unanswered {
         }
     }
 
-    /// The cost and benefit of sending each follower its own append, without relaying.
+    /// The cost and benefit of resending the unacknowledged entries directly to each follower.
     pub(crate) fn directly(&self, followers: usize) -> Offer {
         let arrival = self.arrival;
         Offer {
@@ -117,8 +116,8 @@ impl Unanswered {
         }
     }
 
-    /// Returns the break-even waiting time for the retransmission `offer`. Sending it pays off if requests would
-    /// otherwise wait longer. `price` is the waiting time that one message must save.
+    /// Returns the break-even point for the retransmission `offer`: it is worth sending if requests would otherwise
+    /// wait longer than the result. `price` is the cost of one message, expressed as latency.
     pub(crate) fn pays_from(&self, offer: Offer, price: Duration) -> Duration {
         let saves =
             f64::from(self.entries) * offer.for_entry + f64::from(self.reads) * offer.for_read;
@@ -168,8 +167,8 @@ mod tests {
     fn chances_are_those_of_a_route_of_three_hops() {
         let silence = silence(15);
         let [unserved, alone] = [silence.chance_unserved(), silence.chance_alone()];
-        // The route is leader -> A -> B -> leader, and each hop loses 15 % of the messages. So an append fails to reach
-        // A with probability 0.15, fails to reach B with 0.2775, and goes unacknowledged with 0.386.
+        // An append is relayed leader -> A -> B, and B acknowledges it. Each hop delivers 85 % of the messages. So:
+        // P(A misses it) = 0.15, P(B misses it) = 1 - 0.85² = 0.2775, P(no acknowledgement) = 1 - 0.85³ = 0.386.
         assert!((unserved - 0.2775 / 0.386).abs() < 0.02, "{unserved}");
         assert!((alone - 0.15 / 0.386).abs() < 0.02, "{alone}");
     }
@@ -189,7 +188,7 @@ mod tests {
             ..silence
         };
         assert!(with_a_read.pays_from(silence.route(), Duration::from_millis(50)) <= wait);
-        // After a second without a response, the expected wait is another second. That makes resending worthwhile.
+        // A request that has waited for 1 s is expected to wait for 1 s more. That is long enough to justify resending.
         let long = silence.wait(Duration::from_secs(1));
         assert!(silence.pays_from(silence.route(), Duration::from_millis(50)) < long);
     }

@@ -1,11 +1,9 @@
-//! The command in a log entry: the requests that the leader received in one iteration of its event loop.
+//! Batches. Each log entry holds the requests that the leader received in one iteration of its event loop.
 //!
-//! From version 2 of the log format on, a batch may begin with metadata *records*. A record is encoded like a request,
-//! but its name begins with `#`. No Redis command has such a name. So a release that only knows version 1 sees an
-//! unknown command, and rejects the batch.
+//! Since log format 2, a batch may begin with metadata *records*. A record is encoded as a pseudo-command whose name
+//! begins with `#`. Requests for [databases](crate::redis::database) other than 0 begin with `#` too.
 //!
-//! Requests for [databases](crate::redis::database) other than 0 also begin with `#`, so such a release rejects them
-//! too.
+//! A release that knows only format 1 cannot misread either of them: it sees an unknown command, and rejects the batch.
 
 use std::sync::Arc;
 
@@ -23,11 +21,11 @@ const FRAME_BYTES: usize = 32;
 /// The content of one log entry: write requests and a timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Batch {
-    /// The entry's timestamp in milliseconds. Applying the entry advances the expiry clock to this time (never
-    /// backwards). So all members expire a key at the same log index. In log format 1, this is the leader's Unix time.
+    /// The entry's timestamp in milliseconds. Members expire keys by the highest timestamp applied so far, not by their
+    /// own clocks. So they all expire a key at the same log index. In log format 1, this is the leader's Unix time.
     pub at_ms: u64,
-    /// The [packed](crate::redis::pack) write requests, preceded by any [`Record`]s. May be empty: the leader appends
-    /// empty batches to make keys expire, or to renew its lease.
+    /// The [encoded](crate::redis::pack) write requests, after any metadata [`Record`]s. May be empty: an idle leader
+    /// still appends entries, to renew its lease and to make keys expire.
     #[serde(with = "bytes")]
     pub requests: Arc<[u8]>,
 }
@@ -224,8 +222,8 @@ mod tests {
 
     #[test]
     fn a_request_of_many_words_is_taken_for_no_record() {
-        // In a metadata record, the third byte is `#` (ASCII 35). Build an ordinary request with that third byte: the
-        // word count, 200, takes two bytes, and next comes the first word's length, 35.
+        // Metadata records have `#` (ASCII 35) as their third byte. Build an ordinary request that does too. Its first
+        // two bytes encode the word count (200), and its third is the first word's length (35).
         let name = [b'x'; 35];
         let mut words = vec![&name[..]];
         words.resize(200, b"");

@@ -35,8 +35,8 @@ impl Member {
                     "member {old} runs an older release, or with --hold-version: upgrade it first"
                 )));
             }
-            // Upgrade the log format now, because membership changes need the newer one. Unlike a normal upgrade, do
-            // not wait for all members to confirm their support: a dead member would block its own replacement.
+            // Membership changes need a newer log format, so upgrade now. Normally an upgrade waits for every member to
+            // confirm support. Skip that wait, or a dead member could never be replaced.
             self.required_version = CONFIGURED_VERSION;
             return waiting("the cluster switches to the present data format");
         };
@@ -53,8 +53,8 @@ impl Member {
                 waiting("a majority has to store the last change")
             }
             Err(unreached) => {
-                // The membership change may be blocked until the leader knows which followers are alive. Followers do
-                // not acknowledge heartbeats here, so append an entry to make them respond.
+                // The membership change may be blocked until the leader knows which followers are alive. Unlike in
+                // standard Raft, followers do not acknowledge heartbeats. So append an entry to make them respond.
                 self.requests.gathered.needs_entry = true;
                 Err(unreached)
             }
@@ -89,16 +89,16 @@ impl Member {
         }
     }
 
-    /// Adapts the lease duration to the commit latency. If the log has no configuration yet, appends the initial one.
-    /// Does nothing while the log format is too old to store configurations.
+    /// Appends a configuration entry if the log has none yet, or if the lease duration should change to suit the commit
+    /// latency. Does nothing while the log format is too old for such entries.
     pub(super) fn tend_configuration(&mut self) {
         if self.version() < CONFIGURED_VERSION || !self.may_configure() {
             return;
         }
         let (present, longest) = (self.consensus.lease(), self.options.consensus.timing.lease);
         let lease = match self.consensus.members().votes_alone() {
-            // A single voter has no failover, so a short lease would gain nothing. Use the longest lease, because
-            // renewals cost disk syncs.
+            // A short lease speeds up failover, but a single voter cannot fail over. So use the longest lease, which
+            // needs the fewest renewals. Each renewal costs a disk sync.
             true => longest,
             false => self
                 .pace

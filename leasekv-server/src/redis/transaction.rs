@@ -1,11 +1,9 @@
 //! A transaction is encoded as a single request, `exec COMMANDS [WATCHES]`. So it is one write in the log, and no other
 //! request can come between its commands.
 //!
-//! `COMMANDS` holds the commands, packed one after another. Each has its own [database](super::database) prefix.
-//!
-//! `WATCHES` is present if the client watches keys. It holds the client's `WATCH` requests. Each is packed as
-//! `watch KEY … NUMBER`, where `NUMBER` is a random ID of the request. The commands run only if none of these keys has
-//! changed since it was watched.
+//! - `COMMANDS` holds the encoded commands. Each one says which [database](super::database) it uses.
+//! - `WATCHES` holds the client's `WATCH` requests, each with a random ID appended: `watch KEY … ID`. The commands run
+//!   only if no watched key has changed.
 
 use super::database::split;
 use super::packed::{Args, unpack};
@@ -13,7 +11,7 @@ use super::table::{Spec, find};
 
 pub use super::specs::{EXEC_READS, EXEC_WRITES, WATCH_WRITE};
 
-/// Returns the commands of a transaction, in order. Ends at the first invalid one: see [`check`].
+/// Returns the commands of a transaction, in order. Stops at a malformed or unknown command; [`check`] reports those.
 pub fn commands<'a>(
     args: &[&'a [u8]],
 ) -> impl Iterator<Item = (&'static Spec, Args<'a>)> + use<'a> {

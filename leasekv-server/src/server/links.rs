@@ -92,7 +92,7 @@ enum State {
     /// The link is connecting, or waiting for the peer's handshake response. Holds the response bytes received so far,
     /// and the start time of the attempt.
     Opening(Stream, Vec<u8>, Time),
-    /// The link is ready for messages. The `Time` is when sending stalled, or `None` if it has not.
+    /// The link is ready for messages. While the socket accepts no data, the `Time` says when the stall began.
     Open(Stream, Option<Time>),
 }
 

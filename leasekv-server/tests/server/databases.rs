@@ -88,8 +88,8 @@ fn databases_survive_a_crash_a_snapshot_and_a_dump() {
         check(&mut client);
         assert_eq!(sizes(&mut client), expected);
     }
-    // A server with `--hold-version` has only database 0. The dump's `SELECT`s fail, so all keys land in database 0.
-    // Where names collide, the values from the original database 0 win, because they come last in the dump.
+    // `--hold-version` keeps the old data format, which has only database 0. The dump's `SELECT`s fail, so all keys
+    // land in database 0. The dump lists database 0 last, so its values overwrite the others.
     let other = Cluster::start(1, &["--hold-version"]);
     let mut client = other.client(0);
     assert_eq!(restore(&mut client, &cluster.dump(0)), 3);
@@ -137,8 +137,8 @@ fn there_is_one_database_where_others_could_not_be_read() {
     assert_eq!(client.ask(&["SELECT", "1"]), refused);
     assert_eq!(client.ask(&["SET", "a", "0"]), Value::ok());
     assert_eq!(databases(&mut client), "1");
-    // Once the server has run without `--hold-version` and used database 1, there is no way back. All databases must
-    // stay available, even after a restart with the option.
+    // Without `--hold-version`, the server upgrades its data format and offers all databases. The upgrade is permanent:
+    // passing the option again must not hide any database.
     for words in [&[][..], &["--hold-version"]] {
         single.set_words(words);
         assert!(single.terminate(0).success());

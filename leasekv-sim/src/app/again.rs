@@ -12,7 +12,7 @@ use crate::drivers::real::processes::Stage;
 use crate::trace::file;
 use crate::verdict::samples::Sweep;
 
-/// The largest number of seeds in one of the commands that [`commands`] returns.
+/// The maximum number of seeds in a rerun command that is suggested to the user.
 const MAX_SEEDS: usize = 50;
 
 /// A failed run.

@@ -1,7 +1,7 @@
 //! The history of a run as its clients saw it, for external checkers.
 //!
-//! It contains the events of all attempts in chronological order. Duplicate and unexpected answers are not recorded. An
-//! attempt without a final event was never answered.
+//! It lists each request, retry and answer in chronological order. Duplicate and unexpected answers are left out. A
+//! request that was never answered has only its `invoke` event.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::protocol::message::{Mid, Op};
 use leasekv::id::Id;
 
-/// The beginning or the end of a client's attempt to carry out a request.
+/// An event in the history: a client sends a request, or receives an answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct HistoryEvent {
     /// The time since the start of the run.
@@ -24,7 +24,7 @@ pub struct HistoryEvent {
     pub op: Op,
     /// The client.
     pub client: Id,
-    /// The attempt's unique message ID (MID).
+    /// The request's unique message ID (MID).
     pub mid: Mid,
     /// The request's sequence number, from 0. A retry keeps this number, but gets a new `mid`.
     pub request: u32,
@@ -45,7 +45,7 @@ pub struct HistoryEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HistoryKind {
-    /// The attempt begins. Recorded before the request is sent.
+    /// A client is about to send a request or a retry.
     Invoke,
     /// The operation took effect.
     Ok,

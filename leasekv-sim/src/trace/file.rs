@@ -81,7 +81,7 @@ pub fn write(trace: &Trace, to: &mut impl Write) -> io::Result<()> {
 ///
 /// # Errors
 ///
-/// One line that describes the problem and gives the number of the invalid line.
+/// A short description of the problem, with its line number in the file.
 pub fn read(from: impl BufRead) -> Result<Trace, String> {
     let mut trace: Option<Trace> = None;
     let mut ended = false;
@@ -179,8 +179,8 @@ fn read_line(line: &[u8]) -> Result<Record, String> {
     }
     fn body<T: DeserializeOwned>(line: &[u8], event: &str) -> Result<T, String> {
         serde_json::from_slice(line).map_err(|error| match error.line() {
-            // Serde reports line 0 if the JSON is well-formed but describes an invalid fault. That error message is
-            // clear without the event's name.
+            // Line 0 means that the JSON was parsed, but a `fault` record failed validation. Those messages are clear
+            // without the event's name as a prefix.
             0 => error.to_string(),
             _ => format!("`{event}`: {}", plain(&error)),
         })

@@ -96,7 +96,7 @@ pub struct Start {
     /// A JSON object with further settings:
     /// - `virtual`: whether the run used virtual time
     /// - `program`: the program that the replicas ran
-    /// - `replica`: the options of embedded replicas, such as timeouts
+    /// - `replica`: the options of in-process replicas, such as timeouts
     pub options: Value,
     /// The command that repeats the run.
     pub command: String,

@@ -2,18 +2,18 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | [`scoring`] | the verdict by the university course's rules, and the tiers of the metrics |
+//! | [`scoring`] | the verdict by the university course's rules, and a grade for each metric |
 //! | [`history_check`] | the linearizability check of the clients' history |
 //! | [`violation`] | errors that fail every run, such as broken invariants and wrong answers |
 //! | [`causes`] | the causes of a failure |
-//! | [`costs`] | the reasons why a metric missed its best tier |
+//! | [`costs`] | the reasons why a metric missed the best grade |
 //! | [`report`] | a run with all of these results |
 //! | [`samples`] | the results of many runs |
 //! | [`comparison`] | significant changes compared with earlier runs |
 //! | [`noise`] | statistical tests for differences |
 //!
-//! All of this depends only on the records of a run. This module must not depend on the driver that played the run, nor
-//! on the way in which a verdict is shown.
+//! All of this depends only on the records of a run. This module must not depend on how the replicas were run, nor on
+//! how a verdict is shown.
 
 pub mod causes;
 pub mod comparison;

@@ -1,7 +1,7 @@
 //! The clients: they make requests, choose a replica for each, and process the answers.
 //!
-//! A client has no timeout: an attempt waits for its answer without limit. This module must never send anything itself,
-//! nor depend on how replicas communicate.
+//! A client has no timeout: it waits for an answer forever. This module must never send anything itself, nor depend on
+//! how replicas communicate.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const QUOTED_CHARACTERS: usize = 40;
 /// A client's request that is ready to be sent, either for the first time or as a retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dispatch {
-    /// The index of the receiving replica. `None` if no replica is alive; the attempt then stays unanswered.
+    /// The index of the receiving replica. `None` if no replica is alive; the request then stays unanswered.
     pub to: Option<usize>,
     /// The request.
     pub request: ClientRequest,
@@ -47,7 +47,7 @@ pub enum Reaction {
     Wrong(String, Option<WrongGet>),
     /// The client tries again.
     Retry(Dispatch),
-    /// The attempt had already been answered with `ok`.
+    /// A second answer to a request that was already answered with `ok`.
     Duplicate,
     /// The client was not waiting for this answer. Contains an explanation.
     Unexpected(String),
@@ -84,8 +84,8 @@ pub struct Workload {
     pub mix: f64,
     /// The number of keys that all clients share. If it is 0, each client has keys of its own.
     pub shared_keys: usize,
-    /// Whether a get must return the value of the same client's latest acknowledged put. `false` if clients share keys,
-    /// or if acknowledgements can be lost.
+    /// Whether a client can expect to read back the value of its own latest acknowledged put. It cannot if clients
+    /// share keys, or if acknowledgements can be lost.
     pub own_values_are_current: bool,
 }
 
@@ -108,8 +108,8 @@ pub struct Clients {
     workload: Workload,
     clients: Vec<Client>,
     requests: Vec<Request>,
-    /// All attempts, by message ID (MID). A fast, weak hash function is safe here: the simulator chooses the IDs at
-    /// random, so replicas cannot provoke collisions.
+    /// All sent requests and retries, by message ID (MID). A fast, weak hash function is safe here: the simulator
+    /// chooses the IDs at random, so replicas cannot provoke collisions.
     attempts: FxHashMap<Mid, Attempt>,
     mids: StreamRng,
     targets: StreamRng,
@@ -125,7 +125,7 @@ struct Client {
     values: HashMap<Arc<str>, Arc<str>>,
 }
 
-/// A user's request. It can take several attempts.
+/// A client's get or put, including all its retries.
 #[derive(Debug)]
 struct Request {
     client: usize,
@@ -150,7 +150,7 @@ struct Attempt {
     doomed: bool,
 }
 
-/// The number of unanswered attempts.
+/// Counts of the requests that got no answer. Each retry counts as a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unanswered {
     /// The number of unanswered gets.
@@ -177,7 +177,7 @@ struct Draft {
 enum AttemptState {
     Open,
     Completed,
-    /// The attempt was answered with `redirect` or `fail`.
+    /// A replica answered with `redirect` or `fail`.
     Abandoned,
 }
 
@@ -202,8 +202,8 @@ impl Clients {
         }
     }
 
-    /// Returns how many of the first `requests` requests are planned as gets. Fewer gets may be sent, because a client
-    /// that has no key to read yet sends a put instead.
+    /// Counts the planned gets among the run's first `requests` requests. Fewer may actually be sent: a client sends a
+    /// put instead if it has no key to read yet.
     pub fn gets_drawn(&self, requests: u32) -> u32 {
         let gets = (0..requests).filter(|&number| self.draft(number).wants_get);
         u32::try_from(gets.count()).expect("no more than there are requests")
@@ -353,14 +353,14 @@ impl Clients {
         }
     }
 
-    /// Records that this attempt cannot be answered any more, because the replica that received it was killed.
+    /// Records that the request `mid` will get no answer, because the replica that received it was killed.
     pub fn doom(&mut self, mid: Mid) {
         if let Some(attempt) = self.attempts.get_mut(&mid) {
             attempt.doomed = true;
         }
     }
 
-    /// Counts the unanswered attempts.
+    /// Counts the requests and retries that have no answer.
     pub fn unanswered(&self) -> Unanswered {
         let mut unanswered = Unanswered {
             gets: 0,
@@ -397,7 +397,7 @@ impl Clients {
         self.requests.iter().map(times).collect()
     }
 
-    /// The number of attempts, including retries.
+    /// The number of requests sent, including retries.
     pub fn attempts(&self) -> usize {
         self.attempts.len()
     }
@@ -488,7 +488,7 @@ impl Clients {
                     quoted(value),
                     quoted(current),
                 );
-                // Explain only the first wrong values, because each explanation searches all requests.
+                // Explain only the first few wrong values, because each explanation searches all requests.
                 let explained = counters.incorrect < MAX_EXPLAINED;
                 let details = explained.then(|| self.explain(number, value)).flatten();
                 Reaction::Wrong(text, details)

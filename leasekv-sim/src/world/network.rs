@@ -28,7 +28,7 @@ pub struct Network {
 /// A partition of the network into sides.
 #[derive(Clone, Debug)]
 struct Partition {
-    /// For each replica, the number of its side.
+    /// For each replica, the side of the partition that it is on.
     sides: Vec<usize>,
     /// The side with more than half of all replicas, if there is one.
     majority: Option<usize>,
@@ -159,7 +159,8 @@ impl Network {
 
     fn stands_between(&self, src: Id, to: usize) -> bool {
         let Some(from) = self.roster.replica_index(src) else {
-            // `src` is not a replica, so it belongs to no side of a partition. Block it only from the majority side.
+            // The claimed sender `src` is not a replica. During a partition, its messages reach everyone except the
+            // majority side.
             return self
                 .partition
                 .as_ref()

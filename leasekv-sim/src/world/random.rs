@@ -25,9 +25,9 @@ pub enum Stream {
     Drops,
     /// Picks the replicas that a fault hits. Holds the index of the fault's event in the config.
     Fault(usize),
-    /// Picks each embedded replica's seed and initial clock value. Also picks the execution times of Python replicas.
+    /// Picks the seed and initial clock value of each in-process replica, and the execution times of Python replicas.
     Clocks,
-    /// Picks each datagram's travel time between a replica and the simulator, in virtual time.
+    /// Picks the simulated loopback latency of each datagram (a few dozen microseconds).
     Hops,
     /// Picks the delay of each message, within the limits that the config sets.
     Latency,
@@ -37,9 +37,9 @@ pub enum Stream {
     Duplicates,
     /// Decides which messages to and from clients are lost.
     ClientDrops,
-    /// Picks the clock rates of embedded replicas.
+    /// Picks how fast each replica's simulated clock runs.
     ClockRates,
-    /// Decides how late the simulator wakes up from a wait, in virtual time.
+    /// Decides by how much the main loop oversleeps in virtual time, as it would on a real machine.
     Waits,
     /// Decides how long each sync of a simulated disk takes, and which data survives a crash.
     Disks,

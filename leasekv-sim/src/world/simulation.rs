@@ -1,8 +1,7 @@
-//! The simulation: it passes on messages, makes the clients' requests and executes the events. It needs no sockets,
-//! clocks or processes.
+//! The core of the simulator, without any I/O: it forwards messages, generates client requests and injects faults.
 //!
-//! A driver reports what happened, and carries out the resulting actions. It can run real processes, or embedded
-//! replicas in virtual time. A message between replicas is an opaque payload `P` that is passed on unread.
+//! The caller, a *driver*, runs the replicas, either as real processes or in virtual time. It reports what they do, and
+//! carries out the actions that this module returns. Messages between replicas are opaque payloads of type `P`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,19 +89,19 @@ impl<P: Clone> Simulation<P> {
         self.output.journal = Some(Journal::default());
     }
 
-    /// Returns the journal, if messages are recorded. The driver adds to it what the simulation cannot see, such as the
-    /// time at which a message reaches its receiver.
+    /// Returns the recorded messages, or `None` if recording is off. The caller fills in details that only it knows,
+    /// such as arrival times.
     pub fn journal(&mut self) -> Option<&mut Journal<P>> {
         self.output.journal.as_mut()
     }
 
-    /// Takes the journal, if messages were recorded. No further messages are recorded.
+    /// Stops recording messages, and returns the recording. `None` if recording was off.
     pub fn take_journal(&mut self) -> Option<Journal<P>> {
         self.output.journal.take()
     }
 
-    /// Processes what happened at `now`, a time since the start of the run. Time never goes backwards: an earlier `now`
-    /// is replaced by the latest one. After the end of the run, only deaths of replicas are still processed.
+    /// Processes one input. `now` is the time since the start of the run; it is clamped so that time never goes
+    /// backwards. Once the run is over, all inputs except replica deaths are ignored.
     pub fn step(&mut self, now: Duration, input: Input<'_, P>) {
         self.output.now = self.output.now.max(now);
         match input {
@@ -130,9 +129,9 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Makes the next request or executes the next event if it is due, and returns whether there was one. Call it
-    /// repeatedly until it returns `false`: after each round of datagrams, and at [`Simulation::next_deadline`]. Extra
-    /// calls are harmless.
+    /// Triggers the next client request or planned event (such as a kill). Returns `false` if none is due.
+    ///
+    /// Call this in a loop after handling datagrams, and at [`Simulation::next_deadline`]. Extra calls are harmless.
     pub fn fire(&mut self, now: Duration) -> bool {
         self.output.now = self.output.now.max(now);
         if self.finished {
@@ -168,8 +167,8 @@ impl<P: Clone> Simulation<P> {
         true
     }
 
-    /// Returns the next action for the driver. If the action delivers a message, its number in the journal is returned
-    /// as well. After each step, the driver must call this until it returns `None`.
+    /// Returns the next action that the caller must carry out. For a message delivery, `Number` is the message's
+    /// sequence number. After `step` or `fire`, call this until it returns `None`.
     pub fn next_action(&mut self) -> Option<(Action<P>, Number)> {
         self.output.next_action()
     }
@@ -196,7 +195,7 @@ impl<P: Clone> Simulation<P> {
         self.finished
     }
 
-    /// The time since the start of the run, as of the last step.
+    /// The time since the start of the run, as last passed to `step` or `fire`.
     pub fn elapsed(&self) -> Duration {
         self.output.now
     }
@@ -372,8 +371,7 @@ impl<P: Clone> Simulation<P> {
             .incorrect(format!("malformed message from {from}: {why}"));
     }
 
-    /// Adds `count` messages between replicas to the statistics. `who` holds the sender's index and the messages'
-    /// `leader` field.
+    /// Adds `count` replica-to-replica messages to the statistics. `who` is `(sender, leader named in the messages)`.
     fn count(&mut self, who: (usize, Id), kind: &str, count: u64) {
         let leader = self.roster.replica_index(self.leader);
         let circumstance = Circumstance {
@@ -497,7 +495,7 @@ impl<P: Clone> Simulation<P> {
                 self.turn.hand_over(to, request.mid);
                 output.deliver(Action::Request { to, request }, number);
             }
-            // The replica has not announced itself with `hello` yet, so the request is not delivered.
+            // The replica has not sent its startup message (`hello`). By the course's rules, it now counts as dead.
             (_, Some(to)) => self.take_for_dead(to, request.client),
             (_, None) => {}
         }
@@ -644,7 +642,7 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Continues the replicas whose pause is over.
+    /// Resumes the replicas whose pause is over.
     fn resume_in_time(&mut self) {
         for replica in 0..self.config.replicas {
             if self.standings.is_pause_over(replica, self.output.now) {
@@ -690,8 +688,8 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Kills or stops a replica. If it is the leader, an outage begins. The outage lasts until
-    /// another replica acknowledges a put.
+    /// Kills or stops a replica. If it is the leader, starts measuring the downtime, which lasts until another replica
+    /// acknowledges a put.
     fn kill(&mut self, replica: usize, text: String, how: Stop) {
         let id = self.roster.replica(replica);
         let leader = self.leader == id;
@@ -706,8 +704,8 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Ignores all further messages from a replica that is being killed. Requests that reached it in this iteration of
-    /// the main loop had no chance of an answer, so they are marked as doomed.
+    /// Ignores all further messages from a replica that is being killed. Also flags the requests that it has only just
+    /// received, because it had no chance to answer them.
     fn silence(&mut self, replica: usize) {
         for attempt in self.turn.handed_to(replica) {
             self.clients.doom(attempt);
@@ -803,8 +801,8 @@ impl<P: Clone> Simulation<P> {
         self.standings.note_death(replica, text);
     }
 
-    /// Notes a replica that did not exit when asked to, and had to be killed. Replicas that will not be restarted are
-    /// ignored.
+    /// Records that a replica ignored the request to exit and had to be killed. Does nothing unless the replica is due
+    /// to restart.
     fn note_stubborn(&mut self, replica: usize) {
         if !self.standings.comes_back(replica) {
             return;

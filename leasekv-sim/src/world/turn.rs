@@ -2,11 +2,12 @@
 //!
 //! 1. waits up to 0.1 s for a datagram,
 //! 2. takes one datagram from each replica that has sent any,
-//! 3. fires all requests and events that are due.
+//! 3. triggers all client requests and planned events (such as kills) that are due.
 //!
-//! So requests can be late and come in bursts. A replica can also receive a request and be killed in the same turn.
+//! Because of the wait, requests can be late and come in bursts. A replica can also receive a request and be killed in
+//! the same turn.
 //!
-//! This module only tracks the state of a turn. It must never route or fire anything.
+//! This module only tracks the state of a turn. It must never route or trigger anything.
 
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ impl Turn {
         self.begun || now >= self.longest_wait()
     }
 
-    /// The time at which the main loop stops waiting for a datagram. Zero means "do not wait": one has already arrived.
+    /// The deadline for the main loop's wait for a datagram. If one has already arrived, returns zero to end the wait.
     pub fn longest_wait(&self) -> Duration {
         match self.begun {
             true => Duration::ZERO,

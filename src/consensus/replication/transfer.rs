@@ -1,8 +1,8 @@
 //! Sending a snapshot to one follower in parts. Each part is sent when the previous one has been acknowledged.
 //!
 //! A late response does not prove a part was lost: the network may be slow, or the follower may still be storing the
-//! snapshot. So before resending, the leader asks how many of the snapshot's items the follower has. This *progress
-//! query* is encoded as an empty part that lies past the snapshot's end.
+//! snapshot. So before resending, the leader asks how many of the snapshot's items the follower has. To ask, it sends
+//! an empty part with an offset beyond the snapshot's end.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -20,9 +20,9 @@ pub(crate) struct Transfer {
     snapshot: Snapshot,
     /// The number of snapshot items that the follower has confirmed.
     have: u64,
-    /// The time at which the last part or progress query was sent; `None` if the next part can be sent immediately.
+    /// When the leader sent the latest message of this transfer; `None` if the leader is not waiting for a response.
     sent_at: Option<Time>,
-    /// The number of messages sent for the current part: one for the part itself, plus one for each progress query.
+    /// The number of messages sent for the current snapshot part, including those that only ask whether it has arrived.
     tries: u32,
 }
 
@@ -104,7 +104,7 @@ impl Transfer {
     pub(crate) fn answered(&mut self, response: SnapshotResponse) {
         let is_latest = self.sent_at == Some(response.sent_at);
         let is_news = is_latest || response.have > self.have;
-        // Ignore a response that claims all items: a follower with the complete snapshot sends an `AppendResponse`
+        // A valid `have` is below the item count, because a follower that has all items sends an `AppendResponse`
         // instead. `max(1)` allows `have == 0` for an empty snapshot.
         let is_possible = response.have < self.snapshot.state.items().max(1);
         if response.last == self.snapshot.last && is_news && is_possible {

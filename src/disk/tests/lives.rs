@@ -1,5 +1,4 @@
-//! Starts a replica several times on one simulated disk. The period from a start to a crash or another fault is called
-//! a *life*. A seed determines everything that happens.
+//! Crashes and restarts a replica several times on one simulated disk. A seed determines all writes and faults.
 //!
 //! After each restart, the directory must contain all data that was reported as durable, and no data that was never
 //! written.
@@ -28,7 +27,7 @@ pub(super) struct Counts {
     /// The number of times that opening the directory failed because of an injected bit flip.
     pub(super) refused: u64,
     pub(super) writes: u64,
-    /// Restarts that found changes which had not been reported as durable before the crash.
+    /// The number of times that a write survived a crash although it had not been reported as durable.
     pub(super) survived: u64,
     pub(super) snapshots: u64,
     pub(super) full: u64,

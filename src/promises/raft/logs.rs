@@ -44,7 +44,7 @@ impl<C: Command> Entries<C> {
         }
         let here = &mut self.seen[place];
         if let Some(seen) = here.iter().find(|seen| seen.entry.term == entry.term) {
-            // This comparison is usually fast, because replicas share the memory of a command.
+            // Comparing the entries is usually fast, because both point to the same command in memory.
             return (seen.before == before && seen.entry == *entry).then_some(seen.chain);
         }
         self.chains += 1;
@@ -56,7 +56,7 @@ impl<C: Command> Entries<C> {
         Some(self.chains)
     }
 
-    /// Looks up the entry at `index`. Different logs may have different entries there, so `chain` selects the log.
+    /// Returns the entry at `index`. Logs may differ there, so `chain` identifies the log prefix that ends with it.
     pub(super) fn find(&self, index: Index, chain: Chain) -> Option<&Entry<C>> {
         let here = self.seen.get(index.0 as usize - 1)?;
         let seen = here.iter().find(|seen| seen.chain == chain)?;
@@ -64,8 +64,8 @@ impl<C: Command> Entries<C> {
     }
 }
 
-/// The invariant checker's copy of a replica's log. It is never compacted. For each index, it holds the entry's term
-/// and an ID for the whole log up to that index.
+/// The invariant checker's uncompacted copy of a replica's log. Each element holds an entry's term, and an ID of the
+/// log prefix that ends with this entry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Mirror(Vec<(Term, Chain)>);
 
@@ -81,8 +81,7 @@ impl Mirror {
         self.0.get(place as usize).copied()
     }
 
-    /// Whether this mirror contains the base of `log`, which is its last compacted entry. `true` if nothing is
-    /// compacted.
+    /// Whether this copy contains the last entry that `log` has compacted away. `true` if `log` was never compacted.
     pub(super) fn holds_base<C: Command>(&self, log: &Log<C>) -> bool {
         let base = log.base();
         let own = self.at(base.index).map(|(term, _)| term);
@@ -99,7 +98,7 @@ impl Mirror {
     ///
     /// # Errors
     ///
-    /// The log ID of the first entry that contradicts another log.
+    /// The index and term of the first entry that violates Raft's Log Matching property.
     pub(super) fn follow<C: Command>(
         &mut self,
         log: &Log<C>,

@@ -60,7 +60,7 @@ fn an_old_copy_is_refused_even_if_all_have_lost_power() {
 
 /// Asserts that the cluster refuses a member restored from an outdated backup, even after a power loss:
 /// 1. A follower is stopped, backed up and restarted.
-/// 2. The follower participates for the duration `ran`.
+/// 2. The cluster keeps running; `ran` says for how long.
 /// 3. All members lose power, and the follower restarts from the backup.
 fn assert_refused_after_power_loss(seed: u64, ran: Duration) {
     let mut world = calm_world_of(seed, Plan::default());

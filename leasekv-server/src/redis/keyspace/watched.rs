@@ -1,7 +1,7 @@
 //! The keys that clients watch with `WATCH`.
 //!
 //! `WATCH` goes through the log, so all members have the same set of watches. When a key changes, its watches are
-//! removed from the set. So a [transaction](crate::redis::transaction) may run only if all its watches are still there.
+//! removed from the set. A [transaction](crate::redis::transaction) aborts if one of its watches is missing.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::redis::reply::Reply;
 use crate::redis::transaction::watches;
 
 /// The maximum number of watches in a database. If it is exceeded, all watches are dropped, and their transactions
-/// abort. This also cleans up watches left behind by the clients of a failed leader.
+/// abort. Without the limit, watches would leak whenever a leader fails before its clients send `EXEC`.
 const MAX_WATCHED: usize = 65_536;
 
 /// A database's watches, as (key hash, ID of the `WATCH` request). A watch is removed when its key changes.
@@ -58,8 +58,8 @@ impl Watched {
 pub(super) fn watch(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (keys, number) = keys(args).ok_or(Error::SYNTAX)?;
     for key in keys {
-        // The lookup deletes the key if it has expired. That must happen before the watch starts, or the deletion would
-        // count as a change and abort the transaction.
+        // `items.place` deletes the key if it has expired. That must happen before the watch starts, or the deletion
+        // would count as a change and abort the transaction.
         let hash = items.place(key).hash();
         items.watched.add(hash, number);
     }
@@ -67,8 +67,8 @@ pub(super) fn watch(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     Ok(())
 }
 
-/// Removes a transaction's watches, and returns whether all watched keys are unchanged. `args` is the `EXEC` request,
-/// which lists the watches.
+/// Removes a transaction's watches, and returns whether all watched keys are unchanged. `args` is the transaction as it
+/// is stored in the log: `exec COMMANDS WATCHES`.
 pub(super) fn end(databases: &mut Databases, args: &[&[u8]]) -> bool {
     let mut all = Vec::new();
     for args in watches(args) {
@@ -76,8 +76,8 @@ pub(super) fn end(databases: &mut Databases, args: &[&[u8]]) -> bool {
         let Some((keys, number)) = keys(args) else {
             return false;
         };
-        // A key that has expired since `WATCH` must count as changed. `place` deletes such a key, which invalidates its
-        // watches.
+        // A key that has expired since `WATCH` must count as changed. Looking the key up with `items.place` deletes it,
+        // which invalidates its watches.
         let items = databases.get_mut(database);
         let hashes = keys.iter().map(|key| items.place(key).hash());
         all.extend(hashes.map(|hash| (database, (hash, number))));

@@ -1,51 +1,51 @@
-//! Limits how much work a script may do. The limit stops endless loops and bounds the memory for strings. Work is
-//! counted in *steps*.
+//! Limits how much work a script may do. The limit stops endless loops and bounds the memory for strings.
 //!
-//! Library functions cost steps in proportion to their work. A Lua instruction costs 8 steps, which is more than its
-//! typical work, because a single instruction can be slow:
+//! Work is counted in units called *steps*. Library functions are charged in proportion to their work. A Lua
+//! instruction costs 8 steps. That is deliberately high, because some instructions are slow:
 //!
-//! - An instruction may compare two strings of any length. So instructions cost more once the script has a long string.
-//! - Adding a key may copy a whole Lua table. In the worst case, a script keeps replacing keys in a full table, and
-//!   causes a copy each time. It can then run for seconds, or for minutes if it also earns extra steps by calling Redis
-//!   commands ([`MAX_CREDIT`]). For the timings of other scripts, run `cargo bench --bench scripts`.
+//! - Comparing strings takes time in proportion to their length. So the cost rises once a script has a long string.
+//! - Adding a key to a full Lua table copies the table. A script that does this repeatedly can run for seconds. It can
+//!   even run for minutes if it calls Redis commands, which extend its budget ([`MAX_CREDIT`]).
 //!
-//! Every member must stop a script at the same point, so changing any cost needs a new version of the log format.
+//! For the timings of other scripts, run `cargo bench --bench scripts`.
+//!
+//! Every member must stop a script at the same point, even if they run different releases. So changing any cost needs a
+//! new version of the log format.
 
 use std::cell::Cell;
 
 use super::thrown::Thrown;
 
-/// The maximum number of steps of a script.
+/// A script's work budget, in units called steps. A script that exceeds it is stopped.
 pub const MAX_STEPS: usize = 2_000_000;
-/// The credit that a script earns for each Redis command that it calls. Credit is extra budget, in steps, that can be
-/// spent only on Lua instructions. Without it, a script that works through a long job queue would be stopped halfway
-/// and lose jobs.
+/// Each Redis command that a script calls adds this much to its work budget. The addition pays only for Lua
+/// instructions. Without it, a script that drains a long job queue would be stopped halfway and lose jobs.
 const CREDIT_PER_COMMAND: usize = 4_000;
-/// Each Redis command that a script calls earns it some extra steps. This is the most that one script can earn.
+/// The maximum extra work budget that a script can earn by calling Redis commands.
 pub const MAX_CREDIT: usize = 8_000_000;
-/// Creating a string costs one step per this many bytes.
+/// Creating a string costs one unit of the script's work budget per this many bytes.
 pub const BYTES_PER_STEP: usize = 64;
-/// The base cost of one Lua instruction, in steps. Long strings raise it: see `LONG_BYTES`.
+/// The base cost of one Lua instruction, charged to the script's work budget. Long strings raise it: see `LONG_BYTES`.
 pub const INSTRUCTION_STEPS: usize = 8;
 /// Lua instructions cost more once a script has a string of this many bytes. Their cost doubles at this length, triples
 /// at twice this length, and so on.
 pub const LONG_BYTES: usize = 16 << 10;
 /// Lua instructions are charged to the budget in batches of this size.
 pub(super) const COUNTED_TOGETHER: u32 = 1_000;
-/// The base cost of calling a library function, in steps.
+/// The base cost of calling a library function, charged to the script's work budget.
 pub(super) const CALL_STEPS: usize = 20;
 
 /// Tracks a script's work, so that the script can be stopped at its limit.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     spent: Cell<usize>,
-    /// The total credit that the script has earned, in steps. Each Redis command adds some, up to `MAX_CREDIT`.
+    /// The extra work budget that the script has earned by calling Redis commands. At most `MAX_CREDIT`.
     earned: Cell<usize>,
-    /// The part of `earned` that is still unspent. It can be spent only on Lua instructions.
+    /// The unspent part of the extra budget (`earned`). It pays only for Lua instructions.
     credit: Cell<usize>,
     /// The length of the longest string that the script has made or received, in bytes.
     longest: Cell<usize>,
-    /// The number of batches of [`COUNTED_TOGETHER`] instructions charged so far.
+    /// The number of Lua instructions run so far, divided by [`COUNTED_TOGETHER`].
     counts: Cell<u32>,
 }
 
@@ -64,7 +64,7 @@ impl Budget {
         self.counts.get() * COUNTED_TOGETHER
     }
 
-    /// Charges the steps for the last [`COUNTED_TOGETHER`] instructions.
+    /// Charges the last [`COUNTED_TOGETHER`] Lua instructions to the script's work budget.
     pub(super) fn count_instructions(&self) -> Result<(), Thrown> {
         self.counts.set(self.counts.get() + 1);
         let factor = 1 + self.longest.get() / LONG_BYTES;
@@ -74,14 +74,14 @@ impl Budget {
         self.spend(steps - covered)
     }
 
-    /// Grants the script extra steps because it has called a Redis command.
+    /// Extends the script's work budget. Called for each Redis command that the script runs.
     pub(super) fn earn(&self) {
         let more = CREDIT_PER_COMMAND.min(MAX_CREDIT - self.earned.get());
         self.earned.update(|earned| earned + more);
         self.credit.update(|credit| credit + more);
     }
 
-    /// Charges steps. Every call fails once the budget is spent.
+    /// Deducts `steps` from the script's work budget. Once the budget is used up, this and all later calls fail.
     pub(super) fn spend(&self, steps: usize) -> Result<(), Thrown> {
         let spent = self.spent.get().saturating_add(steps);
         self.spent.set(spent);
@@ -91,7 +91,7 @@ impl Budget {
         }
     }
 
-    /// Charges the steps for a new string. Must be called before the string is allocated.
+    /// Charges a new string to the script's work budget. Must be called before the string is allocated.
     pub(super) fn make(&self, bytes: usize) -> Result<(), Thrown> {
         self.longest.set(self.longest.get().max(bytes));
         self.spend(bytes / BYTES_PER_STEP)

@@ -20,7 +20,7 @@ fn name_place(args: &[&[u8]]) -> usize {
 
 /// For an `EVALSHA`, returns the script's source if it is cached. For an `EVAL`, caches the source and returns `None`.
 pub fn text_of(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<Arc<[u8]>> {
-    // Return early unless the first letter fits `EVAL`, `EVALSHA` or `ONCE` (which can wrap the other two).
+    // Fast path: only `EVAL`, `EVALSHA` and the wrapper command `ONCE` matter here, so check the first letter.
     if !matches!(args[0].first(), Some(b'e' | b'E' | b'o' | b'O')) || args.len() < 3 {
         return None;
     }

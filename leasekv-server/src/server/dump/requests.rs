@@ -7,13 +7,13 @@ use crate::redis::database::split;
 use crate::redis::types::rows::{Words, restoring, restoring_stream};
 use crate::redis::{Frozen, Keyspace, unpack};
 
-/// The approximate size of the part of the keyspace that is converted in one step, in bytes.
+/// The keyspace is dumped in parts of about this many bytes.
 const PART_BYTES: usize = 1 << 18;
 /// The size limit for one request in a dump. A larger value is split across requests, so that a restore does not stall
 /// the target server. Long keys get a higher limit: see [`MAX_BYTES_PER_KEY_BYTE`].
 const MAX_BYTES: usize = 1 << 20;
-/// For a huge key, the size limit of a request rises to this factor times the key's length. Every request repeats the
-/// key, so many small requests would bloat the dump.
+/// A request in a dump may be this many times as long as its key, even if that exceeds `MAX_BYTES`. Otherwise a huge
+/// key would be repeated in many requests, and bloat the dump.
 const MAX_BYTES_PER_KEY_BYTE: usize = 4;
 /// An upper bound on RESP's framing overhead, in bytes. It is counted once per request and once per argument.
 const OVERHEAD_BYTES: usize = 32;
@@ -61,7 +61,7 @@ impl Drop for Export {
 
 fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::Result<()> {
     let (mut next, mut selected) = (0, 0);
-    // The key being written, and its expiry time. A large collection can span several items of the snapshot.
+    // The key being written, and its expiry time. A large value is written over several iterations of the loop.
     let mut open: Option<(Vec<u8>, Option<u64>)> = None;
     while next < frozen.items() {
         let (part, behind) = frozen.part(next, PART_BYTES);
@@ -71,7 +71,7 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
             let (item, behind) = unpack(rest).map_err(io::Error::other)?;
             rest = behind;
             let (database, item) = split(&item);
-            // Skip everything that is not a user's key: the expiry clock, deduplication tokens, and `WATCH` state.
+            // Skip the snapshot's internal items: the current time, tokens that detect retries, and `WATCH` state.
             let &[letter, end, key, ref rows @ ..] = item else {
                 continue;
             };
@@ -212,7 +212,7 @@ mod tests {
         assert_ne!(reply[0], b'-', "{}", String::from_utf8_lossy(&reply));
     }
 
-    /// Encodes a keyspace as in a snapshot. Skips the snapshot's first item, which holds the clock and no key.
+    /// Encodes a keyspace as in a snapshot. Skips the snapshot's first item, which holds no key.
     fn items(keyspace: &Keyspace) -> Vec<u8> {
         let frozen = keyspace.freeze();
         frozen.part(1, usize::MAX).0

@@ -21,7 +21,8 @@ pub struct Directories {
 }
 
 impl Directories {
-    /// Creates a temporary directory for one run, inside [`all_of`]. It will hold one subdirectory per replica.
+    /// Creates a temporary directory for one run, under the path that [`all_of`] returns. It will hold one subdirectory
+    /// per replica.
     ///
     /// # Errors
     ///
@@ -90,14 +91,13 @@ impl Directories {
 impl Drop for Directories {
     fn drop(&mut self) {
         if !self.are_kept {
-            // Ignore an error: the watchdog also removes the directory.
+            // Ignore an error: the simulator's cleanup process (the watchdog) also removes the directory.
             let _ = fs::remove_dir_all(&self.parent);
         }
     }
 }
 
-/// Returns the directory under which one simulator process keeps all its temporary directories. `simulator` is the
-/// unique tag of that process.
+/// Returns the parent of all temporary directories of the simulator process identified by `simulator`.
 pub fn all_of(simulator: &Mark) -> PathBuf {
     std::env::temp_dir().join(format!("leasekv-{simulator}"))
 }

@@ -1,4 +1,4 @@
-//! The driver for real processes in real time.
+//! Runs the replicas as real processes, in real time.
 //!
 //! | file | contents |
 //! | --- | --- |

@@ -45,9 +45,9 @@ pub struct Reader {
     pub own: Id,
     /// The time at which the run began.
     pub began: Instant,
-    /// The destination for the lines that the replica prints, except for collected state reports.
+    /// The destination for the lines that the replica prints, except for those that go to `states`.
     pub output: OutputOf,
-    /// The channel for the state reports that the replica prints; `None` if they are not collected.
+    /// The channel for printed lines that report the replica's Raft state; `None` if they are not collected.
     pub states: Option<StateSender>,
 }
 

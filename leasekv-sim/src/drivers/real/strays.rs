@@ -18,7 +18,7 @@ use rustix::process::{Pid, Signal};
 
 use leasekv::id::Id;
 
-/// The environment variable that contains a replica's mark.
+/// The environment variable that tags a replica's processes, so that the simulator can find them.
 pub const VARIABLE: &str = "LEASEKV_REPLICA";
 
 /// The number of searches for processes to kill. More than one is needed, because a process may start another one
@@ -27,37 +27,37 @@ const ROUNDS: usize = 20;
 /// The polling interval while waiting for processes to exit.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// A unique tag that identifies a replica's processes. It is passed in an environment variable, and has the form
-/// `SIMULATOR-RUN-REPLICA`. So a prefix matches all processes of one run or of one simulator.
+/// A unique tag in the environment of a replica's processes, of the form `SIMULATOR-RUN-REPLICA`. The shorter tags
+/// `SIMULATOR-RUN` and `SIMULATOR` match all processes of a run or of a simulator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark(String);
 
 impl Mark {
-    /// Creates a unique mark for this simulator process, from its PID and the time.
+    /// Creates a unique tag for this simulator process, from its PID and the time.
     pub fn new() -> Mark {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let nanoseconds = now.unwrap_or_default().as_nanos();
         Mark(format!("{}-{nanoseconds}", std::process::id()))
     }
 
-    /// Parses a `Mark` from the command line of the watchdog process. Returns `None` if the text is malformed.
+    /// Parses a process tag that was passed as a command-line argument. Returns `None` if the text is malformed.
     pub fn read(text: &str) -> Option<Mark> {
         let proper = |c: char| c.is_ascii_digit() || c == '-';
         (text.contains('-') && text.chars().all(proper)).then(|| Mark(text.to_owned()))
     }
 
-    /// Derives the mark for one run's processes, by appending the run's number to the simulator's mark.
+    /// Returns the tag for one run's processes: the simulator's tag (`self`), followed by the run's number.
     pub fn run(&self, number: u32) -> Mark {
         Mark(format!("{self}-{number}"))
     }
 
-    /// Derives the mark for one replica's processes from the run's mark. `life` counts the replica's restarts.
+    /// Returns the tag for one replica's processes. `self` is the run's tag, and `life` counts the replica's restarts.
     pub fn replica(&self, own: Id, life: u32) -> Mark {
         Mark(format!("{self}-{own}-{life}"))
     }
 
-    /// Whether a process carries this mark, given the contents of its `/proc/PID/environ`. Prefixes match too: the mark
-    /// `1-2` matches a process marked `1-2-3`.
+    /// Whether a process has this tag in its `environment` (from `/proc/PID/environ`). A prefix is enough: `1-2`
+    /// matches a process tagged `1-2-3`.
     #[cfg(any(test, target_os = "linux"))]
     fn is_in(&self, environment: &[u8]) -> bool {
         let wanted = format!("{VARIABLE}={self}");
@@ -81,7 +81,7 @@ impl fmt::Display for Mark {
     }
 }
 
-/// Kills all processes with this mark in their environment, including those that they start in the meantime.
+/// Kills all processes with the tag `mark` in their environment, including those that they start in the meantime.
 pub fn kill(mark: &Mark) {
     for _ in 0..ROUNDS {
         if signal(mark, Signal::KILL, None) == 0 {
@@ -102,8 +102,8 @@ pub fn end(mark: &Mark, group: Pid, grace: Duration) {
     kill(mark);
 }
 
-/// Sends a signal to all processes with this mark in their environment, except those in the process group `except`.
-/// Returns the number of processes that got the signal.
+/// Sends a signal to all processes tagged with `mark`, except those in the process group `except`. Returns the number
+/// of processes that got the signal.
 #[cfg(target_os = "linux")]
 pub fn signal(mark: &Mark, signal: Signal, except: Option<Pid>) -> usize {
     use rustix::process::{PidfdFlags, getpgid, pidfd_open, pidfd_send_signal};

@@ -21,9 +21,9 @@ pub(super) struct Recorder {
     watches: Vec<StateWatch>,
     /// The send times of messages that are still on their way to the simulator: one FIFO queue per sending replica.
     sent: Vec<VecDeque<Duration>>,
-    /// For each paused replica, the sequence numbers of its queued messages.
+    /// For each paused replica, the messages that it will receive when it resumes, by sequence number.
     waiting: Vec<VecDeque<Number>>,
-    /// The messages delivered since the last step. The trace lists them as the causes of the next step.
+    /// The messages just delivered to a replica. The trace lists them as the causes of the resulting state change.
     causes: Vec<Number>,
     states: Vec<State>,
 }
@@ -88,8 +88,8 @@ impl Recorder {
         }
     }
 
-    /// Records a replica's step, in which it sent `outputs` messages. `passed_until` converts the replica's local time
-    /// to simulation time.
+    /// Records that a replica has run and sent `outputs` messages, and any change of its state. `passed_until` converts
+    /// the replica's local time to simulation time.
     pub(super) fn stepped(
         &mut self,
         (replica, now): (usize, Duration),

@@ -1,9 +1,7 @@
 //! Explains what is wrong with a run: a list of causes, the most basic one first.
 //!
-//! Each rule is a function of the run's data and finds one kind of cause. The rules are in causal order: a replica that
-//! crashes at the start sends no hello message, and a replica without a hello answers no requests. So the first rule
-//! that applies gives the cause, and later ones give its consequences. A cause that is only likely is marked as a
-//! *hint*.
+//! Each rule looks for one kind of problem. Root causes are checked before their symptoms: for example, a crash at
+//! startup before unanswered requests. A cause that is only likely is marked as a *hint*.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -54,12 +52,12 @@ pub fn causes(seen: &Seen<'_>) -> Vec<Cause> {
         starting::ignores_sigterm,
     ];
     let mut found: Vec<Cause> = RULES.iter().filter_map(|rule| rule(seen)).collect();
-    // If a replica never ran, that explains all other problems, so the hints are left out.
+    // A replica that did not start properly explains all other problems. So drop the causes that are only guesses.
     const MISSING: [&str; 3] = ["crash_at_start", "no_hello", "late_hello"];
     if found.iter().any(|cause| MISSING.contains(&cause.kind)) {
         found.retain(|cause| !cause.hint);
     }
-    // Definite causes come before hints.
+    // Definite causes come before those that are only likely.
     found.sort_by_key(|cause| cause.hint);
     if !seen.verdict.passed() && found.iter().all(|cause| cause.hint) {
         // The run failed, but no rule found a definite cause. Fall back to the first error message in the verdict.
