@@ -26,7 +26,7 @@ pub struct Options {
 
 /// One replica.
 ///
-/// The driver calls [`receive`](Self::receive) for each input that has arrived, and then [`advance`](Self::advance)
+/// The event loop calls [`receive`](Self::receive) for each input that has arrived, and then [`advance`](Self::advance)
 /// once, so that entries which arrived together are sent together. It also calls `advance` when the
 /// [`deadline`](Self::deadline) is reached. After each `advance`, it carries out the [`outputs`](Self::outputs).
 #[derive(Clone, Debug)]
@@ -66,8 +66,8 @@ pub struct Letter {
 pub struct Write {
     /// The changes to the Raft state.
     pub consensus: consensus::Write<Command>,
-    /// All puts up to this log index are known to have been answered. Storing the index keeps a restarted replica from
-    /// answering them again. If the index is lost, clients only get harmless duplicate answers.
+    /// The log index up to which all puts have been answered. It is stored so that a restarted replica does not answer
+    /// them again. Losing it is harmless: clients only get duplicate answers.
     pub settled: Index,
 }
 
@@ -106,7 +106,7 @@ impl Restored {
     }
 }
 
-/// An action for the driver to carry out.
+/// An action that the replica asks its event loop to carry out.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Output {
     /// Send a message to another replica. It may be lost.
@@ -116,7 +116,7 @@ pub enum Output {
         /// The Raft message, plus a note on which puts have been answered.
         letter: Letter,
     },
-    /// Answer a client. A replica answers a request at most once for each time that it receives the request.
+    /// Answer a client. Each received copy of a request gets at most one answer from this replica.
     Answer(Answer),
 }
 
@@ -182,7 +182,7 @@ impl Replica {
 
     /// Takes the changes that must be written to disk, if any. Call this after each [`advance`](Self::advance).
     ///
-    /// The driver need not wait for the disk before it sends messages. If a message depends on a write, the replica
+    /// The caller need not wait for the disk before it sends messages. If a message depends on a write, the replica
     /// itself holds it back until the write is durable.
     pub fn writes(&mut self) -> Option<Write> {
         let consensus = self.consensus.writes()?;
@@ -195,7 +195,7 @@ impl Replica {
         self.consensus.snapshot_to_store()
     }
 
-    /// Handles an input. The driver must read the clock for `now` only after the input has arrived. An earlier time
+    /// Handles an input. The caller must read the clock for `now` only after the input has arrived. An earlier time
     /// could make an expired lease look valid.
     pub fn receive(&mut self, now: Time, input: Input) {
         match input {
@@ -223,12 +223,12 @@ impl Replica {
         self.routes.follow(&self.consensus);
         self.service.advance(&mut self.consensus, &mut self.routes);
         self.routes.flush(&mut self.consensus, now);
-        // This must come after `flush`, where a leader may notice that it seems to have lost its quorum. Only then does
-        // a leader redirect timed-out requests.
+        // A leader redirects timed-out requests only if it suspects that it has lost its quorum. `flush` updates that
+        // suspicion, so it must run first.
         self.service.pass_on_overdue(&self.consensus, &self.routes);
     }
 
-    /// The time by which the driver must call [`advance`](Self::advance) again.
+    /// The time by which [`advance`](Self::advance) must be called again.
     pub fn deadline(&self) -> Time {
         let routes = self.routes.deadline();
         let service = self.service.deadline(&self.consensus, &self.routes);
@@ -252,19 +252,21 @@ impl Replica {
         View { replica: self }
     }
 
-    /// Hashes everything that determines this replica's future behaviour. Two replicas with equal fingerprints respond
-    /// identically to the same inputs, given the same options and seed ([`reseed`](Self::reseed)). One exception: while
-    /// there is no leader, they may redirect clients to different replicas.
+    /// Hashes the replica's state for the model checker.
     ///
-    /// Timestamps are hashed relative to `now`, in units of `step`. So the driver must advance its clock in multiples
-    /// of `step`. Timestamps that are too old to affect behaviour all get the same hash.
+    /// Replicas with equal hashes, options and seeds ([`reseed`](Self::reseed)) behave identically. One exception:
+    /// while there is no leader, they may redirect clients to different replicas.
+    ///
+    /// Timestamps are hashed relative to `now`, rounded to multiples of `step`. The clock must advance in such
+    /// multiples, so that the rounding loses nothing. Timestamps that are too old to matter all get the same hash.
     pub fn fingerprint(&self, now: Time, step: Duration, hasher: &mut impl Hasher) {
         let Replica {
             consensus,
             routes,
             service,
         } = self;
-        // Timestamps older than the service's longest timeout all have the same effect, so hash them as equal.
+        // This is the key-value service's longest timeout. Once a timestamp is older than that, its exact age does not
+        // matter.
         let horizon = service.options().timing.answerer_return;
         let measure = Measure::new(now, step, horizon);
         consensus.fingerprint(measure, hasher);
@@ -334,8 +336,8 @@ impl<'a> View<'a> {
         &self.replica.consensus
     }
 
-    /// The time at which this leader starts to suspect that it has lost its quorum. `None` if it has no reason to, or
-    /// if this replica is not the leader.
+    /// The time at which this leader starts to suspect that it has lost its quorum. `None` if nothing points to such a
+    /// loss, or if this replica is not the leader.
     pub fn doubts_from(&self) -> Option<Time> {
         self.replica.routes.doubts_from(self.consensus())
     }
@@ -359,7 +361,7 @@ impl<'a> View<'a> {
         self.consensus().members().own()
     }
 
-    /// The replica's current time: the last `now` that the driver passed in.
+    /// The replica's current time: the last `now` that the caller passed in.
     pub fn now(&self) -> Time {
         self.consensus().now()
     }

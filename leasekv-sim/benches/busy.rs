@@ -1,9 +1,12 @@
-//! Measures how a busy cluster behaves when the rate of requests rises.
+//! Measures how a cluster behaves as the request rate rises.
 //!
-//! `cargo bench --bench busy [-- virtual|real [RATE...]]`. There are five replicas and 64 clients, no losses, and only
-//! puts, because the leader answers gets alone. Each rate (50 to 20,000 requests per second) is run for five seconds,
-//! both in virtual time, where computing takes no time, and in real time with processes. At the end of each run, the
-//! clients' history is checked for linearizability.
+//! Usage: `cargo bench --bench busy [-- virtual|real [RATE...]]`.
+//!
+//! There are five replicas and 64 clients, and no messages are lost. Clients send only puts, because gets need no
+//! replication. The rates range from 50 to 20,000 requests per second.
+//!
+//! Each rate runs for five seconds in virtual time, where computation is free, and again with real processes. Every run
+//! is checked for linearizability.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -72,7 +75,7 @@ struct Event {
     event: String,
 }
 
-/// Makes a run, and returns its results as a row of the table.
+/// Runs the simulator once, and formats the results as a table row.
 fn play(mode: &str, rate: u64) -> Result<String, String> {
     let directory = tempfile::tempdir().map_err(|error| format!("a directory: {error}"))?;
     let config = directory.path().join("busy.json");

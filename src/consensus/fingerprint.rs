@@ -31,8 +31,7 @@ impl Measure {
         }
     }
 
-    /// The age beyond which all timestamps are equivalent, because every timeout has expired. It is set in
-    /// [`new`](Self::new).
+    /// The age at which a timestamp is older than every timeout. Beyond it, the exact age does not matter.
     pub fn horizon(&self) -> Duration {
         self.horizon
     }
@@ -42,7 +41,7 @@ impl Measure {
         self.steps(at.since(self.now))
     }
 
-    /// The number of ticks since `at`. All ages of `limit` and above give the same number.
+    /// The time since `at`, capped at `limit`, in ticks.
     pub fn age(&self, at: Time, limit: Duration) -> u64 {
         self.steps(self.now.since(at).min(limit))
     }

@@ -28,8 +28,8 @@ impl<C> Default for Image<C> {
 }
 
 impl<C: Clone> Image<C> {
-    /// The number of parts in `write`. For example, each entry is one part. The parts are stored one at a time, so a
-    /// crash can fall between any two.
+    /// Counts the parts of `write`. Each entry is one part, and so are a snapshot, a truncation and the hard state. A
+    /// simulated crash can happen between any two parts.
     pub fn parts(write: &Write<C>) -> usize {
         usize::from(write.snapshot.is_some())
             + usize::from(write.truncate_after.is_some())

@@ -35,7 +35,7 @@ pub enum Body<C> {
     Snapshot(SnapshotPart),
     /// The follower's response to a part of a snapshot. After the last part it sends an `AppendResponse` instead.
     SnapshotResponse(SnapshotResponse),
-    /// A question whether the receiver would vote for the sender in the next term (Ongaro's thesis §9.6).
+    /// Asks whether the receiver would vote for the sender in the next term (Ongaro's thesis §9.6).
     PreVote(VoteRequest),
     /// The response to a pre-vote request.
     PreVoteResponse(VoteResponse),
@@ -59,14 +59,16 @@ pub struct Append<C> {
     pub commit: Index,
     /// Whether the receiver must respond even if the append succeeds.
     pub response_wanted: bool,
-    /// Whether only the leader may commit. Unlike in standard Raft, a follower normally commits on its own if a
-    /// forwarded append shows that a quorum has the entries. That is unsafe while an old leader may still hold a lease.
+    /// Whether followers must wait for the leader's commit index. Set while an old leader may still hold a lease.
+    ///
+    /// Otherwise followers take a shortcut that standard Raft lacks. An append collects acknowledgements as it is
+    /// forwarded from follower to follower. A follower that sees a quorum of them commits at once.
     pub deferred: bool,
     /// Whether the leader suspects that it has lost its quorum. If so, followers do not take this message as proof of a
     /// working leader.
     pub in_doubt: bool,
-    /// The followers that receive this append after its receiver, in order. Each forwards it to the next one, and the
-    /// last one responds to the leader for all.
+    /// The followers to which this append must still be forwarded, in order. The last one responds to the leader on
+    /// behalf of the whole chain.
     pub route: Vec<Id>,
     /// The acknowledgements or rejections of the followers that have forwarded this append.
     pub receipts: Vec<Receipt>,
@@ -79,11 +81,11 @@ pub struct Append<C> {
 /// follower then sends one response for the whole chain.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AppendResponse {
-    /// The acknowledgement or rejection of each follower, in the order in which the append was forwarded. Empty if the
+    /// One acknowledgement or rejection from each follower that the append passed through, in order. Empty if the
     /// append was from an old term.
     pub receipts: Vec<Receipt>,
-    /// The follower's commit index. It may be ahead of the leader's: unlike in standard Raft, a follower commits on its
-    /// own when it sees acknowledgements from a quorum.
+    /// The follower's commit index. Unlike in standard Raft, it may be ahead of the leader's. An append collects
+    /// acknowledgements as followers forward it, so a follower can be the first to see a quorum.
     pub commit: Index,
     /// `sent_at` of the append that this message responds to.
     pub sent_at: Time,
@@ -126,14 +128,16 @@ pub struct SnapshotPart {
     pub start: u64,
     /// The exclusive end of this part's range of item numbers.
     pub end: u64,
-    /// `Some` only in the last part, so it marks the end of the snapshot. Lists the first entry of each recent term,
-    /// which tells the follower the terms of compacted entries; see [`Spans`](super::spans::Spans).
+    /// The first entry of each recent term, so that the follower can look up the terms of compacted entries
+    /// ([`Spans`](super::spans::Spans)). Only the last part has this list, so `Some` marks the end of the snapshot.
     pub whole: Option<Vec<LogId>>,
-    /// The cluster membership as of the snapshot, if recorded. Only the last part carries it. Older releases do not
-    /// know this field, so serde skips it, and the sender appends it to the encoded message instead.
+    /// The cluster membership as of the snapshot, if recorded. Only the last part carries it.
+    ///
+    /// This field is encoded separately, after the message, so that older releases can still decode the message.
     #[serde(skip)]
     pub configuration: Option<Box<Configuration>>,
-    /// Whether the leader suspects that it has lost its quorum. Followers treat it like the flag in [`Append`].
+    /// Whether the leader suspects that it has lost its quorum. If so, followers do not take this message as proof of a
+    /// working leader.
     pub in_doubt: bool,
     /// The encoded items.
     #[serde(with = "bytes")]

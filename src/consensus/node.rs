@@ -26,14 +26,14 @@ use crate::id::Id;
 
 /// One replica of the replicated log.
 ///
-/// The driver repeats these steps whenever an input has arrived or the [`deadline`](Self::deadline) is reached. This
-/// file has the functions in the same order.
+/// The caller's event loop repeats these steps whenever an input has arrived or the [`deadline`](Self::deadline) is
+/// reached. This file has the functions in the same order.
 ///
 /// 1. Pass all inputs: [`receive`](Self::receive) for messages, [`durable`](Self::durable) for finished writes.
 /// 2. Call [`advance`](Self::advance) once, and apply the committed entries of the [`log`](Self::log).
 /// 3. If the replica leads, [`propose`](Self::propose) commands, [`configure`](Self::configure) the members or
 ///    [`hand_over`](Self::hand_over) the leadership.
-/// 4. Call [`flush`](Self::flush), which sends new entries to every follower. (A driver that uses
+/// 4. Call [`flush`](Self::flush), which sends new entries to every follower. (A caller that uses
 ///    [`routes`](crate::routes) to save messages calls `Routes::flush` instead.)
 /// 5. Send the messages in the [`outbox`](Self::outbox), and store the [`writes`](Self::writes).
 #[derive(Clone, Debug)]
@@ -75,8 +75,8 @@ impl<C: Command> Consensus<C> {
         Consensus { core, role }
     }
 
-    /// Restarts a replica from its stored state. It becomes a follower, whatever its role was, and keeps its term,
-    /// vote, log and incarnation.
+    /// Restarts a replica from its stored state. It becomes a follower, and keeps its term, vote and log. It also keeps
+    /// its incarnation, a random ID that changes only if the state is lost.
     ///
     /// Times are not stored, so everything that depends on them starts again at `now`:
     /// - The replica has no lease.
@@ -84,8 +84,7 @@ impl<C: Command> Consensus<C> {
     ///   the previous leader's lease to expire.
     /// - It refuses pre-votes as if the leader's last message had arrived at `now`.
     ///
-    /// The commit index is not stored either. The replica receives it from the leader, or determines it when it leads
-    /// itself.
+    /// The commit index is not stored either. The replica learns it again, as in standard Raft.
     ///
     /// # Errors
     ///
@@ -122,8 +121,8 @@ impl<C: Command> Consensus<C> {
         Ok(Consensus { core, role })
     }
 
-    /// Handles a message. `now` must be read from the clock after the message has arrived, because the lease is checked
-    /// against it.
+    /// Handles a message. Read the clock for `now` only after the message has arrived. An earlier time could make an
+    /// expired lease look valid.
     ///
     /// Returns `false` if the message was ignored: the sender is not a member or has lost its state, or the term is
     /// implausibly high.
@@ -160,7 +159,7 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Reports that a request is waiting for a leader, so that an election starts sooner.
+    /// Makes a follower start an election sooner. Call this when a client's request is waiting for a leader.
     pub fn hurry_election(&mut self) {
         if let Role::Follower(follower) = &mut self.role {
             follower.hurry(&mut self.core);
@@ -170,8 +169,8 @@ impl<C: Command> Consensus<C> {
     /// Sets whether this replica may take part in a cluster's very first election, in which all logs are empty. The
     /// default is `true`. With `false`, an empty replica neither votes nor campaigns, but still follows a leader.
     ///
-    /// Pass `false` while another member may [have a log](Self::has_log). In that case the cluster may not be new, and
-    /// this replica may be empty because it has lost its storage.
+    /// Pass `false` while another member may [have a log](Self::has_log). Otherwise replicas that have lost their
+    /// storage could mistake an existing cluster for a new one.
     pub fn allow_founding(&mut self, is_allowed: bool) {
         let core = &mut self.core;
         let is_news = core.may_found != is_allowed;
@@ -215,8 +214,8 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Starts to renew the lease. Renewal takes a commit, which proves that this replica still leads. So this appends a
-    /// no-op, unless an entry is already waiting to be committed.
+    /// Appends a no-op in order to renew the lease. Committing any entry renews it, so this does nothing if an entry is
+    /// already waiting to be committed.
     ///
     /// # Errors
     ///
@@ -256,8 +255,8 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Stops leading without a successor, so that an ordinary election follows. Call this after a failed handover: the
-    /// leader has given up its lease, and cannot get another one in this term.
+    /// Makes the leader step down, so that an ordinary election follows. Call this if a leadership transfer has failed.
+    /// The transfer has ended the leader's lease, and the leader cannot get a new one in the same term.
     pub fn step_down(&mut self) {
         if self.leads() {
             self.core.leader = None;
@@ -265,7 +264,7 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Creates the messages that result from inputs, proposals and elapsed time since the last call.
+    /// Puts the messages that are due into the outbox, such as appends for newly proposed entries.
     pub fn flush(&mut self, now: Time) {
         self.core.set_clock(now);
         if let Role::Leader(leader) = &mut self.role {
@@ -421,8 +420,8 @@ impl<C: Command> Consensus<C> {
             return leader.replicator.note_seeks_leader(from);
         }
         if core.is_storing_vote() {
-            // This replica's vote is still being written to disk, and the election is waiting for it. Do not respond
-            // yet: the sender would learn of the new term, and might start a competing election.
+            // This replica has voted, but cannot send the vote until it is on disk. Stay silent until then. A rejection
+            // would tell the sender of the new term, and the sender might start a competing election.
             return;
         }
         let refusal = core.vote_response(false);
@@ -635,8 +634,8 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Hashes everything that determines this replica's future behaviour. Replicas with equal fingerprints, equal
-    /// options and the same new seed ([`reseed`](Self::reseed)) behave the same for the same inputs.
+    /// Hashes everything that determines this replica's future behaviour, except for its options and its random number
+    /// generator (see [`reseed`](Self::reseed)).
     pub fn fingerprint(&self, measure: Measure, hasher: &mut impl Hasher) {
         let Consensus { core, role } = self;
         core.fingerprint(measure, hasher);

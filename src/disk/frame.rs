@@ -8,7 +8,7 @@
 //! | 1 | `F` |
 //! | 4 | length of the body |
 //! | 8 | number of the frame: one more than that of the frame before |
-//! | 4 | number of blank sectors in the frame |
+//! | 4 | number of blank (all-zero) sectors in the frame |
 //! | 4 | CRC32C of the body |
 //! | 4 | CRC32C of the file's kind and number, the frame's offset in the file, and the 21 bytes above |
 //! | 1 | `R` |
@@ -19,9 +19,13 @@
 //! writes a sector completely or not at all. A sector that was never written reads as zeros, or lies after the end of
 //! the file.
 //!
-//! Torn and damaged frames can be told apart. A crash either leaves more blank sectors than the header records, or cuts
-//! the write short, so that `E`, or everything from `R` on, is still zero. A flipped bit does neither. `F`, `R` and `E`
-//! also ensure that a sector which contains only a part of the frame is never blank by chance.
+//! Recovery must tell a torn write from corruption, such as a flipped bit. Only a torn write leaves one of these signs:
+//! - The frame has more blank sectors than its header says.
+//! - The marker `E` is zero.
+//! - The marker `R` and everything after it are zero.
+//!
+//! A frame may have only a few bytes in its first or last sector. The markers keep those bytes from being all zero,
+//! which would make them look unwritten.
 //!
 //! This module must never interpret a body.
 
@@ -33,8 +37,8 @@ pub(super) const SECTOR_BYTES: usize = 512;
 const HEADER_BYTES: usize = 26;
 /// The number of bytes that a frame has besides its body.
 pub(super) const OVERHEAD_BYTES: usize = HEADER_BYTES + 1;
-/// The maximum size of a frame's body, in bytes. It bounds the allocation if a length field is corrupt, and the data
-/// loss if a write is torn.
+/// The maximum size of a frame's body, in bytes. It keeps a corrupt length field from causing a huge allocation. It
+/// also limits how much data a torn write can lose.
 pub(super) const MAX_BODY_BYTES: usize = 64 << 20;
 
 const BEGIN: u8 = b'F';
@@ -73,7 +77,8 @@ pub(super) fn begin(buffer: &mut Vec<u8>) {
     buffer.resize(HEADER_BYTES, 0);
 }
 
-/// Completes the frame in a buffer that [`begin`] has prepared. The frame is valid only at this offset of this file.
+/// Finishes a frame that was started with [`begin`]: fills in the header, and appends the end marker. The checksum
+/// covers the file's identity (`owner`) and `offset`, so the frame is invalid anywhere else.
 ///
 /// # Panics
 ///
@@ -98,8 +103,8 @@ pub(super) fn seal(buffer: &mut Vec<u8>, owner: Owner, offset: u64, number: u64)
     buffer[21..25].copy_from_slice(&sum.to_le_bytes());
 }
 
-/// Counts the blank sectors in `bytes`, which start at `offset` in their file. For a sector that is only partly in
-/// `bytes`, only that part is checked.
+/// Counts the all-zero sectors in `bytes`, including partial sectors at either end. `offset` is the position of `bytes`
+/// in the file.
 fn blank_sectors(bytes: &[u8], offset: usize) -> u32 {
     let first = (SECTOR_BYTES - offset % SECTOR_BYTES).min(bytes.len());
     let (first, others) = bytes.split_at(first);
@@ -160,7 +165,7 @@ impl Frame {
 /// The reason why there is no intact frame where one was expected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
-    /// A description of what was found, for messages.
+    /// A description of the problem, for error messages.
     pub(super) found: String,
     /// Whether a part of the frame looks as if it had never been written, as after a crash.
     pub(super) is_torn: bool,
@@ -174,7 +179,7 @@ pub(super) fn length(rest: &[u8], owner: Owner, offset: usize) -> Option<usize> 
 }
 
 /// Reads the frame at an offset of a file. If `number` is given, the frame must have that number. Returns `None` at the
-/// end of the file, or if only zeros follow: these are room for more frames.
+/// end of the file, or if only zeros follow (preallocated space).
 ///
 /// # Errors
 ///
@@ -249,7 +254,8 @@ pub(super) fn read_first(
     Ok(Some(Frame { number, body }))
 }
 
-/// Reads a frame like [`read`], but checks only its length. This is a deliberate mistake for tests; see `mistakes`.
+/// A deliberately buggy version of [`read`] that skips the body's checksum. Used to verify that the tests would catch
+/// such a bug.
 pub(super) fn by_length(bytes: &[u8], owner: Owner, offset: usize) -> Option<Frame> {
     let header = Header::read(&bytes[offset..], owner, offset)?;
     let start = offset + HEADER_BYTES;
@@ -266,7 +272,7 @@ fn no_header(rest: &[u8], offset: usize) -> Fault {
     let (found, is_torn) = if rest.len() < HEADER_BYTES {
         ("the file ends within the beginning of a frame", true)
     } else if is_blank(&rest[..HEADER_BYTES])
-        // The header's last byte should be `R`. If that byte and all later ones are zero, the write was interrupted.
+        // A header never ends in zero. If the file is blank from that last byte on, the write was interrupted.
         || is_blank(&rest[HEADER_BYTES - 1..])
         || blank_sectors(its_sectors, offset) > 0
     {
@@ -281,9 +287,10 @@ fn no_header(rest: &[u8], offset: usize) -> Fault {
     }
 }
 
-/// Searches past `offset` for a frame numbered higher than `number`. Returns the first match as (offset, number). A
-/// match proves that the bytes before it were synced, because a frame is only written once all earlier ones are
-/// durable.
+/// Searches after `offset` for a frame with a sequence number above `number`. Returns its offset and sequence number.
+///
+/// A frame is written only after all earlier frames are synced. So if a later frame exists, the damage at `offset`
+/// cannot be a torn write.
 pub(super) fn later(
     bytes: &[u8],
     owner: Owner,
@@ -294,8 +301,7 @@ pub(super) fn later(
         .filter(|&at| bytes[at] == BEGIN)
         .find_map(|at| {
             let header = Header::read(&bytes[at..], owner, at)?;
-            // Each frame takes at least `OVERHEAD_BYTES`. That limits how far the numbering can have advanced since
-            // `offset`.
+            // Only so many frames fit between `offset` and `at`. Reject a sequence number that would need more.
             let most = number + ((at - offset) / OVERHEAD_BYTES) as u64;
             let is_plausible = number < header.number && header.number <= most;
             is_plausible.then_some((at, header.number))
@@ -366,8 +372,8 @@ mod tests {
 
     #[test]
     fn every_changed_bit_is_seen_and_is_no_torn_tail() {
-        // The second frame's body is all zeros, so it resembles unwritten sectors. The padding shifts that frame
-        // relative to the sector boundaries.
+        // The second frame's body is all zeros, so it looks like unwritten sectors. Vary the first frame's size, to
+        // test different alignments of the second.
         for padding in (0..SECTOR_BYTES).step_by(37) {
             let padding = vec![1; padding];
             let good = file(&[&padding, &[0; 1_700]]);
@@ -387,7 +393,7 @@ mod tests {
     fn a_frame_is_torn_if_any_of_its_sectors_is_missing() {
         for padding in (0..SECTOR_BYTES).step_by(37) {
             let padding = vec![1; padding];
-            // The body contains at least one sector that is blank already when the frame is written.
+            // Put a whole sector of zeros into the body. It must not be mistaken for an unwritten sector.
             let mut body = vec![2; 2_000];
             body[300..1_400].fill(0);
             let good = file(&[&padding, &body]);
@@ -461,7 +467,7 @@ mod tests {
         assert_eq!(later(&good, OWNER, 0, 3), Some((second, 4)));
         assert_eq!(later(&good, OWNER, second, 4), Some((third, 5)));
         assert_eq!(later(&good, OWNER, third, 5), None);
-        // If the first frame were number 1, frames 4 and 5 could not come right after it. So they are ignored.
+        // Claim that the first frame is number 1. Frames 4 and 5 are then ignored: there is no room for 2 and 3.
         assert_eq!(later(&good, OWNER, 0, 1), None);
     }
 }

@@ -2,7 +2,7 @@
 
 /// The file that a process keeps locked while it uses the directory.
 pub(super) const LOCK: &str = "lock";
-/// The file that names the directory's owner.
+/// The file that says which cluster and replica the directory belongs to.
 pub(super) const HEADER: &str = "header";
 
 /// The suffix of files that are still being written.
@@ -15,7 +15,7 @@ const SNAPSHOT: &str = "snapshot-";
 pub(super) enum Kind {
     /// The lock file.
     Lock,
-    /// The header file, which names the directory's owner.
+    /// The file that says which cluster and replica the directory belongs to.
     Header,
     /// The log segment with this number.
     Segment(u64),

@@ -1,8 +1,8 @@
 //! The leader's retry state for replication. An *attempt* starts when the leader sends entries, and lasts until a
 //! quorum has acknowledged them.
 //!
-//! The leader can delegate answering the clients to a follower (`Routes::set_awaited`). The attempt then also waits
-//! until that follower reports the entries as applied.
+//! The leader can ask a follower to answer the clients (`Routes::set_awaited`). The follower does so when it applies
+//! the entries. In that case, the attempt lasts until the follower reports that it has applied them.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -12,11 +12,11 @@ use super::worth::{Offer, Unanswered};
 use crate::consensus::Time;
 use crate::consensus::fingerprint::Measure;
 
-/// The leader's retry state while it waits for a response. One `Attempt` covers all sent entries that lack a quorum. A
-/// new one starts whenever a quorum acknowledges more entries.
+/// The leader's retry state for all entries that it has sent, but that no quorum has acknowledged yet. The state is
+/// reset whenever a quorum acknowledges more entries.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attempt {
-    /// When the leader began to wait, either for a quorum or for a follower to report the entries as applied.
+    /// When the leader began to wait for the outstanding responses.
     pub began: Time,
     /// When the leader last sent the entries and asked for a response.
     pub sent_at: Time,
@@ -26,7 +26,8 @@ pub(crate) struct Attempt {
     pub delay: Duration,
     /// The number of unanswered transmissions. Each transmission adds one, and each response subtracts one.
     pub failures: u32,
-    /// The number of extra copies of the entries, each sent to a single follower in case the original was lost.
+    /// How many backup copies of the entries the leader has sent since the last full transmission. Each copy goes to
+    /// one follower.
     pub copies: u32,
     /// Whether the first transmission of the entries is considered lost.
     pub has_failed: bool,
@@ -37,9 +38,10 @@ pub(crate) struct Attempt {
 pub(crate) enum Next {
     /// Resend all unacknowledged entries.
     Again,
-    /// Send a backup copy of the unacknowledged entries to one more follower. Then decide again, without waiting.
+    /// Send the unacknowledged entries to one more follower, as a backup. The caller must then check at once whether to
+    /// send more.
     Copy,
-    /// Send nothing yet. So far, a retry is not worth the extra messages.
+    /// Keep waiting. The delay is still too short to justify the messages of a retry.
     Wait,
 }
 
@@ -116,8 +118,7 @@ impl Attempt {
         } = self;
         measure.age(*sent_at, patience).hash(hasher);
         (measure.until(*retry_at), delay, failures, copies).hash(hasher);
-        // Skip the fields that cannot affect retries: `began` if the option `message_price` is 0, and `has_failed` if
-        // `remembered_attempts` is 0.
+        // Hash `began` and `has_failed` only if they can affect retries, which depends on the options.
         let is_dear = !options.message_price.is_zero();
         let waited = is_dear.then(|| measure.age(*began, Duration::MAX));
         let has_failed = *has_failed && options.remembered_attempts > 0;

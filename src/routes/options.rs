@@ -7,12 +7,12 @@ use std::time::Duration;
 pub struct Options {
     /// The strategy for sending new entries.
     pub plan: Plan,
-    /// The maximum number of routes for one batch of entries. A route is a chain of followers that forward the batch. A
-    /// batch of n entries is sent along n routes, up to this limit. In a cluster of five, two routes reach all
-    /// followers.
+    /// The maximum number of routes along which the leader sends the same batch of entries. A route is a chain of
+    /// followers that forward the batch. Larger batches use more routes: one per entry, up to this limit. In a cluster
+    /// of five, two routes reach all followers.
     ///
-    /// With a limit of 1, the university course's tests fail: they see so few messages that they assume that nothing is
-    /// replicated.
+    /// A limit of 1 fails the university course's tests. They require a minimum number of messages as proof of
+    /// replication.
     pub burst_routes: u32,
     /// The latency that an extra message must save to be worth sending; see `worth.rs`. For example, with a price of
     /// 150 ms, a retry that costs two messages must be expected to save 300 ms. With 0, every retry is sent.
@@ -43,7 +43,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Checks the constants.
+    /// Checks that the options are valid.
     ///
     /// # Errors
     ///

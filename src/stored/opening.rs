@@ -20,8 +20,8 @@ use crate::disk::{
 };
 use crate::id::Id;
 
-/// How many bytes of committed entries recovery keeps at the end of the log, at most. After the whole cluster restarts,
-/// these entries let a lagging member catch up without a snapshot.
+/// The maximum size of the committed entries that stay in the in-memory log after recovery, in bytes. With these
+/// entries, a restarted leader can update a lagging follower without sending a snapshot.
 pub const LOG_BYTES: usize = 16 << 20;
 
 /// The recovered contents of a directory.
@@ -29,7 +29,7 @@ pub const LOG_BYTES: usize = 16 << 20;
 pub struct Contents<C, S> {
     /// The replica's state; `None` if the directory holds no Raft state yet.
     pub memory: Option<Memory<C, S>>,
-    /// The key-value pairs stored with [`keep`](super::jobs::keep). Each key has its latest value.
+    /// The caller's metadata, as stored with [`keep`](super::jobs::keep): the latest value for each key.
     pub kept: BTreeMap<u8, Vec<u8>>,
     /// The unfinished end of the log that was cut off after a crash.
     pub torn: Option<TornTail>,
@@ -44,14 +44,14 @@ pub struct Memory<C, S> {
     pub consensus: Restored<C>,
     /// The store, restored from the snapshot in `consensus`; empty if there is no snapshot.
     pub store: S,
-    /// The caller's own metadata, as last written alongside the Raft state.
+    /// Extra bytes that the caller stores with each write, such as its commit index. This is the latest value.
     pub beside: Vec<u8>,
 }
 
 /// A state machine that recovery can rebuild from the snapshot and the log on disk.
 pub trait Rebuilt<C>: Restorable {
-    /// Whether these snapshot bytes end with a complete item. Earlier releases split snapshots at [`CUT_PIECE_BYTES`],
-    /// even in the middle of an item. Shorter pieces were not split, so recovery does not check them.
+    /// Whether a chunk of a snapshot ends at an item boundary. Earlier releases cut chunks off at [`CUT_PIECE_BYTES`],
+    /// even in the middle of an item. Recovery does not call this for shorter chunks.
     fn are_whole(items: &[u8]) -> bool;
 
     /// Decodes the commit index from `beside`, the metadata that the caller stores with each write. Recovery may apply
@@ -64,7 +64,7 @@ pub trait Rebuilt<C>: Restorable {
     /// If the bytes are invalid.
     fn committed(beside: &[u8]) -> Result<Option<Index>, String>;
 
-    /// Applies a committed command, which was checked before.
+    /// Applies a committed command. The command has already been validated.
     fn apply(&mut self, command: &C);
 }
 
@@ -131,7 +131,7 @@ pub fn read<F: Files, C: Recorded, S: Rebuilt<C>>(
     Ok((directory, contents))
 }
 
-/// Returns the owner to record in the directory of replica `id`. The cluster ID is a hash of all member IDs.
+/// Returns the cluster ID and replica ID to record in a data directory. The cluster ID is a hash of all member IDs.
 pub fn whose(id: Id, peers: &[Id]) -> DirectoryOwner {
     const START: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
@@ -202,8 +202,8 @@ impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
                 let gone = self.entries.drain(self.entries.len().min(kept as usize)..);
                 self.held_bytes -= gone.map(|(_, bytes)| bytes).sum::<usize>();
             }
-            // This record normally holds the commit index, but earlier releases left it empty. If this replica is the
-            // only voter, that does not matter: every stored entry is committed.
+            // Earlier releases stored an empty record instead of the commit index. A sole voter can do without the
+            // index, because every entry that it has stored is committed.
             Found::Kept(BESIDE, []) if self.starting.members.votes_alone() => {
                 self.commit = Some(Index(u64::MAX));
             }

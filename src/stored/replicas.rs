@@ -78,14 +78,12 @@ impl Recorded for Command {
 
 impl Rebuilt<Command> for Store {
     fn are_whole(_: &[u8]) -> bool {
-        // Old releases could split a large item across snapshot chunks. That never happened in this store, because a
-        // put is under 64 KiB.
+        // Only very large items were ever split across snapshot chunks. This store has none: a put is under 64 KiB.
         true
     }
 
     fn committed(_: &[u8]) -> Result<Option<Index>, String> {
-        // Report no commit index. Otherwise recovery could apply committed entries and drop them from the log, although
-        // the replica may still need them to answer clients.
+        // `None` makes recovery keep all entries in the log. The replica may still need them to answer clients.
         Ok(None)
     }
 

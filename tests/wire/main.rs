@@ -271,7 +271,7 @@ fn the_largest_append_fits_into_a_datagram_whatever_its_route_carries() {
         }
         .size_bound()
     };
-    // The space left in a datagram for entries, or for the strings of a single put, in bytes.
+    // The bytes left in a datagram after all overhead. Neither a put nor a batch of entries may be larger.
     let most = MAX_DATAGRAM_BYTES - datagram.len() - frame;
     let mut largest_put = Options::default();
     largest_put.kv.limits.max_put_bytes = most + 1;

@@ -4,14 +4,13 @@
 //!
 //! - *gathered*: it waits for the next log entry.
 //! - *proposed*: it waits for a log entry to be applied.
-//! - *held*: it waits until it is known which member serves clients.
+//! - *held*: it waits until a leader is available.
 //! - *blocked*: it is a blocking request, such as `BLPOP`, that waits for data (`blocked.rs`).
 //!
 //! A request that is not in the log has had no effect, so it can be retried or redirected to another member.
 //!
 //! If a leader is deposed, the writes in its log may or may not commit. Neither success nor an error would be a safe
-//! reply, so their connections are closed. Later requests on those connections are dropped, unless they are in the log
-//! too.
+//! reply, so their connections are closed. Requests on those connections that are not in the log yet are dropped.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::hash::BuildHasherDefault;
@@ -36,7 +35,7 @@ pub struct Request {
     pub protocol: Protocol,
     /// Whether the client has sent `READONLY`, and so accepts stale reads from a follower.
     pub is_readonly: bool,
-    /// The command's entry in the command table. It is always a command that reads or writes keys.
+    /// The description of the request's command. Only commands that read or write keys occur here.
     pub spec: &'static Spec,
     /// The request's arrival time, used to check the lease. Read the clock only after the request has arrived. An
     /// earlier time could make an expired lease look valid.
@@ -53,15 +52,15 @@ impl Request {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Group {
     requests: Vec<Request>,
-    /// The packed arguments of the writes. Empty once the log entry is created, because the entry has them.
+    /// The encoded arguments of all write requests. They move into the log entry when it is proposed.
     pub writes: Vec<u8>,
     /// The arguments of all read requests, encoded one after the other.
     reads: Vec<u8>,
     /// The bytes of padding that this group's SETRANGE commands may add to values: see [`gap_bytes`].
     gap_bytes: usize,
-    /// Whether to propose a log entry even if there are no writes. An empty entry is needed in two cases:
-    /// - A read finds a key that is due to expire. Keys expire only when an entry is applied.
-    /// - A membership change needs to know which followers are alive. Their acknowledgements show that.
+    /// Whether to propose a log entry even if there are no writes. An empty entry is needed:
+    /// - to expire a key that a read has found to be overdue. Keys expire only when an entry is applied.
+    /// - to find out, for a membership change, which followers are alive. Live followers acknowledge the entry.
     pub needs_entry: bool,
 }
 
@@ -80,7 +79,7 @@ impl Group {
         self.requests.push(request);
     }
 
-    /// Returns each request with its arguments, in order. `writes` are the packed arguments of the writes.
+    /// Returns each request with its arguments, in order. The arguments of write requests are decoded from `writes`.
     pub(super) fn each<'g>(
         &'g self,
         mut writes: &'g [u8],
@@ -103,7 +102,7 @@ impl Group {
     }
 }
 
-/// Unpacks the first request of `rest`, and removes it from there.
+/// Decodes one request's arguments from the start of `rest`, and advances `rest` past them.
 fn next<'g>(rest: &mut &'g [u8]) -> Args<'g> {
     let (args, behind) = unpack(rest).expect("it was packed here");
     *rest = behind;
@@ -217,9 +216,9 @@ impl Requests {
 
     /// Makes queued writes fail if they need a newer log format than `version`.
     ///
-    /// Such a write cannot enter the log as it is: older releases would not know the command, and would reject the
-    /// whole entry. So the write is wrapped in `ONCE`, which all releases know. `ONCE` then replies with an error
-    /// instead of running the write.
+    /// An older release would reject a whole log entry that contains an unknown command. So each such write is wrapped
+    /// in `ONCE`, this server's command for running a write at most once. All releases accept `ONCE` in the log. If the
+    /// wrapped write is too new, `ONCE` just replies with an error.
     pub(super) fn refuse_later_writes(&mut self, version: u32) {
         let is_later = |request: &Request, args: &[&[u8]]| {
             request.writes() && request.spec.version_for(args) > version
@@ -239,7 +238,7 @@ impl Requests {
             let mut request = *request;
             match is_later(&request, &args) {
                 true => {
-                    // A transaction wrapped in `ONCE` always fails. So drop its commands, to keep the log entry short.
+                    // This transaction will be refused, so its commands never run. Keep them out of the log entry.
                     let args = match request.spec.command {
                         Command::Exec => &args[..1],
                         _ => &args,
@@ -268,8 +267,7 @@ impl Requests {
         (!group.is_empty()).then_some(group)
     }
 
-    /// Holds a request until it is known which member serves clients. If too many requests are held, the oldest one
-    /// is refused.
+    /// Holds a request until a leader is available. If too many requests are held, the oldest one is refused.
     pub(super) fn hold(&mut self, request: Request, args: &[&[u8]], options: &Options) {
         let (request, args) = packed(request, args);
         let is_full = self.held.len() >= options.max_held_requests
@@ -315,8 +313,8 @@ impl Requests {
 
     /// Times out requests that have waited too long.
     ///
-    /// Requests that wait for a commit are checked first. Their timeout closes the connection, which also drops any
-    /// later requests on it.
+    /// If a request times out waiting for a commit, its connection is closed. Later requests on that connection must
+    /// get no reply, so those that wait for a leader are checked last.
     pub(super) fn give_up(&mut self, now: Time, options: &Options) {
         while let Some(request) = self.blocked.take_late(now) {
             self.time_out(request);

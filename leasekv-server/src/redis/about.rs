@@ -108,8 +108,8 @@ fn counted_keys(spec: &Spec, reply: &mut Reply) {
             ),
             reply,
         ),
-        // XREAD and XREADGROUP end with `STREAMS key1 key2 id1 id2`. Tell clients to search for STREAMS from position
-        // `arity - 3` on. `limit` is 2 because only half of the remaining arguments are keys.
+        // XREAD and XREADGROUP end with `STREAMS key1 key2 id1 id2`. The earliest possible position of STREAMS is
+        // `arity - 3`. A `limit` of 2 tells clients that only half of the arguments after STREAMS are keys.
         None => search(
             flags,
             ("keyword", spec.arity.abs() - 3),

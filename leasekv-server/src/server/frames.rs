@@ -4,14 +4,14 @@
 //! is prefixed with the length of its data (four bytes, little-endian).
 //!
 //! - The first frame contains a [`Hello`] and an [`Introduction`].
-//! - The other side answers with a single frame: a zero byte and an [`Answer`], or a text with the reason why it
-//!   refuses the connection.
+//! - The other side answers with a single frame. Normally it holds a zero byte and an [`Answer`]. Otherwise it holds a
+//!   text that says why the connection is refused.
 //! - All further frames contain a consensus message or, if the highest bit of the length is set, a [`Notice`].
 //!
 //! All data except the text is encoded with postcard.
 //!
-//! The older release 3f83848 ignores the `Introduction`, and neither sends nor receives a `Notice`. It expects plain
-//! text as the answer to its first frame. An empty text means that the connection is accepted.
+//! The previous release (commit 3f83848) ignores the `Introduction`, and neither sends nor receives a `Notice`. It
+//! expects plain text as the answer to its first frame. An empty text means that the connection is accepted.
 
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +71,7 @@ pub fn open(hello: &Hello<'_>, introduction: &Introduction, to: &mut Vec<u8>) {
     });
 }
 
-/// Decodes the first frame of a connection. The older release 3f83848 sends only the `Hello`, so the `Introduction` is
+/// Decodes the first frame of a connection. The previous release sends only the `Hello`, so the `Introduction` is
 /// optional.
 ///
 /// # Errors
@@ -119,7 +119,7 @@ pub fn write_refusal(reason: &str, to: &mut Vec<u8>) {
     write(to, |to| to.extend_from_slice(reason.as_bytes()));
 }
 
-/// Writes the answer to an introduction.
+/// Writes the frame that answers a peer's handshake.
 pub fn write_answer(answer: &Answer, to: &mut Vec<u8>) {
     write(to, |to| {
         to.push(0);
@@ -127,8 +127,8 @@ pub fn write_answer(answer: &Answer, to: &mut Vec<u8>) {
     });
 }
 
-/// Decodes the peer's answer to the handshake. Returns `None` for an empty frame, which is how the older release
-/// 3f83848 accepts a connection.
+/// Decodes the peer's answer to the handshake. Returns `None` for an empty frame, which is how the previous release
+/// accepts a connection.
 ///
 /// # Errors
 ///
@@ -310,7 +310,7 @@ mod tests {
         encode(&HELLO, &mut bytes);
         assert_eq!(read_hello(&bytes), Ok((HELLO, None)));
         encode(&introduction(), &mut bytes);
-        // The older release 3f83848 decodes only the `Hello`, and ignores the bytes after it.
+        // The previous release decodes only the `Hello`, and ignores the bytes after it.
         assert_eq!(postcard::from_bytes(&bytes), Ok(HELLO));
         assert_eq!(read_answer(b""), Ok(None));
         assert_eq!(read_answer(b"no"), Err("refused: no".to_owned()));

@@ -38,8 +38,8 @@ impl Stream {
         }
     }
 
-    /// Whether more data may be available after a read that returned `filled` of `buffer` requested bytes. On plain
-    /// TCP, a short read means that the socket is drained. With TLS, it does not.
+    /// Whether the socket may have more data after a read. The read asked for `buffer` bytes and got `filled`. On plain
+    /// TCP, a short read means that the socket is drained. With TLS, a short read proves nothing.
     pub fn may_have_more(&self, filled: usize, buffer: usize) -> bool {
         filled == buffer || !matches!(self, Stream::Plain(_))
     }

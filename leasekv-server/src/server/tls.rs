@@ -28,8 +28,7 @@ pub struct Tls(Arc<Mutex<Configs>>);
 #[derive(Debug)]
 struct Configs {
     accepting: Arc<ServerConfig>,
-    /// The configuration for connections to other members. `None` if the settings name no file with certificate
-    /// authorities.
+    /// The configuration for connections to other members. `None` if no CA file is configured.
     opening: Option<Arc<ClientConfig>>,
 }
 
@@ -76,8 +75,7 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// If the host is neither a valid name nor an IP address, or the settings name no file with certificate
-    /// authorities.
+    /// If the host is neither a valid name nor an IP address, or no CA file is configured.
     pub fn open(&self, socket: TcpStream, address: &str) -> Result<Stream, String> {
         let name = server_name(address)?;
         let opening = self.configs().opening.clone();
@@ -108,8 +106,8 @@ impl Configs {
             });
         };
         let authorities = Arc::new(authorities(path)?);
-        // Redis clients need no certificate, so TLS accepts connections without one. Members do need one; `greeting`
-        // checks that later.
+        // Make client certificates optional, because Redis clients need none. If a connection turns out to come from a
+        // member, the module `greeting` insists on a certificate.
         let clients = WebPkiClientVerifier::builder_with_provider(
             Arc::clone(&authorities),
             Arc::clone(&provider),
@@ -127,8 +125,8 @@ impl Configs {
     }
 }
 
-/// Opens a TLS connection to the member at `address` ("host:port"). Used by the command-line actions `--dump`, `--join`
-/// and `member`. `files` may be the TLS files of that member, or of another one in its cluster.
+/// Opens a TLS connection to the member at `address` ("host:port"). `files` may be the TLS files of any member of the
+/// cluster. Used for command-line actions such as `--dump` and `--join`.
 ///
 /// # Errors
 ///

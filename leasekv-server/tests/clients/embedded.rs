@@ -1,4 +1,5 @@
-//! Clients that the test runs without a script: redis-rs, and redis-cli with a new process for each request.
+//! Redis clients that the test drives directly from Rust: the redis-rs library, and redis-cli (one process per
+//! request).
 
 use std::net::SocketAddr;
 use std::process::Command;

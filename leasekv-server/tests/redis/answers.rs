@@ -393,7 +393,7 @@ fn same_but_for_time_and_order(
         (Command::Keys, OwnedFrame::Array(ours), OwnedFrame::Array(theirs)) => {
             sorted(ours) == sorted(theirs)
         }
-        // Cursors other than 0 have different meanings in the two systems.
+        // Our SCAN cursors differ from Redis' cursors. So replies can be compared only for cursor 0.
         (Command::Scan, ..) if command[1] != b"0" => true,
         (Command::Scan, OwnedFrame::Array(ours), OwnedFrame::Array(theirs)) => {
             parts(ours) == parts(theirs)
@@ -477,7 +477,7 @@ pub(crate) fn compare_the_table() {
     }
 }
 
-/// Compares the sums of random decimal numbers.
+/// Checks that INCRBYFLOAT gives the same results as in Redis, for random decimal numbers.
 pub(crate) fn compare_sums() {
     const SUMS: usize = 200_000;
     let redis = Redis::start();
@@ -521,8 +521,8 @@ fn decimal(chance: &mut Xoshiro256PlusPlus) -> String {
         3 => chance.random::<f64>().to_string(),
         4 => format!("{:e}", f64::from_bits(chance.random::<u64>() >> 1) / 4.0),
         5 => format!("{}e{}", digits(chance, 20), chance.random_range(-40..40)),
-        // Provoke rounding ties. Sums are rounded to 17 decimal places, and an odd multiple of 2^-18 ends with a 5 in
-        // the 18th place.
+        // Test rounding ties. Results are rounded to 17 decimal places. Half of these numbers have exactly 18 places,
+        // and end in 5.
         _ => (f64::from(chance.random::<u16>()) / f64::from(1 << 18)).to_string(),
     };
     format!("{sign}{text}")

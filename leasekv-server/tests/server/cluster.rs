@@ -178,7 +178,7 @@ impl Cluster {
         command
     }
 
-    /// Runs `--dump` for a server, and returns the printed requests.
+    /// Runs `--dump` for a server. Returns the output: the server's data in the form of Redis commands.
     pub(crate) fn dump(&self, place: usize) -> Vec<u8> {
         let output = self
             .command(place)
@@ -214,7 +214,7 @@ impl Cluster {
         await_end(child)
     }
 
-    /// Sends a signal to a server, which keeps running.
+    /// Sends a signal to a server, without waiting for the server to exit.
     pub(crate) fn signal(&self, place: usize, signal: Signal) {
         let child = self.processes[place].as_ref().expect("it runs");
         kill_process(Pid::from_child(child), signal).expect("it lives");

@@ -163,8 +163,8 @@ fn clients_that_watch_a_counter_lose_no_count_even_if_leaders_are_killed() {
 
 /// `WATCH` has two limits:
 /// - The total size of the watched keys is capped.
-/// - The transaction may not contain `SELECT`. The server cannot know in advance whether `EXEC` will abort, so it would
-///   not know which database the following requests are for.
+/// - A transaction after `WATCH` may not contain `SELECT`. The server must know each request's database on arrival, but
+///   cannot know yet whether the transaction will abort and skip the `SELECT`.
 #[test]
 fn watches_have_limits() {
     let cluster = Cluster::start(1, &[]);

@@ -11,7 +11,8 @@ use crate::cluster::{Addresses, Cluster, wait_until};
 
 /// The Git commit of the previous release.
 const RELEASE: &str = "3f83848";
-/// The log line that announces an upgrade of the log format, after which the previous release cannot read the data.
+/// The message that a server prints when it upgrades the log format. From then on, the previous release cannot read the
+/// data.
 const SWITCHED: &str = "the log's contents have version 3";
 
 /// Returns the path of the previous release's server binary. Builds it from the Git history if it is missing.

@@ -19,7 +19,7 @@ pub struct Baseline {
 /// The result of a comparison with earlier results.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// The changes as text.
+    /// The differences from the earlier results, formatted for the user.
     pub text: String,
     /// Whether any metric has become worse.
     pub is_worse: bool,

@@ -49,7 +49,7 @@ pub struct Made {
     pub report: Report,
     /// The first invariant violation, if any. Invariants are checked only for replicas that run in-process.
     pub broken: Option<Violation>,
-    /// All violations found in the run, including `broken`, earliest first.
+    /// All violations of invariants or of linearizability, earliest first.
     pub found: Vec<trace::Violation>,
     /// How the run was started, for example with which replica program.
     pub circumstances: Circumstances,
@@ -166,7 +166,7 @@ fn make_some(
     }
 }
 
-/// Makes a run and writes its files.
+/// Executes one run, and writes its output files.
 fn make(
     mut task: Task,
     starts: &Mutex<()>,

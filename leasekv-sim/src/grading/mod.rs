@@ -48,7 +48,7 @@ fn why(sample: &Sample) -> &str {
 }
 
 /// Summarizes a test for the user: how many runs passed, and how to repeat the failed ones. Adds the metrics if all
-/// runs passed. `sweep` may be empty if the simulator was interrupted.
+/// runs passed. `sweep` holds the test's runs; there may be none if the simulator was interrupted.
 fn description(sweep: &Sweep) -> String {
     let (good, all) = (good_runs(sweep), sweep.samples.len());
     let mut text = match (good, all) {
@@ -76,7 +76,7 @@ fn description(sweep: &Sweep) -> String {
     text
 }
 
-/// Formats one line per metric: its median over all runs, and the grading tier that this median earns.
+/// Formats one line per metric: its median over all runs, and the grade for that median, such as full credit.
 fn metrics(sweep: &Sweep) -> String {
     let mut text = String::new();
     for (index, metric) in Metric::ALL.into_iter().enumerate() {

@@ -19,7 +19,7 @@ use leasekv::linearizability::{self, Kind};
 pub struct Circumstances {
     /// Whether the run was made in virtual time.
     pub is_virtual: bool,
-    /// The replicas' program, or just a label if the replicas run inside the simulator.
+    /// The program that each replica runs. If the replicas run inside the simulator, this is only a display name.
     pub program: String,
     /// The replicas' settings, such as timeouts. Known only for replicas that run inside the simulator.
     pub constants: Value,

@@ -22,7 +22,7 @@ const MAX_CONFIGS: usize = 1_000;
 /// acknowledged put.
 const MAX_OUTAGES: usize = 1_000;
 
-/// The fields that are read from a line of the file.
+/// One line of a results file, which describes one run. Unneeded fields are left out.
 #[derive(Debug, Deserialize)]
 struct Line {
     config: String,
@@ -139,8 +139,7 @@ impl Played {
             }
         };
         let sweep = &mut self.sweeps[place];
-        // All runs of a config must have the same command and settings. This includes runs that panicked, although they
-        // have no metrics.
+        // All runs of a config must have the same command and settings, even runs that panicked.
         if sweep.command != command || sweep.way != way {
             return Err(format!(
                 "{} was played otherwise before: `{}`, {} at a time; here `{command}`, {} at a time",
@@ -167,8 +166,8 @@ fn sample(line: Line) -> Result<Sample, String> {
     };
     let tiers = by_name.map(|metric| tier(line.tiers.get(metric.name())));
     let best = by_name.map(|metric| line.reachable.get(metric.name()));
-    // The best possible grade (`reachable`) must be at least as good as the actual grade (`tiers`). If the file says
-    // otherwise, or has no value, use the actual grade.
+    // `tiers` are the run's grades, and `reachable` those of an ideal implementation. If an ideal grade is missing, or
+    // worse than the run's, use the run's grade instead.
     let reachable = std::array::from_fn(|place| tiers[place].min(tier(best[place])));
     let latency = &line.request_latency_ms;
     let latency = match (latency.p50, latency.p99, latency.max) {
@@ -226,8 +225,8 @@ mod tests {
         };
         let expected = Sample {
             violation: Some("it broke".to_owned()),
-            // The test's report is inconsistent: its actual grade (`tiers`) beats the best possible one (`reachable`).
-            // Expect the parser to correct `reachable`.
+            // In this fixture, the run's grades (`tiers`) beat those of an ideal implementation (`reachable`). The
+            // parser must improve `reachable` to match.
             reachable: std::array::from_fn(|at| {
                 report.verdict.reachable[at].min(report.verdict.tiers[at])
             }),

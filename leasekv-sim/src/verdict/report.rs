@@ -43,8 +43,8 @@ pub struct Report {
     pub causes: Vec<Cause>,
     /// Diagnostic data, such as redirects and duplicate answers. `causes` is derived from it.
     pub observed: Observed,
-    /// The result of the linearizability check. It is not a part of the verdict, because the university course has no
-    /// such rule.
+    /// The result of the linearizability check. It does not affect `verdict`, which follows only the university
+    /// course's rules.
     pub linearizability: Linearizability,
     /// The history that the clients saw, if it was kept.
     pub history: Option<Vec<HistoryEvent>>,
@@ -55,7 +55,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Judges a run.
+    /// Evaluates a finished run: computes its verdict, checks linearizability, and diagnoses any failure.
     pub fn of(ended: Ended) -> Report {
         // The history is not checked if the run was interrupted, or if no request was completed.
         let linearizability = match &ended.history {

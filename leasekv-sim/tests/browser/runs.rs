@@ -143,8 +143,8 @@ fn a_message_is_shown(browser: &Browser, played: &Played) {
             "leasekv.diagram.setView({at} - 30e3, {at} + 120e3)"
         ));
         browser.drawn();
-        // Choose a point near the middle of the line, but not on a replica's lane, because a click there shows the
-        // replica.
+        // Choose a point near the middle of the message's line. Avoid the replicas' timelines ("lanes"), because a
+        // click there selects the replica.
         let middle = browser.run(&format!(
             "const [a, b, c, d] = leasekv.diagram.lineOf({number}); \
              const lanes = Array.from({{ length: 20 }}, (_, lane) => leasekv.diagram.laneY(lane)); \
@@ -293,13 +293,12 @@ fn a_request_is_followed(browser: &Browser, played: &Played) {
     assert_eq!(browser.run("return leasekv.state.followed"), Value::Null);
 }
 
-/// Clicks on a replica's lane. The page must show the replica's state at that time.
+/// Clicks on a replica's timeline ("lane") in the diagram. The page must show the replica's state at that time.
 fn a_lane_tells_its_state(browser: &Browser, played: &Played) {
     browser.run("leasekv.diagram.setView(27.9e9, 28.0e9)");
     browser.drawn();
     let y = browser.number("leasekv.diagram.laneY(2)");
-    // Messages can cross the replica's lane anywhere, and a click on a message shows the message instead of the
-    // replica. So try several points.
+    // A click on the replica's timeline may hit a message that crosses it. So try several points.
     let hit = (300..800).step_by(17).any(|x| {
         browser.click_at("#diagram", (f64::from(x), y + 2.0));
         browser.run("return leasekv.state.lane !== null") == true
@@ -394,7 +393,7 @@ fn a_foreign_replica_is_drawn_from_outside() {
     );
     assert!(browser.number("leasekv.model.reigns.length") >= 2.0);
     assert!(browser.number("document.querySelectorAll('.event.election').length") >= 2.0);
-    // Zoom in on a quiet moment, so that the click hits the replica's lane and not a message.
+    // Zoom in on a quiet moment, so that the click hits the replica's timeline and not a message.
     browser.run("leasekv.diagram.setView(2.5e9, 2.501e9)");
     browser.drawn();
     let y = browser.number("leasekv.diagram.laneY(1)");

@@ -108,8 +108,8 @@ fn requests_come_in_bursts_a_tenth_of_a_second_apart_and_the_turn_of_a_kill_doom
     let kill = json!([{"type": "kill_leader", "time": 2}]);
     let mut puppets = Puppets::start(json!({"requests": 250, "mix": 0, "events": kill}));
     (0..5).for_each(|replica| puppets.hello(replica));
-    // Tell the simulator who leads, so that it knows which replica to kill. Then send nothing more: the simulator
-    // should wake only on its 0.1 s timeout, and send the requests in bursts.
+    // Tell the simulator who leads, so that it knows which replica to kill. Then stay silent. Without incoming
+    // messages, the simulator wakes only every 0.1 s, and sends all due requests in one burst.
     puppets.sockets[1]
         .send(br#"{"src":"0001","dst":"0002","leader":"0000","type":"x"}"#)
         .unwrap();
@@ -123,8 +123,8 @@ fn requests_come_in_bursts_a_tenth_of_a_second_apart_and_the_turn_of_a_kill_doom
     let bursts = result["bursts"].as_object().unwrap();
     let turns: u64 = bursts.values().map(|turns| turns.as_u64().unwrap()).sum();
     assert!((31..=53).contains(&turns), "{result}");
-    // `doomed` counts the requests that went to the leader just as it was killed. They all belong to one burst of about
-    // five, so there must be few.
+    // `doomed` counts the requests sent to the leader just as it was killed. Only one burst of requests can be
+    // affected, and a burst has about five.
     assert_eq!(result["unanswered"], 250);
     assert!(result["doomed"].as_u64().unwrap() <= 10, "{result}");
 }
@@ -137,8 +137,8 @@ fn what_was_sent_to_the_leader_at_the_moment_of_its_kill_is_doomed() {
     puppets.play(&[]);
     let (text, result) = puppets.end();
     assert!(text.contains("kills the leader, replica 0000"), "{text}");
-    // The request that is due at the time of the kill is lost with the leader. If the simulator runs late, it sends the
-    // next request in the same loop iteration, and that one is lost too.
+    // One request is sent to the leader just as it is killed, and so is lost ("doomed"). If the simulator runs late, it
+    // sends two requests at once, and both are lost.
     let doomed = result["doomed"].as_u64().unwrap();
     assert!((1..=2).contains(&doomed), "{result}");
     assert_eq!(result["unanswered"], doomed, "{result}");

@@ -207,7 +207,7 @@ fn the_configs_to_begin_with_each_teach_one_thing_and_are_passed() {
         assert!(text.contains(purpose), "{text}");
     }
     assert_eq!(found, 5);
-    // The configs must also pass with real processes. All runs are made at the same time.
+    // The configs must also pass with real processes. Run them in parallel.
     let runs: Vec<_> = ["election", "put", "get", "loss", "dead-follower"]
         .iter()
         .map(|name| {

@@ -9,7 +9,7 @@
 //! | [`follower`] | waiting for the leader, and starting a campaign if it is silent (Raft §5.2) |
 //! | [`voter`] | votes and pre-votes, which every role can give (§5.2, §5.4.1) |
 //! | [`candidate`] | asking for pre-votes and votes (§5.2; thesis §9.6) |
-//! | [`leader`] | committing entries, and the lease (§5.4.2; LeaseGuard) |
+//! | [`leader`] | committing entries, and the lease (§5.4.2; the LeaseGuard paper) |
 
 pub(super) mod candidate;
 pub(super) mod follower;

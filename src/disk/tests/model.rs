@@ -1,4 +1,4 @@
-//! A simple model of what a directory must contain.
+//! A simple in-memory model of a data directory. Tests compare the recovered state with it.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
-//! A table of the puts that may still need an answer, and of the replica that must answer each. It avoids searches of
-//! the log. A put is *settled* once it is known to have been answered.
+//! A table of the puts whose clients may still need an answer. It saves searching the log.
 //!
-//! The table covers the whole log, including uncommitted entries. The log alone must determine who answers a put, so
-//! that all replicas agree.
+//! Unlike in standard Raft, a follower may answer a put. So the table also records which replica must answer. That must
+//! depend only on the log, so that all replicas agree.
+//!
+//! The table includes uncommitted puts. A put is *settled* once it is known to have been answered.
 
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
@@ -15,20 +16,20 @@ use crate::id::Id;
 use crate::kv::command::{Command, Put, TakeOver};
 use crate::kv::hash::{ByHash, hash};
 
-/// A replica's duty to answer a put. The field `since` is the index of the entry that assigned the duty: the put
-/// itself, or a later [`TakeOver`]. The replica sends the answer when it applies that entry.
+/// An assignment to answer a put's client: replica `whose` must answer when it applies the entry at index `since`. That
+/// entry is the put itself, or a later [`TakeOver`] entry that reassigned the put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Duty {
     pub whose: Id,
     pub since: Index,
 }
 
-/// A put in the table, with a record of which replicas were assigned to answer its client.
+/// A put, and the replicas that were assigned to answer its client.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Item {
     pub put: Arc<Put>,
     first: Duty,
-    /// The `TakeOver` entries that made another replica responsible for answering this put, in log order.
+    /// The later reassignments, in log order. Each makes another replica responsible for answering the client.
     taken_over: Vec<Duty>,
     /// Whether this replica has answered the put.
     pub is_answered: bool,
@@ -38,7 +39,7 @@ pub(super) struct Item {
 }
 
 impl Item {
-    /// The replica that has to answer the put, according to the whole log, including entries that are not committed.
+    /// The replica that must answer the put's client. The log entry that assigned this replica may be uncommitted.
     pub(super) fn duty(&self) -> Duty {
         *self.taken_over.last().unwrap_or(&self.first)
     }
@@ -49,7 +50,7 @@ impl Item {
         duties.any(|duty| duty.whose == whose && duty.since <= index)
     }
 
-    /// The replica that has to answer the put, according to the committed entries.
+    /// The replica that must answer the put's client. Reassignments after the index `commit` are ignored.
     pub(super) fn duty_as_of(&self, commit: Index) -> Duty {
         let decided = |duty: &&Duty| duty.since <= commit;
         *self.taken_over.iter().rfind(decided).unwrap_or(&self.first)
@@ -67,8 +68,8 @@ pub(super) struct Ledger {
     keys: VecDeque<u64>,
     /// For each replica, the number of puts that it may still have to answer. Uncommitted entries count, too.
     holders: Vec<(Id, usize)>,
-    /// Maps the hash of `(client, key)` to the number of puts that may be unanswered. A get must wait until the count
-    /// for its client and key is zero. Many gets may be waiting, so this lookup must be fast.
+    /// The number of possibly unanswered puts for each `(client, key)`, by hash. A client's get must wait for that
+    /// client's puts to the same key. Many gets may be waiting, so this lookup must be fast.
     own_open: ByHash<usize>,
 }
 
@@ -153,8 +154,10 @@ impl Ledger {
         }
     }
 
-    /// Marks a put as answered, but keeps it in the table until all earlier puts are answered, too. Its record prevents
-    /// a late `ok` for an earlier put to the same key, which would make the client expect the old value.
+    /// Marks a put as answered. It stays in the table until all earlier puts are answered, too.
+    ///
+    /// Say `x = 2` is answered before the earlier `x = 1`. A late `ok` for `x = 1` would make the client believe that
+    /// `x` is 1. The record of `x = 2` is needed to suppress that `ok`.
     pub(super) fn settle(&mut self, index: Index) {
         if let Some(place) = self.place(index)
             && let (_, item) = &mut self.items[place]
@@ -243,8 +246,8 @@ impl Ledger {
             seen,
             // `keys` and `own_open` are derived from `items`, so they need no hashing.
             keys: _,
-            // `holders` is hashed because its order matters. If several replicas fail, the leader takes over their puts
-            // in this order.
+            // The order of `holders` affects behaviour, so hash it. If several replicas fail, the leader goes through
+            // them in this order to answer their clients.
             holders,
             own_open: _,
         } = self;
@@ -252,8 +255,8 @@ impl Ledger {
     }
 }
 
-/// Combines a client ID and a key hash into a key for `own_open`. A collision is harmless: it only makes a get wait for
-/// an unrelated put.
+/// Combines a client ID and a key's hash into one hash. A collision is harmless: it only makes a get wait for an
+/// unrelated put.
 fn own(client: Id, key: u64) -> u64 {
     key ^ u64::from(client.0) << 48
 }

@@ -1,4 +1,4 @@
-//! Restarts of replicas, with or without their stored state.
+//! The part of the Raft invariant checker that handles restarts of replicas, with or without their stored state.
 
 use super::broken::Checked;
 use super::disks::Disks;
@@ -8,7 +8,7 @@ use crate::consensus::{Command, Consensus, Restored, Write};
 use crate::id::Id;
 
 impl<C: Command> Raft<C> {
-    /// Creates a checker for replicas that have disks. The disks start empty.
+    /// Creates an invariant checker for replicas that have disks. The disks start empty.
     ///
     /// # Panics
     ///
@@ -20,12 +20,13 @@ impl<C: Command> Raft<C> {
         }
     }
 
-    /// Records that a replica's write is durable. The replica may not have been told yet.
+    /// Records that a replica's write has reached the disk. The replica itself may learn this only later.
     pub fn synced(&mut self, id: Id, write: &Write<C>) {
         self.disks.synced(id, write);
     }
 
-    /// Records that a replica's locally created snapshot is durable. The replica may not have been told yet.
+    /// Records that a snapshot taken by replica `id` has reached the disk. The replica itself may learn this only
+    /// later.
     pub fn snapshot_synced(&mut self, id: Id, snapshot: &Snapshot) {
         self.disks.snapshot_synced(id, snapshot);
     }
@@ -41,7 +42,7 @@ impl<C: Command> Raft<C> {
         *known = Known {
             term: restored.hard_state.term,
             vote: restored.hard_state.voted_for,
-            // The replica had applied all entries that its snapshot covers.
+            // The entries that the snapshot covers count as applied.
             applied: restored.base().index,
             // State lost in an earlier restart stays lost.
             has_forgotten: known.has_forgotten,

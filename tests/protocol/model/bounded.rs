@@ -16,7 +16,8 @@ use super::state::State;
 #[derive(Clone)]
 pub(crate) struct Bounded {
     pub(crate) scenes: Vec<State>,
-    /// The events that must occur in the search. Otherwise the check does not test what it should.
+    /// The events that the search must reach at least once, such as an election. They keep a check from passing
+    /// vacuously.
     pub(crate) must_happen: Vec<Event>,
     pub(crate) seen: Arc<Seen>,
     pub(crate) last_term: u64,
@@ -30,7 +31,7 @@ pub(crate) struct Bounded {
     pub(crate) timeouts: usize,
     /// The replicas whose timers can fire and that can receive client requests.
     pub(crate) active: Vec<Id>,
-    /// Whether timer events and client requests are restricted to those `active` replicas that currently lead.
+    /// Whether only leaders get timer events and client requests. They must still be listed in `active`.
     pub(crate) only_leaders_act: bool,
     /// Whether only leaders receive requests. Otherwise followers receive them as well, and redirect the clients.
     pub(crate) ask_leaders: bool,
@@ -38,8 +39,7 @@ pub(crate) struct Bounded {
     pub(crate) gets: usize,
     /// The limit on simulated time. It applies only if the model gives all replicas one shared clock.
     pub(crate) time: Duration,
-    /// The maximum number of one-step elections. These are a shortcut: the model checker runs a whole election as one
-    /// action.
+    /// How many times the model checker may take a shortcut, and run a whole election as a single step.
     pub(crate) elections: usize,
     /// The replicas that the model checker may elect in a single step.
     pub(crate) candidates: Vec<Id>,
@@ -118,8 +118,8 @@ impl Bounded {
             if state.is_due(id) {
                 actions.push(Action::Wake(id));
             }
-            // `Oversleep` pauses a replica until all its timers have expired. Try it only on leaders. For other roles,
-            // it would have the same effect as `Wake`.
+            // `Wake` fires a replica's next timer. `Oversleep` pauses the replica until all its timers have expired.
+            // The difference matters only for leaders.
             let leads = state.view(id).role() == RoleName::Leader;
             if leads && !state.has_common_clock() && !self.only_leaders_act {
                 actions.push(Action::Oversleep(id));

@@ -5,8 +5,8 @@
 //! Each check starts with a leader that all replicas have heard from. The very first election is not covered: all logs
 //! are empty then, so a wiped replica looks like a new one and may vote twice.
 //!
-//! There are two known safety violations. Both need a peer that never heard from the replica before the wipe, and so
-//! cannot detect it. Two tests expect these violations, and will fail once they are fixed.
+//! There are two known safety violations. Both involve a peer that cannot detect the wipe, because it has never heard
+//! from the wiped replica. Two tests expect these violations, and will fail once they are fixed.
 
 use leasekv::id::Id;
 
@@ -27,8 +27,8 @@ fn forgotten() -> Bounded {
     }
 }
 
-/// A scenario in which any replica may time out or lose all its state. The replicas already know each other, so they
-/// notice when a peer has lost its state, and ignore that peer.
+/// A scenario in which any replica may time out or lose all its state. All replicas have exchanged messages before.
+/// That lets them detect a peer that has lost its state, and ignore it.
 fn introduced() -> Bounded {
     Bounded {
         scenes: vec![stored(&coarse(), true)],
@@ -40,7 +40,7 @@ fn introduced() -> Bounded {
 }
 
 /// A scenario in which replica 1 loses all its state and never campaigns. Replica 2 cannot detect the loss, because it
-/// has never heard from replica 1. So replica 1 must abstain from voting until it has all committed entries again.
+/// has never heard from replica 1. Safety then depends on replica 1 itself: it must not vote until it has caught up.
 fn not_introduced() -> Bounded {
     Bounded {
         scenes: vec![stored(&coarse(), false)],
@@ -61,9 +61,9 @@ fn a_wiped_replica_refuses_its_vote() {
     check("forgotten, not introduced", not_introduced());
 }
 
-/// A known safety violation. A replica helps to commit an entry, and then loses all its state. It should not vote until
-/// it has caught up, but after campaigning it acts like a new replica. So it votes for a candidate that lacks the
-/// entry.
+/// A known safety violation. A replica helps to commit an entry, and then loses all its state. It is now barred from
+/// voting until it has caught up. But starting a campaign of its own lifts that ban. The replica then votes for a
+/// candidate that lacks the entry.
 #[test]
 fn a_wiped_replica_that_has_stood_for_election_votes() {
     let bounded = Bounded {
@@ -73,8 +73,8 @@ fn a_wiped_replica_that_has_stood_for_election_votes() {
     find("forgotten, stood", bounded, "leader completeness");
 }
 
-/// A known violation. A wiped replica receives a delayed append that was sent before anything was committed. It wrongly
-/// concludes that it has caught up.
+/// A known safety violation. A replica loses all its state, and then receives an old append with commit index 0. It
+/// wrongly concludes that it has all committed entries, and may vote again.
 #[test]
 fn a_wiped_replica_believes_an_old_letter() {
     let mut old = beginning(&coarse()).elect(0, &[1, 2]);

@@ -20,7 +20,7 @@ use super::options::{TICK, batched, stable};
 
 const FOUNDERS: [Id; 3] = [Id(0), Id(1), Id(2)];
 const NEW: Id = Id(3);
-/// The time that [`Step::Wait`] takes. The time of all other steps is negligible, even compared with a `SHORT` lease.
+/// The simulated time that passes in one [`Step::Wait`]. All other steps take almost no time.
 const WAIT: Duration = Duration::from_secs(600);
 /// A lease duration that runs out during one `Step::Wait`.
 const SHORT: Duration = Duration::from_secs(300);
@@ -52,7 +52,7 @@ enum Scene {
     AddFirst,
     /// 3 → 2 → 3 voters: replica 0 or 1 is removed, and then the learner is promoted.
     RemoveFirst,
-    /// The lease changes from the first duration to the second.
+    /// A configuration change sets a new lease duration: `(old, new)`.
     Lease(Duration, Duration),
 }
 
@@ -199,7 +199,7 @@ impl Cluster {
             Step::Campaign(id, voters) => {
                 spend(&mut self.budget.campaigns)?;
                 self.campaign(id, &voters);
-                // Skip failed campaigns. The other model checks cover them.
+                // Prune this step if the candidate lost. Other model checks cover lost elections.
                 self.replica(id).consensus.leads().then_some(())?;
             }
             Step::Replicate {

@@ -1,32 +1,35 @@
-//! Decides when a member saves its write counter and the counters of its peers.
+//! Decides when a member saves the data that reveals a rolled-back data directory.
 //!
-//! A member's *write counter* grows as the member writes to its data directory. If the directory is replaced by an old
-//! copy, the counter goes back, and the peers notice. Each member saves:
-//! - its own *history*: one record per startup, each with a write counter
-//! - each peer's *moment*: the latest such record that the peer has reported
+//! Each member keeps a *write counter*, which grows as the member writes to its directory. If the directory is replaced
+//! by an old copy, the counter goes down, and the peers notice.
+//!
+//! Each member saves:
+//! - its own *history*: a list of its startups, each with a write counter
+//! - each peer's *moment*: the latest startup and write counter that the peer has reported
 
 use std::time::Duration;
 
 use leasekv::consensus::Time;
 
-/// The minimum interval between increments of the write counter. Peers detect a rolled-back data directory by its lower
-/// counter, so a rollback within one interval can go unnoticed.
+/// The minimum interval between increments of the write counter. This counter lets peers detect that a member was
+/// restored from an old backup. A backup from the last interval may have the same counter, and go undetected.
 const COUNTING_INTERVAL: Duration = Duration::from_millis(100);
-/// Saving the write counter may use at most one tenth of the disk's time. For example, if a save takes 50 ms, saves are
-/// at least 500 ms apart.
+/// Limits saves of the counter to one tenth of the disk's time. For example, if a save takes 50 ms, saves are at least
+/// 500 ms apart.
 const COUNTING_SHARE: u32 = 10;
 
-/// The schedule for saving this member's write counter and the counters of its peers.
+/// The schedule for saving write counters: this member's own, and its peers'. A write counter grows as a member writes
+/// to disk, so a lower value reveals a rollback.
 #[derive(Debug)]
 pub(super) struct Storing {
-    /// Whether the member's `History` must be saved. Set at startup, and when the member first learns that a peer has
-    /// data.
+    /// Whether the member's list of startups (`History`) must be saved. Set at startup, and when the member first
+    /// learns that a peer has data.
     pub(super) has_new_history: bool,
     /// Whether the member has written to its directory since the last increment of `count`.
     pub(super) has_written: bool,
-    /// The deadline for saving the peers' write counters; `None` if there is nothing new to save.
+    /// The deadline for saving the counters that peers have reported; `None` if there is nothing new to save.
     moments_at: Option<Time>,
-    /// This member's write counter. The latest increment may not be on disk yet.
+    /// A counter that grows as this member writes to disk. The latest increment may not be durable yet.
     count: u64,
     /// The earliest time at which `count` may be incremented again.
     counts_at: Time,
@@ -55,7 +58,8 @@ impl Storing {
         }
     }
 
-    /// Schedules a save of the peers' write counters for time `at`, unless an earlier save is scheduled.
+    /// Schedules a save of the counters that peers have reported. If a save is already scheduled, the earlier time
+    /// wins.
     pub(super) fn store_moments_at(&mut self, at: Time) {
         self.moments_at = Some(self.moments_at.map_or(at, |before| before.min(at)));
     }
@@ -81,7 +85,7 @@ impl Storing {
         is_any.then_some(due)
     }
 
-    /// Records that the pending save has finished. Returns the write counter, which is now durable.
+    /// Records that the pending save has finished. Returns `self.count`, which is now durable.
     pub(super) fn note_durable(&mut self, now: Time) -> u64 {
         if let Some(since) = self.under_way_since.take() {
             let pause = COUNTING_SHARE * now.since(since);

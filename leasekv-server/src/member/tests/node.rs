@@ -29,18 +29,18 @@ pub(super) struct Node {
     pub(super) linked: Vec<Id>,
     /// Whether the machine is out of use: it has not joined yet, was removed, or is lost.
     pub(super) is_off: bool,
-    /// The number of voters in the cluster, as this member last saw it. During a membership change, the smaller
-    /// configuration counts.
+    /// The number of voters, as this member last saw it. During a membership change, this is the smaller of the old and
+    /// the new number.
     pub(super) voters: usize,
     /// Whether the member has ever been the only voter.
     pub(super) was_alone: bool,
     /// The metadata that `self.peers` has saved in the member's data directory.
     pub(super) kept: Kept,
-    /// Whether the process may send to other members. It must first record its start durably on disk.
+    /// Whether the member may talk to its peers. After a start, this is `false` until its metadata is synced to disk.
     pub(super) may_speak: bool,
     /// Whether the disk was emptied or replaced by an old copy. The other members must refuse this member then.
     pub(super) has_forgotten: bool,
-    /// An outdated backup of the data directory, and the value of `kept` at the time of the backup.
+    /// An outdated backup of the data directory, together with the metadata in that backup.
     pub(super) copy: Option<(OldCopy<Batch>, Kept)>,
     /// A counter that increases whenever the member's process ends. Events scheduled under an older value are ignored.
     pub(super) life: u64,
@@ -51,12 +51,12 @@ pub(super) struct Node {
     pub(super) disk_at: Duration,
     /// The index of the last log entry at the member's start.
     restored: Index,
-    /// Whether the member knows the replicated time for key expiry. After a start, it learns that time from the first
-    /// new log entry.
+    /// Whether the member knows the cluster-wide time that is used for key expiry. Log entries carry this time, so a
+    /// restarted member learns it from the first new entry.
     pub(super) knows_time: bool,
     /// The member's role, log format version and leader, as last printed.
     pub(super) told: (RoleName, u32, Option<Id>),
-    /// The time at which the member runs next, and the ID of the event scheduled for that.
+    /// The member's next wake-up: `(time, event ID)`.
     pub(super) alarm: (Duration, u64),
     /// The time until which the process is paused.
     pub(super) paused_until: Duration,
@@ -155,8 +155,9 @@ impl Node {
         self.member = Some(member);
     }
 
-    /// Whether this member would reject `peer` if `peer` restarted from an outdated backup with the metadata `copy`.
-    /// The check uses only what this member has on disk, because a power loss could erase the rest.
+    /// Whether this member would reject `peer` if `peer` restarted from an old backup. `copy` is the backup's metadata.
+    ///
+    /// Only this member's durable state counts, because a power loss could erase the rest.
     pub(super) fn refuses(&self, peer: Id, copy: &Kept) -> bool {
         let start = |kept| {
             start_peers(
@@ -172,8 +173,8 @@ impl Node {
         answer.is_some_and(|answer| answer.refusal.is_some())
     }
 
-    /// Sets `knows_time` once the member has received a new log entry, and with it a fresh timestamp. Called after each
-    /// step of the member.
+    /// Records whether the member has learned the cluster-wide time, which comes with any new log entry. Called after
+    /// each step of the member.
     pub(super) fn note_time(&mut self) {
         if let Some(member) = &self.member {
             let consensus = member.consensus();
@@ -182,7 +183,7 @@ impl Node {
         }
     }
 
-    /// Notes the number of voters. Called after each step of the member.
+    /// Updates `voters` and `was_alone`. Called after each step of the member.
     pub(super) fn note_voters(&mut self) {
         if let Some(member) = &self.member {
             let (members, log) = (member.consensus().members(), member.consensus().log());
@@ -222,7 +223,7 @@ pub(super) fn start_peers(members: &Members, version: u32, kept: &Kept, now: Tim
         .expect("it was written by a member")
 }
 
-/// Draws the error of a time-of-day clock in milliseconds: often small, sometimes hours.
+/// Picks a random offset for a wall clock, in milliseconds: often small, sometimes hours.
 fn wrong_by_ms(rng: &mut Xoshiro256PlusPlus) -> i64 {
     let most = [300, 300, 60_000, 5 * 3_600_000][rng.random_range(0..4)];
     rng.random_range(-most..=most)

@@ -8,11 +8,11 @@ use super::event::Event;
 use super::world::{Plan, World};
 use leasekv::linearizability::Kind;
 
-/// The longest allowed outage, in disk syncs:
+/// The longest allowed outage, as a multiple of the time for one disk sync. It is the sum of:
 ///
-/// - 4 for the writes of a recovery: the candidate's vote, the other votes, the leader's first entry, a client's write;
-/// - 4 because each of these writes may have to wait for a sync in progress;
-/// - 4 to allow for one failed election.
+/// - 4 syncs for a failover: the candidate's vote, the other votes, the leader's first entry, a client's write;
+/// - 4 more, because each of these may have to wait for a sync in progress;
+/// - 4 more, to allow for one failed election.
 const LONGEST_OUTAGE: u32 = 12;
 
 /// Creates a cluster without faults. `syncs` has the duration of a sync for each member, in milliseconds.

@@ -18,7 +18,7 @@ fn run(keyspace: &mut Keyspace, line: &str) -> String {
     reply.trim_end().to_owned()
 }
 
-/// Builds the `exec` line for a transaction of `commands`. `watches` are the `watch` requests that guard it.
+/// Encodes a transaction as a single `exec` command, which contains `commands` and the preceding `watch` requests.
 fn exec(commands: &[&str], watches: &[&str]) -> String {
     let packed = |lines: &[&str]| {
         let mut bytes = Vec::new();
@@ -247,8 +247,8 @@ fn the_end_of_a_watched_key_is_a_change_and_the_removal_of_an_ended_one_is_none(
     keyspace.set_time(1_000_005);
     assert_eq!(run(&mut keyspace, &exec), "_");
 
-    // Watch a key that has expired but is still stored. `set_time` removes at most 1,000 expired keys, so `a` stays if
-    // 1,100 other keys expire before it.
+    // Watch a key that has expired but is still stored. One call of `set_time` removes at most 1,000 expired keys. So
+    // let 1,100 other keys expire first, which leaves `a` in place.
     let mut keyspace = after(&[]);
     for number in 0..1_100 {
         run(&mut keyspace, &format!("psetex {number} 5 x"));
@@ -439,8 +439,8 @@ fn command() -> impl Strategy<Value = String> {
         (key(), number()).prop_map(|(key, ms)| format!("getex {key} px {ms}")),
         (key(), number()).prop_map(|(key, by)| format!("incrbyfloat {key} {by}.1")),
         (key(), key()).prop_map(|(a, b)| format!("renamenx {a} {b}")),
-        // A key and its value share one allocation if they are small enough. A 4,000-byte value is near the size limit,
-        // so a rename can push the pair over the limit, or back under it.
+        // A key and its value share one allocation, up to a size limit. Cross that limit in both directions: make a
+        // value that nearly reaches it, and rename between short and long keys.
         key().prop_map(|key| format!("setrange {key} 4000 y")),
         key().prop_map(|key| format!("rename {key} {}", "k".repeat(100))),
         key().prop_map(|key| format!("rename {} {key}", "k".repeat(100))),
@@ -545,8 +545,8 @@ fn eval(keyspace: &mut Keyspace, text: &str, key: &str, arg: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Two members run the same scripts and must agree. Only the first also serves reads, and only the second is restored
-/// from a snapshot along the way.
+/// Two members run the same scripts and must get the same results. This must hold even though one of them also serves
+/// reads, and the other is restored from a snapshot.
 #[test]
 fn a_script_has_the_same_effects_on_every_member() {
     const TEXT: &str = "local t = {} for word in ARGV[1]:gmatch('%w+') do t[word] = #word end \
@@ -623,8 +623,7 @@ fn a_script_runs_in_transactions_and_once_for_a_token() {
     assert_eq!(write(spec, &unknown, Protocol::Resp2), "*2 :3 $-1 ");
 }
 
-/// Scripts require version 2 of the log format, because a server that only knows version 1 (commit 3f83848) cannot run
-/// them.
+/// Scripts must not be allowed in version 1 of the log format, because old servers cannot run them.
 #[test]
 fn scripts_wait_for_the_second_version_of_the_log() {
     for name in ["eval", "evalsha"] {

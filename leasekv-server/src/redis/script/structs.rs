@@ -11,7 +11,7 @@ use super::strings::{MAX_RESULTS, made};
 const MAX_INTEGER_BYTES: usize = 32;
 /// The cost of parsing one byte of a format string, in steps of the script's execution budget.
 const FORMAT_STEPS: usize = 10;
-/// The bits of the canonical NaN in single precision.
+/// The bit pattern to write for any `f32` NaN, so that all processors produce the same bytes.
 const NAN_32: u32 = 0xffc0_0000;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] =

@@ -1,7 +1,7 @@
 //! Lets the simulator wait for Unix signals with `poll`.
 //!
-//! On SIGCHLD or the first stop signal (SIGINT, SIGTERM, SIGHUP), the handler only wakes the driver. A second stop
-//! signal ends the simulator immediately, even if the driver is busy.
+//! On SIGCHLD or the first stop signal (SIGINT, SIGTERM, SIGHUP), the handler only wakes the event loop. A second stop
+//! signal ends the simulator immediately, even if the event loop is busy.
 
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -13,8 +13,8 @@ use std::time::Duration;
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 use signal_hook::{flag, low_level::pipe};
 
-/// A second stop signal forces an immediate exit, unless it arrives within this time of the first. The grace period is
-/// needed because the `timeout` command always signals twice: the process, and then its group.
+/// Stop signals that arrive within this time of the first count as duplicates. (The `timeout` command always signals
+/// twice.) A later stop signal forces an immediate exit.
 const IMPATIENT_AFTER: Duration = Duration::from_millis(300);
 
 /// The signals that request a stop.

@@ -124,12 +124,12 @@ impl Sockets {
         }
     }
 
-    /// Stores the address from which a replica has sent its hello.
+    /// Records a replica's address, learned from its startup message (`hello`).
     pub(super) fn greet(&mut self, replica: usize, from: SocketAddr) {
         self.lines[replica].replica = Some(from);
     }
 
-    /// Whether all replicas have sent their hello.
+    /// Whether all replicas have sent their startup message (`hello`).
     pub(super) fn are_greeted(&self) -> bool {
         self.lines.iter().all(|line| line.replica.is_some())
     }

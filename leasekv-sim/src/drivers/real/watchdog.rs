@@ -3,16 +3,16 @@
 //! The watchdog is the simulator's own program, started with [`ARGUMENT`]. It receives each replica's process group
 //! through a pipe. The pipe closes when the simulator ends, for whatever reason. Then the watchdog:
 //! - kills the process groups that are still on its list
-//! - kills all processes with the simulator's *mark*, a tag in their environment ([`crate::drivers::real::strays`])
+//! - kills all processes that have this simulator's tag in their environment ([`crate::drivers::real::strays`])
 //! - removes the replicas' temporary directories
 //!
 //! The process has a name of its own, so that a user who kills the simulator by name does not kill the watchdog as
 //! well.
 //!
-//! [`crate::drivers::real::guard`] also has the kernel signal each replica when the simulator dies. That is not enough,
-//! because the signal does not reach the children of a wrapper script.
+//! The kernel also sends each replica a signal when the simulator dies ([`crate::drivers::real::guard`]). That is not
+//! enough: if the replica is a wrapper script, its children get no signal.
 //!
-//! The watchdog must do nothing but this cleanup, and must never outlive its pipe.
+//! The watchdog must do nothing but this cleanup, and must exit afterwards.
 
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
@@ -42,9 +42,9 @@ const MAX_GROUPS: usize = 1_000;
 /// A message to the watchdog about a process group. It is sent as a record of five bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Word {
-    /// The group was started.
+    /// The process group has started. The watchdog must kill it if the simulator dies.
     Watch = b'+' as isize,
-    /// The group is gone.
+    /// The process group has exited, and need not be killed.
     Forget = b'-' as isize,
 }
 
@@ -57,10 +57,10 @@ pub fn record(word: Word, group: i32) -> [u8; RECORD_BYTES] {
     [word as u8, a, b, c, d]
 }
 
-/// The simulator's end of the pipe, and the watchdog's process.
+/// A handle to the watchdog, the process that kills the replicas if the simulator dies.
 #[derive(Debug)]
 pub struct Watchdog {
-    /// The pipe. Dropping it ends the watchdog.
+    /// The pipe to the watchdog. Closing it makes the watchdog exit.
     pipe: Option<Arc<OwnedFd>>,
     child: Child,
     mark: Mark,
@@ -106,8 +106,8 @@ impl Watchdog {
         &self.mark
     }
 
-    /// Creates the tag that identifies a new run's processes. All runs' tags share a prefix, so the watchdog can find
-    /// the processes of every run.
+    /// Creates a tag to put in the environment of a new run's processes. The tags of all runs share a prefix, which the
+    /// watchdog searches for.
     pub fn mark_of_next_run(&self) -> Mark {
         self.mark.run(self.runs.fetch_add(1, Ordering::Relaxed))
     }
@@ -138,8 +138,8 @@ impl Drop for Watchdog {
 pub fn watch(mark: Option<&Mark>) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::set_name(NAME);
-    // Start a new session, so that signals to the simulator's process group or session miss the watchdog. Ignore an
-    // error: `setsid` fails for a group leader, such as a watchdog that was started from a shell.
+    // Start a new session, so that signals to the simulator's group or session do not reach the watchdog. This fails,
+    // harmlessly, if the watchdog already leads a process group, as when it is started from a shell.
     let _ = rustix::process::setsid();
     let mut stdout = io::stdout().lock();
     stdout.write_all(b"!")?;

@@ -24,7 +24,7 @@ impl Transcript {
         self.0
     }
 
-    /// Notes an input of the replica with this index.
+    /// Records that replica `index` received an input.
     pub(super) fn input(&mut self, now: Duration, index: usize, input: &Input) {
         match input {
             Input::Letter { from, letter } => self.line(
@@ -49,12 +49,12 @@ impl Transcript {
         self.line(now, format_args!("disk of {index:04X}: {problem}"));
     }
 
-    /// Notes that the replica with this index runs because its deadline was reached.
+    /// Records that the timer of replica `index` fired.
     pub(super) fn timer(&mut self, now: Duration, index: usize) {
         self.line(now, format_args!("{index:04X} timer"));
     }
 
-    /// Notes an output of the replica with this index.
+    /// Records that replica `index` produced an output.
     pub(super) fn output(&mut self, now: Duration, index: usize, output: &Output) {
         self.line(now, format_args!("{index:04X} wants {output:?}"));
     }
@@ -64,12 +64,12 @@ impl Transcript {
         self.line(now, format_args!("{index:04X} misses {input:?}"));
     }
 
-    /// Notes that an output of the replica with this index reaches the simulator.
+    /// Records that an output of replica `index` reached the simulator.
     pub(super) fn heard(&mut self, now: Duration, index: usize, output: &Output) {
         self.line(now, format_args!("simulator hears {index:04X}: {output:?}"));
     }
 
-    /// Notes an action of the simulator.
+    /// Records an action of the simulator.
     pub(super) fn action<P: fmt::Debug>(&mut self, now: Duration, action: &Action<P>) {
         match action {
             Action::Note(text) => self.line(now, format_args!("simulator {text}")),

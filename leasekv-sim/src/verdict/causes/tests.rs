@@ -189,7 +189,7 @@ fn a_replica_that_does_not_come_back_is_named_if_it_had_the_time() {
     };
     assert_eq!(kinds(&silent(9)), ["no_second_hello?"]);
     assert!(silent(9)[0].text.contains("(the first at 9.000 s)"));
-    // The replica restarts 2 s before the run ends, so it is too early to report its hello as missing.
+    // A replica that restarts only 2 s before the run ends must not be blamed for a missing `hello` message.
     assert_eq!(silent(28), []);
     let crashed = after(|scene| {
         let replica = &mut scene.observed.replicas[1];

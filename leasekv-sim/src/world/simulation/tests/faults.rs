@@ -1,4 +1,4 @@
-//! Tests of the faults and events that the simulator of the university course does not have.
+//! Tests of the faults and events that this simulator adds to the university course's original simulator.
 
 use super::*;
 
@@ -224,7 +224,7 @@ fn a_replica_that_is_stopped_starts_again_in_time_and_clients_know() {
         {"type": "restart", "time": 2, "replica": "0001", "down": 0.25},
         {"type": "wipe", "time": 3, "replica": "0003", "down": 0}
     ]));
-    // Event times are relative to the end of `start_wait` (1 s), so `"time": 1` means second 2 of the run.
+    // Event times count from the end of a 1 s startup period. So an event with `"time": 1` happens at 2 s.
     let mut seen = Vec::new();
     for quarter in 1..=40 {
         let time = f64::from(quarter) / 4.0;
@@ -232,8 +232,8 @@ fn a_replica_that_is_stopped_starts_again_in_time_and_clients_know() {
             seen.push((time, word, who));
             assert!(!stage.simulation.standings.is_alive(who), "{word}");
             if matches!(word, "start" | "empty") {
-                // A message that arrives before `hello` marks a replica as dead, but only on its first start. After a
-                // restart, as here, the message is just dropped.
+                // The restarted replica has not sent `hello` yet, so a message to it is dropped. (On a first start, the
+                // simulator would also declare the replica dead.)
                 assert_eq!(stage.send(0, Id(0), Body::Unicast(who, 7)), []);
                 stage.send(who, Id::UNKNOWN, Body::Hello);
                 assert!(stage.simulation.standings.is_alive(who));
@@ -281,7 +281,7 @@ fn only_of_who_comes_back_it_is_told_that_it_had_to_be_killed() {
         stage.until(time);
         stage.input(Input::HadToBeKilled(1));
         stage.input(Input::HadToBeKilled(2));
-        // Replica 3 is not being restarted, so the report must not mention that it had to be killed.
+        // A forced kill is reported only if it happens during a restart. Replica 3 is not being restarted.
         stage.input(Input::HadToBeKilled(3));
     }
     let seen = stage.report().observed.replicas;
@@ -289,7 +289,7 @@ fn only_of_who_comes_back_it_is_told_that_it_had_to_be_killed() {
     assert_eq!((seen[2].stubborn, seen[3].stubborn), (None, None));
 }
 
-/// A power loss also stops replicas that have not sent their hello yet.
+/// A power loss also stops replicas that are still starting up.
 #[test]
 fn a_power_loss_stops_all_that_run() {
     let mut stage = led(json!([
