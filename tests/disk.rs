@@ -321,8 +321,7 @@ fn last_segment(path: &Path) -> std::path::PathBuf {
     segments.max().expect("a segment")
 }
 
-/// The offset at which the written part of a segment's file ends, in bytes. The rest is zeros, as room for more
-/// entries.
+/// The length of a log segment's file in bytes, without the preallocated zeros at its end.
 fn end_of(segment: &Path) -> u64 {
     let bytes = fs::read(segment).expect("a segment");
     let last = bytes.iter().rposition(|&byte| byte != 0);

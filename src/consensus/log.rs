@@ -123,7 +123,7 @@ impl<C> Log<C> {
         self.bytes
     }
 
-    /// Returns the index at which each recent term begins, for the log up to and including `last`.
+    /// Returns the first index of each recent term. Entries after `last` are ignored.
     pub(super) fn spans_through(&self, last: Index) -> Spans {
         let mut spans = self.base.spans.clone();
         let mut place = 0;
@@ -249,9 +249,10 @@ impl<C> Log<C> {
         entries.map(move |(place, held)| (Index(first + place as u64), &held.entry))
     }
 
-    /// Finds the entry at which the leader should retry after a rejected append. Searches backwards from `previous`,
-    /// and skips entries with a higher term, which cannot match the leader's. So the leader needs only one round trip
-    /// for each conflicting term (Raft §5.3).
+    /// After this follower has rejected an append, finds the entry at which the leader should retry (Raft §5.3).
+    ///
+    /// Searches backwards from `previous`. Entries with a term above `previous.term` cannot match the leader's log, so
+    /// they are all skipped at once. This saves round trips.
     pub fn conflict_hint(&self, previous: LogId) -> LogId {
         let start = previous.index.min(self.last_index()).0;
         (self.base.id.index.0..=start)
@@ -372,7 +373,7 @@ impl<C: Command> Log<C> {
         {
             self.configurations.remove(0);
         }
-        // One arrival time stands for all compacted entries. This entry is the newest, so its time is an upper bound.
+        // The log remembers only one arrival time for all compacted entries: that of the newest one.
         self.base.held_since = held.held_since;
     }
 
@@ -381,8 +382,7 @@ impl<C: Command> Log<C> {
     ///
     /// # Panics
     ///
-    /// If the log already contains `snapshot.last`, or is committed through its index. The snapshot would then replace
-    /// newer data.
+    /// If the snapshot is not ahead of the log: the log already contains `snapshot.last`, or has committed that index.
     pub fn restart_behind(&mut self, now: Time, snapshot: &Snapshot) {
         let base = snapshot.last;
         assert!(
@@ -393,8 +393,10 @@ impl<C: Command> Log<C> {
         self.restart(now, snapshot);
     }
 
-    /// Discards the whole log and starts it again after `snapshot`. Unlike [`restart_behind`](Self::restart_behind),
-    /// this does not check that the snapshot is newer. For a log on disk, the next write must begin with the snapshot.
+    /// Discards the whole log and starts it again after `snapshot`, even if the snapshot is older than the log.
+    /// [`restart_behind`](Self::restart_behind) is the checked version.
+    ///
+    /// If the log is on disk, the next disk write must store the snapshot first.
     pub(super) fn restart(&mut self, now: Time, snapshot: &Snapshot) {
         let base = snapshot.last;
         let mut replaced = std::mem::take(&mut self.replaced);
@@ -445,8 +447,8 @@ impl<C: Command> Log<C> {
 }
 
 impl<C> Log<C> {
-    /// The lowest index to which the log was truncated since the last call; `None` if it was not truncated. New entries
-    /// may have been appended since.
+    /// If the log was truncated since the last call, returns the last index that survived all these truncations. New
+    /// entries may have been appended since.
     pub fn take_truncation(&mut self) -> Option<Index> {
         self.truncated_after.take()
     }
@@ -497,8 +499,8 @@ impl<C: Hash> Log<C> {
             extent.fingerprint(hasher);
         }
         let timing = &options.timing;
-        // Cap the entries' ages before hashing: once all timeouts have passed, the exact age no longer matters. The
-        // relevant timeouts are a new leader's wait for the old lease, the quorum timeout, and the retry timeout.
+        // An entry's age matters only for three timeouts: lease expiry, loss of quorum, and retry. All ages beyond the
+        // longest timeout behave alike, so cap them at `limit` to give them the same hash.
         let lease = configurations
             .iter()
             .map(|(_, it)| it.lease)

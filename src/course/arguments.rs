@@ -135,7 +135,8 @@ pub fn parse_options(value: Option<OsString>) -> Result<Options, String> {
     Options::from_text(text).map_err(|error| format!("{OPTIONS_VARIABLE}: {error}"))
 }
 
-/// Returns one warning for each obsolete option name in `value`, which must be valid for [`OPTIONS_VARIABLE`].
+/// Returns a warning for each obsolete option name. `value` is the content of [`OPTIONS_VARIABLE`], and must already
+/// have been validated.
 pub fn option_warnings(value: Option<OsString>) -> Vec<String> {
     let value = value.unwrap_or_default();
     let warnings = options::warnings(value.to_str().unwrap_or_default());

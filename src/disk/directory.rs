@@ -25,8 +25,8 @@ use super::snapshot::{self, Unfinished};
 
 /// The maximum size of a newly created, empty log, in bytes.
 ///
-/// Used when the directory's header file is missing. If the log is this small, the directory is simply new. If it is
-/// larger, the header was lost, because the header is written before any data.
+/// Recovery uses this limit if the directory has no header file. An empty log means that the header was not written
+/// yet. A longer log means that the header was lost, because data is only written after the header.
 const MAX_NEW_LOG_BYTES: usize = 64;
 
 /// The state recovered when a directory is opened. Entries and snapshots are delivered separately, as [`Found`] items.
@@ -160,8 +160,7 @@ impl<F: Files> Directory<F> {
     ///
     /// # Panics
     ///
-    /// If a batch leaves a gap after the last entry or the snapshot, or if the batches together are longer than a frame
-    /// can be.
+    /// If a batch would leave a gap in the log indices, or if the batches do not fit into one frame (on-disk record).
     pub fn write<'b>(
         &mut self,
         batches: impl IntoIterator<Item = &'b Batch>,
@@ -352,8 +351,8 @@ impl<F: Files> Directory<F> {
 
     /// Extends the last segment's file to at least `bytes` bytes.
     ///
-    /// The file grows in large steps, so that most writes do not change its length. Their syncs then take a third less
-    /// time, because the file system need not update its journal.
+    /// The file grows in large steps, so that most writes do not change its length. A sync takes a third less time if
+    /// the file system has no new length to store.
     fn make_room(&mut self, bytes: u64) -> Result<(), Failure> {
         if bytes > self.file_bytes {
             self.file_bytes = bytes.next_multiple_of(self.access.settings.room_bytes());
@@ -380,9 +379,10 @@ impl<F: Files> Directory<F> {
         Ok(())
     }
 
-    /// Removes one file that the newest snapshot has replaced: older snapshots first, then segments, the oldest first.
-    /// The removal is durable before this returns, so that no crash can leave a gap. Returns whether a file was
-    /// removed.
+    /// Removes one file that the newest snapshot has made obsolete. Returns `false` if there is none.
+    ///
+    /// Old snapshots go first, then log segments from oldest to newest. Each removal is synced, so that a crash cannot
+    /// reorder the removals and leave a gap in the log.
     ///
     /// # Errors
     ///
@@ -481,12 +481,11 @@ fn check_owner<F: Files>(access: &Access<F>, whose: DirectoryOwner) -> Result<u3
     Ok(format)
 }
 
-/// Syncs the log after recovery, and truncates a torn tail. Returns the last segment's file. Recovery may have read
-/// data that was only in the page cache, so nothing may rely on the log before this call.
+/// Makes the recovered log durable, and truncates a torn write at its end. Returns the last segment's file. Call this
+/// before relying on the log: recovery may have read data that was only in the page cache.
 ///
-/// The last frame is rewritten first, because its sync may have failed in the previous process. After a failed sync,
-/// the kernel marks the pages clean, so another sync alone would do nothing. Earlier frames are safe: they were synced
-/// before the last one was written.
+/// A sync alone is not enough. If the previous process's last sync failed, the kernel has marked the unwritten pages as
+/// clean. So this function writes the last frame again before it syncs. All earlier frames are already durable.
 fn secure<F: Files>(access: &mut Access<F>, log: &Log) -> Result<Handle<F::File>, Failure> {
     let segment = log.segments.last().expect("there is one");
     let mut file = access.open(&names::segment(segment.number))?;

@@ -2,7 +2,8 @@
 //!
 //! The data is handed on immediately and not kept here, so opening a directory needs little memory of its own.
 
-/// Earlier releases split snapshot chunks that were longer than this many bytes, regardless of their contents.
+/// The maximum size of a snapshot chunk in files from earlier releases. A chunk of exactly this size may have been cut
+/// in the middle of an item, and continue in the next chunk.
 pub const CUT_PIECE_BYTES: usize = 1 << 20;
 /// The maximum length of the caller's data that is stored with a snapshot, in bytes.
 pub const MAX_EXTRA_BYTES: usize = 1 << 16;

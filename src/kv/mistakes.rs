@@ -13,8 +13,8 @@ pub enum Mistake {
     FollowerAnswersGets,
     /// Compacting puts into a snapshot while their clients may still be waiting for an answer.
     SnapshotOfUnsettled,
-    /// Serving a stale get: the leader reads a key from its store, although a follower may already have told a client
-    /// that a newer put of that key succeeded.
+    /// Answering a get without waiting for pending puts to its key. The value may be stale, because in this design a
+    /// follower can acknowledge a put before the leader has applied it.
     GetOverlooksLimbo,
     /// Answering puts a second time when the log is replayed after a restart.
     AnswerAgain,

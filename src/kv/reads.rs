@@ -3,8 +3,8 @@
 //! The leader must be sure that no newer leader has committed anything. A lease guarantees that. Without a lease, the
 //! leader must first commit an entry that was created after the get arrived.
 //!
-//! A get also waits for pending puts to its key. Followers can acknowledge puts to clients, so a put may be
-//! acknowledged before the leader has applied it.
+//! A get also waits for pending puts to its key. Unlike in plain Raft, a follower can acknowledge a put to the client
+//! before the leader has applied it. Without the wait, the get could miss an acknowledged put.
 
 use super::client::{Operation, Request};
 use super::command::Command;
@@ -19,8 +19,8 @@ pub(super) struct ReadPoint {
     /// The log index of the latest pending write to the requested key; zero if there is no such write. The get waits
     /// until this index is applied.
     through: Index,
-    /// The index of the first entry appended after the get arrived. Without a lease, the get waits until that entry is
-    /// applied. Its commit proves that this replica was still the leader.
+    /// The index of the first entry appended after the get arrived. Without a lease, the get waits until this index is
+    /// applied, which proves that this replica was still the leader.
     barrier: Index,
 }
 
@@ -38,8 +38,8 @@ impl ReadPoint {
         }
     }
 
-    /// Whether the get can be answered now. `applied` is the last applied log index. A get also waits until its
-    /// client's own puts to that key are answered.
+    /// Whether the get can be answered now. The last applied index, `applied`, must be high enough. Also, the client
+    /// must have no unanswered put to the same key.
     pub(super) fn is_reached(
         self,
         get: &Request,

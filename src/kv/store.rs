@@ -107,8 +107,8 @@ impl Restorable for Store {
     }
 }
 
-/// The duplicate filter: a hash of the client and message ID for each recently applied put. Its contents are the same
-/// on all replicas.
+/// Detects duplicate puts. Holds a hash of `(client, message ID)` for each recently applied put. All replicas hold the
+/// same hashes.
 #[derive(Clone, Debug)]
 struct Recent {
     limit: usize,

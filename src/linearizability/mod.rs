@@ -1,9 +1,9 @@
 //! Checks whether clients' observations of a key-value store could come from a single copy of the data.
 //!
-//! A history is *linearizable* (Herlihy & Wing) if each operation can be assigned a moment between its invocation and
-//! its return such that, in the order of these moments, every get returns the value of the last put before it, or
-//! `""` if there is none. A history is linearizable if and only if the operations on each key are, so each key is
-//! checked separately.
+//! A history is *linearizable* (Herlihy & Wing) if each operation appears to take effect at one instant between its
+//! invocation and its return. Every get must then return the latest value of its key, or `""` before the first put.
+//!
+//! Each key is checked separately, because a history is linearizable exactly if it is linearizable for every key.
 //!
 //! This module must not depend on Raft or on the source of a history.
 //!

@@ -14,17 +14,18 @@
 //! return forces it. The rules below keep the number of states small. They rely on one fact: a put is invisible if
 //! another put overwrites it immediately.
 //!
-//! - Linearizing a put *settles* all in-flight puts: they may now count as overwritten by it. When a settled put
-//!   returns, the search may skip it. Any other put must be linearized by the time it returns.
-//! - A put that never returns is settled from the start. It is dropped once all gets of its value have returned.
+//! - When a put is linearized, it may have overwritten any other in-flight put. Those puts are then called *settled*.
+//!   The search may skip a settled put. Any other put must be linearized by the time it returns.
+//! - A put that never returns may never have happened, so it is settled from the start. It is dropped once all gets of
+//!   its value have returned.
 //! - An in-flight get is linearized as soon as the register holds its result. That restricts no other operation.
-//! - If several open puts write the same value, the search uses the one that returns first. Any of them would settle
-//!   the others, and this choice saves the ones that stay available longest.
+//! - If several open puts write the same value, the search uses the one that returns first. All have the same effect,
+//!   and the others stay usable for longer.
 //! - Suppose that `put(x)` is about to be linearized while `put(y)` and a get of `y` are in flight. That pair can go
-//!   just before `put(x)`. If no later get reads `y`, it always does, because delaying it gains nothing. Otherwise the
-//!   search tries both choices.
-//! - A settled put is skipped if no get needs its value. If some get does, and no later get needs the current value,
-//!   the put is always linearized when it returns: overwriting the current value does no harm.
+//!   just before `put(x)`. If no later get reads `y`, the search always places the pair there, because waiting gains
+//!   nothing. Otherwise the search also tries leaving the pair for later.
+//! - When a settled put returns, it is skipped if no get needs its value. Otherwise the search linearizes it. It also
+//!   tries skipping the put, but only if a later get needs the value that the put would overwrite.
 //! - A state is dropped if a later get needs a value that is gone and cannot be written again.
 //!
 //! If all puts write different values, no state ever forks, so the search is fast. In general the problem is
@@ -33,7 +34,7 @@
 //!
 //! The search must never return a verdict that it has not proved.
 
-/// The number that stands for the value of a key before the first put.
+/// The value ID of a key that was never written.
 pub(super) const INITIAL: u32 = 0;
 
 /// The search first makes a quick pass that keeps at most this many states at a time. That is enough for most
@@ -41,8 +42,8 @@ pub(super) const INITIAL: u32 = 0;
 const NARROW: usize = if cfg!(test) { 2 } else { 256 };
 /// The memory limit for search states, in 64-bit words (128 MiB). The search gives up beyond it.
 const MAX_WORDS: usize = 1 << 24;
-/// The maximum number of comparisons per state when pruning redundant search states. The limit may let a redundant
-/// state survive, which only costs time.
+/// When the search prunes redundant states, it compares each state with at most this many others. Missing a redundant
+/// state costs time, but does not make the verdict wrong.
 const MAX_COMPARED: usize = 256;
 
 /// An operation on one key that took effect or may have taken effect.
@@ -75,8 +76,8 @@ pub(super) enum Decision {
 enum EventKind {
     Invoke,
     Return,
-    /// The end event for a put that never returned. It occurs when the last get of the put's value has returned. After
-    /// that, no get needs the put.
+    /// Takes the place of `Return` for a put that never returned. The search forgets such a put once all gets of its
+    /// value have returned.
     Forget,
 }
 
@@ -96,17 +97,17 @@ struct Value {
 
 /// The linearizability search for one key. Its buffers are reused for the next key.
 ///
-/// A search state is an array of `u64`: the register's value, then two bitsets. Each in-flight operation has one bit in
-/// each bitset, at a position called its *slot*.
-/// - A get's first bit is set once the get is linearized. Its second bit is unused.
-/// - A put's first bit is set while the put can still be linearized. Its second bit is set if the put may be skipped.
+/// A search state is an array of `u64`: the register's value, then two bitsets. Each in-flight operation has a bit
+/// position in them, called its *slot*.
+/// - The first bitset holds the gets that are already linearized, and the puts that can still be linearized.
+/// - The second bitset holds the puts that the search may skip.
 ///
-/// A set bit only gives the search more options. So state A makes state B redundant if both have the same value and A
-/// has all of B's bits.
+/// In both bitsets, a set bit gives the search more freedom. So a state is redundant if another state has the same
+/// value and a superset of its bits.
 #[derive(Default)]
 pub(super) struct Search {
     events: Vec<(u64, EventKind, usize)>,
-    /// The slot of each operation, which is the position of the operation's bits in a state.
+    /// For each operation, its bit position in the bitsets of a search state.
     slots: Vec<usize>,
     /// For each operation, the index in `events` at which the operation ends.
     ends: Vec<usize>,
@@ -153,8 +154,7 @@ impl Search {
         Decision::GaveUp { states: self.seen }
     }
 
-    /// Processes all events. Returns whether any state is left at the end, which proves that the operations are
-    /// linearizable.
+    /// Runs the search over all invocations and returns, in time order. Returns whether it found a linearization.
     fn follow(&mut self, operations: &[RegisterOperation]) -> Result<bool, TooMany> {
         self.prepare(operations);
         for position in 0..self.events.len() {
@@ -196,7 +196,7 @@ impl Search {
                     Some(last) if operation.is_put && last >= operation.invoked_ns => {
                         (last, EventKind::Forget, index)
                     }
-                    // No get can have read this put, so the search ignores it.
+                    // This put never returned, and no get can have read its value. Assume that it never happened.
                     _ => continue,
                 },
             };
@@ -290,7 +290,7 @@ impl Search {
         }
     }
 
-    /// Updates all search states for the end of an operation, which is a `Return` or `Forget` event.
+    /// Updates all search states when an operation ends, that is, at its `Return` or `Forget` event.
     fn end(&mut self, value: usize, slot: usize, is_put: bool) -> Result<(), TooMany> {
         let states = std::mem::take(&mut self.states);
         self.next.clear();
@@ -298,7 +298,7 @@ impl Search {
             let first = has(&state[1..], slot);
             let second = has(&state[1 + self.words..], slot);
             match (is_put, first, second) {
-                // The state is unchanged: this get is already linearized, or this put is no longer available.
+                // This get or put is already linearized, so the state stays as it is.
                 (false, true, _) | (true, false, _) => self.next.extend_from_slice(state),
                 // The operation is returning, so it must be linearized now.
                 (false, false, _) | (true, true, false) => self.place(state, value)?,
@@ -326,8 +326,8 @@ impl Search {
         self.keep_the_best()
     }
 
-    /// Handles the end of a put that the search may skip: the put may have been overwritten at once, or never applied.
-    /// Depending on the remaining reads, the search skips the put, linearizes it now, or tries both.
+    /// Handles the end of an optional put: one that may have been overwritten immediately, or never applied. The search
+    /// skips the put, linearizes it now, or tries both. The choice depends on the values that the remaining gets need.
     fn end_settled_put(&mut self, state: &[u64], value: usize) -> Result<(), TooMany> {
         let current = state[0] as usize;
         if self.values[value].gets_to_come == 0 && !self.is_awaited(state, value) {
@@ -342,10 +342,10 @@ impl Search {
         Ok(())
     }
 
-    /// Linearizes a put of `value` now, and adds the resulting search states to `next`. If several in-flight puts write
-    /// `value`, picks the one that ends first.
+    /// Linearizes an in-flight put of `value`, and adds the resulting search states to `self.next`. If there are
+    /// several such puts, uses the one that ends first.
     ///
-    /// If `put(y)` and a get of `y` are also in flight, for some other value `y`, both may be linearized just before.
+    /// There can be several resulting states, because other in-flight puts and their gets may go first.
     fn place(&mut self, state: &[u64], value: usize) -> Result<(), TooMany> {
         let words = self.words;
         let size = 1 + 2 * words;
@@ -418,7 +418,7 @@ impl Search {
         gets.iter().any(|&slot| !has(&state[1..], slot))
     }
 
-    /// Whether some in-flight or future put can still write `value`. The first `used` in-flight puts do not count.
+    /// Whether another put can still write `value`, assuming that `used` in-flight puts of it are already taken.
     fn can_be_written_again(&self, state: &[u64], value: usize, used: usize) -> bool {
         self.values[value].puts_to_come > 0 || self.open_puts(state, value).nth(used).is_some()
     }
@@ -436,8 +436,8 @@ impl Search {
             return Ok(());
         }
         let mut order: Vec<&[u64]> = self.next.chunks_exact(size).collect();
-        // State B is redundant if a state A has the same register value and all of B's bits. Sort by value, then by
-        // descending bit count, so that A comes before B.
+        // A state is redundant if another one has the same register value and a superset of its bits. Sort by value,
+        // then by descending bit count, so that supersets come first.
         let bits = |state: &[u64]| state[1..].iter().map(|word| word.count_ones()).sum::<u32>();
         order.sort_by_cached_key(|state| (state[0], std::cmp::Reverse(bits(state)), *state));
         order.dedup();
@@ -467,7 +467,7 @@ impl Search {
     }
 }
 
-/// Splits a search state into the register's value and the two bitsets that are described at `Search`.
+/// Splits a search state into the register's value and two bitsets of length `words`.
 fn parts(state: &mut [u64], words: usize) -> (&mut u64, &mut [u64], &mut [u64]) {
     let (current, bits) = state.split_at_mut(1);
     let (first, second) = bits.split_at_mut(words);

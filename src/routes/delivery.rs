@@ -5,13 +5,13 @@
 //! loss, a replica counts as failed after two missing responses. If a third of all messages is lost, even ten missing
 //! responses are not enough.
 
-/// The assumed probability that a replica is down or disconnected. A silent replica is presumed dead once the chance of
-/// losing that many messages in a row drops below this value.
+/// The threshold for presuming a silent replica dead: the chance of such a long silence from message loss alone must be
+/// below this value. The value is the assumed probability that a replica is down or disconnected.
 pub(crate) const DEATH: f64 = 0.003;
 
-/// The leader gives up on a silent follower once the chance of losing that many messages in a row drops below this
-/// value. The value is very low for two reasons:
-/// - The leader then answers clients in the follower's place. If the follower is alive, they may get two answers.
+/// The threshold for giving up on a silent follower: the chance of such a long silence from message loss alone must be
+/// below this value. It is very low for two reasons:
+/// - Followers answer some clients, and the leader takes over that job. If the follower is alive, both may answer.
 /// - Followers forward messages to each other, so a different follower may be to blame for the silence.
 const NO_CHANCE: f64 = 1e-5;
 
@@ -52,15 +52,14 @@ impl Delivery {
         }
     }
 
-    /// The probability that a replication attempt succeeds. It is kept away from 0 and 1 for the sake of failure
-    /// detection. At 0, any silence would be blamed on message loss. At 1, one lost message would look like a dead
-    /// replica.
+    /// The probability that a replication attempt succeeds, clamped so that failure detection keeps working. At 0, a
+    /// dead replica would look like message loss forever. At 1, one lost message would look like a dead replica.
     pub(crate) fn success(self) -> f64 {
         (f64::from(self.rate) / f64::from(ALWAYS)).clamp(0.1, 0.985)
     }
 
-    /// Whether the network is lossy: more than 3% of the measured replication attempts have failed. The initial `GUESS`
-    /// is subtracted, because it is not a measurement.
+    /// Whether more than 3% of the replication attempts have failed. Only real measurements count, not the initial
+    /// guess with which the average starts.
     pub(crate) fn loses_much(self) -> bool {
         let seen = f64::from(self.attempts - 1);
         let succeeded = f64::from(self.rate) * f64::from(self.attempts) - f64::from(GUESS);
@@ -69,8 +68,8 @@ impl Delivery {
 
     /// The probability that message loss alone makes replication fail `attempts` times in a row.
     ///
-    /// This also approximates the probability that one follower leaves that many appends unanswered. In both cases, the
-    /// messages usually pass through several followers, so the risk of loss is similar.
+    /// Callers also use this as an estimate for a single follower. An append to one follower is usually relayed by
+    /// others, so it is about as likely to fail as a whole replication attempt.
     pub(crate) fn chance_of_silence(self, attempts: u32) -> f64 {
         power(1.0 - self.success(), attempts)
     }
@@ -85,8 +84,8 @@ impl Delivery {
         self.chance_of_silence(attempts) < NO_CHANCE
     }
 
-    /// The probability that a single message arrives. A replication attempt succeeds if all its `hops` messages arrive,
-    /// so this is the `hops`-th root of the success rate.
+    /// The probability `p` that a single message arrives. A replication attempt needs `hops` messages to arrive, so
+    /// this solves `p ^ hops = success rate`.
     pub(crate) fn arrival(self, hops: u32) -> f64 {
         let success = self.success();
         // Bisection instead of `powf`, because the last bits of `powf` may differ between machines.

@@ -6,8 +6,8 @@ use crate::consensus::Time;
 
 /// Predicts when the next log entry will come, from a moving average of the intervals so far.
 ///
-/// Each append also repeats unacknowledged entries. So if a new entry is expected soon, the leader can skip a
-/// retransmission.
+/// If a new entry is expected soon, the leader can skip a retransmission: the next append will carry the unacknowledged
+/// entries anyway.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gaps {
     smoothed: Option<Duration>,
@@ -26,7 +26,7 @@ impl Gaps {
         }
     }
 
-    /// The expected time until the next entry; `None` if it is not known.
+    /// The predicted interval between two log entries; `None` until entries have been sent twice.
     pub(crate) fn expected(&self) -> Option<Duration> {
         self.smoothed
     }

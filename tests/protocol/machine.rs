@@ -21,8 +21,7 @@ pub(crate) trait Machine {
     type Options: Clone;
 
     fn new(id: Id, peers: &[Id], options: &Self::Options, seed: u64, now: Time) -> Self;
-    /// Restarts a node from its disk. `stored` holds the recovered Raft state and a log index. All puts up to that
-    /// index have been answered.
+    /// Restarts a node from its disk. `stored` is `(Raft state, index up to which all puts were answered)`.
     fn restore(
         id: Id,
         peers: &[Id],
@@ -32,7 +31,7 @@ pub(crate) trait Machine {
         now: Time,
     ) -> Self;
     fn receive(&mut self, now: Time, from: Id, letter: Self::Letter);
-    /// Returns the next disk write, and a log index to store with it. All puts up to that index have been answered.
+    /// Returns the next data to store: `(Raft's write, index up to which all puts were answered)`.
     fn writes(&mut self) -> Option<(Write<Self::Command>, Index)>;
     /// A new snapshot that must be stored.
     fn snapshot_to_store(&mut self) -> Option<Snapshot>;

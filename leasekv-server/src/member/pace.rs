@@ -1,15 +1,16 @@
 //! Measures the commit latency, and chooses a lease duration to match.
 //!
-//! The duration is a trade-off. When a leader fails, nothing can be committed until its lease expires, so a short lease
-//! keeps outages short. But a lease starts running when an entry is created, and becomes usable only when that entry
-//! commits. If commits are slow, a short lease has already expired by then, and reads must wait for the log.
+//! The duration is a trade-off:
+//! - A long lease prolongs outages. After a leader fails, nothing can be committed until its lease expires.
+//! - A short lease may be useless. It starts when an entry is created, but can be used only once that entry commits. If
+//!   it has expired by then, reads must wait for the log.
 
 use std::time::Duration;
 
 use super::batch::Batch;
 use leasekv::consensus::{Consensus, Index, Time};
 
-/// The margin for outliers: a latency sample is capped at `4 * average + LONGEST_STALL`.
+/// The margin for outliers. Each latency sample is capped at four times the average, plus this margin.
 const LONGEST_STALL: Duration = Duration::from_millis(80);
 /// The minimum lease duration, as a multiple of the average commit latency.
 const COMMITS_PER_LEASE: u32 = 4;
@@ -44,8 +45,9 @@ impl Pace {
         }
     }
 
-    /// Chooses a lease duration for the measured commit latency. `present` is the current duration. To avoid
-    /// oscillation, a shorter lease is chosen only if it would still be long enough at twice the latency.
+    /// Chooses a lease duration for the measured commit latency. `present` is the current duration.
+    ///
+    /// The duration should not oscillate. So the lease shrinks only if the new one would suffice at twice the latency.
     pub(super) fn lease(
         &self,
         present: Duration,

@@ -24,7 +24,7 @@ pub struct Client {
     pub protocol: Protocol,
     /// Whether the client has sent the password, or needs none.
     pub is_authenticated: bool,
-    /// Whether followers may answer the client's reads from their own keys (`READONLY`).
+    /// Whether the client has sent `READONLY`, which allows a follower to answer its reads.
     pub is_readonly: bool,
     /// Whether the client has sent a request that only the leader answers.
     pub needs_leader: bool,
@@ -32,7 +32,8 @@ pub struct Client {
     pub redirected_since: Option<Time>,
     /// The commands since `MULTI`; `None` outside a transaction.
     pub transaction: Option<Box<Transaction>>,
-    /// The client's active `WATCH` requests, encoded as a part of its next [transaction](crate::redis::transaction).
+    /// The client's active `WATCH` requests, already encoded. They become part of its next
+    /// [transaction](crate::redis::transaction).
     pub watches: Vec<u8>,
     /// The number of the selected database.
     pub database: usize,
@@ -46,13 +47,13 @@ pub struct Client {
     pub last: (&'static str, Time),
     /// A pending export of the whole keyspace to this client. It is sent after all earlier replies.
     pub export: Option<Export>,
-    /// The unanswered requests, oldest first. Each comes with the number of bytes in `later` that must be sent right
-    /// after its reply.
+    /// The unanswered requests, oldest first, as `(request, n)`. Once the request is answered, the next `n` bytes of
+    /// the buffer `later` can be sent too.
     asked: VecDeque<(Asked, usize)>,
     /// The sum of the `reply_bytes` of all requests in `asked`.
     expected_bytes: usize,
-    /// An upper bound on the size of the client's largest pending write. A pipelined read may return that write's data,
-    /// so its reply may be this large, too.
+    /// An upper bound on the size of any pending write. It helps to estimate reply sizes: a `GET` that is pipelined
+    /// after a large `SET` may return that large value.
     longest_write: Longest,
     /// Replies that are ready, but must be sent after the reply to a request in `asked`.
     later: Vec<u8>,
@@ -62,7 +63,7 @@ pub struct Client {
     refused: usize,
 }
 
-/// A request that was passed to the member.
+/// A client request that waits for its reply from the local Raft member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asked {
     /// The time at which the request arrived.
@@ -134,7 +135,7 @@ impl Client {
         }
     }
 
-    /// The number of requests that were passed to the member and have no reply yet.
+    /// The number of requests that wait for a reply from the local Raft member.
     pub fn waiting(&self) -> usize {
         self.asked.len()
     }
@@ -144,7 +145,7 @@ impl Client {
         self.asked.back()?.0.blocking_bytes
     }
 
-    /// The estimated total length of the replies that the member still has to give, in bytes.
+    /// The estimated total size of the replies to all unanswered requests, in bytes.
     pub fn expected_bytes(&self) -> usize {
         self.expected_bytes
     }
@@ -159,8 +160,8 @@ impl Client {
         self.asked.is_empty() && self.refused == 0
     }
 
-    /// The memory held for this client, in bytes: the queue of unanswered requests, the estimated size of their
-    /// replies, and the finished replies that wait behind them.
+    /// The memory for this client's pending replies, in bytes. It includes the queue of unanswered requests, an
+    /// estimate for their replies, and any replies that are ready but must wait their turn.
     pub fn held_bytes(&self) -> usize {
         let queue = self.asked.len() * size_of::<(Asked, usize)>();
         queue + self.expected_bytes + self.later.len() - self.taken
@@ -175,7 +176,7 @@ impl Client {
             + self.transaction.as_ref().map_or(0, |it| it.bytes())
     }
 
-    /// Records that a request of `request_bytes` bytes was passed to the member and now awaits its reply.
+    /// Adds a request to the queue of unanswered requests. `request_bytes` is its size.
     pub fn ask(&mut self, asked: Asked, request_bytes: usize) {
         self.longest_write
             .add(if asked.is_write { request_bytes } else { 0 });
@@ -194,8 +195,8 @@ impl Client {
         *following += self.later.len() - before;
     }
 
-    /// Writes a Pub/Sub message. If finished replies are waiting in `later`, the message queues behind them. Otherwise
-    /// it goes straight to the output, even if requests are still unanswered.
+    /// Sends a Pub/Sub message to the client. The message never overtakes a reply that is already computed, but it may
+    /// overtake replies that are not computed yet.
     pub fn message(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
         match self.later.len() == self.taken {
             true => write(&mut Reply::new(self.protocol, output.end())),
@@ -234,8 +235,8 @@ impl Client {
         self.refused > 0
     }
 
-    /// Writes the error replies for refused requests, but only after all other replies are sent. Until then a refusal
-    /// only increments a counter, so it takes no memory even if the client never reads.
+    /// Writes the error replies for refused requests, once all other replies are sent. Until then, the refused requests
+    /// are only counted, so a client that never reads cannot fill the memory with errors.
     pub fn write_refusals(&mut self, output: &mut Output) {
         if self.asked.is_empty() && output.is_empty() {
             let count = self.refused.min(REFUSED_AT_ONCE);

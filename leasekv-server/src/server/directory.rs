@@ -12,11 +12,11 @@ use leasekv::consensus::{Time, Write};
 use leasekv::disk::{Failure, Job, Writer};
 use leasekv::stored::{codec, jobs, opening};
 
-/// A new snapshot is stored when the data on disk is 75% larger than the keyspace. The difference must also exceed this
-/// many bytes. A lower threshold causes more snapshots, and a higher one slows down startup.
+/// A snapshot is due when the data on disk exceeds the keyspace's size by 75%, and by at least this many bytes. A lower
+/// value causes more snapshots. A higher one leaves more log to replay at startup.
 const MIN_EXCESS_BYTES: usize = 64 << 20;
-/// Replaces [`MIN_EXCESS_BYTES`] while the disk is nearly full, so that the log is compacted sooner. A snapshot is then
-/// due when the data on disk is just 12.5% larger than the keyspace.
+/// On a nearly full disk, the log is compacted sooner: a snapshot is due when the data on disk exceeds the keyspace's
+/// size by 12.5%, and by at least this many bytes.
 const SHORT_EXCESS_BYTES: usize = 4 << 20;
 
 /// Identifies one submission to the disk thread. Later submissions have higher tickets.
@@ -33,7 +33,7 @@ pub struct Directory {
     format: u32,
     /// The server's own metadata records, as read from the directory at startup.
     pub kept: BTreeMap<u8, Vec<u8>>,
-    /// Raft's writes that are not durable yet, as (disk thread's ticket, Raft's write number, submission time).
+    /// Raft's writes that are not durable yet, as (ticket from `submit`, Raft's sequence number, submission time).
     under_way: VecDeque<(Ticket, u64, Time)>,
     /// The durations of the writes that have become durable. The event loop moves them to the metrics.
     pub synced: Vec<Duration>,
@@ -44,8 +44,8 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Opens the data directory, and recovers the state of its member. The state is `None` if the member is new. The
-    /// disk thread calls `wake` when data has become durable or the disk has failed.
+    /// Opens the data directory, and returns it with the recovered state (`None` for a new member). The disk thread
+    /// calls `wake` when data has become durable or the disk has failed.
     ///
     /// # Errors
     ///
@@ -69,7 +69,7 @@ impl Directory {
         Ok((directory, contents.memory))
     }
 
-    /// Returns the number of the last durable write, if it has changed since the last call.
+    /// If more of Raft's writes have become durable since the last call, returns the sequence number of the newest one.
     ///
     /// # Errors
     ///
@@ -94,7 +94,7 @@ impl Directory {
         self.submitted
     }
 
-    /// Whether the jobs with this ticket, and all earlier ones, are durable.
+    /// Whether all submitted jobs up to and including `ticket` are durable. `submit` returns the tickets.
     pub fn is_durable(&self, ticket: Ticket) -> bool {
         self.writer.progress().durable >= ticket.0
     }

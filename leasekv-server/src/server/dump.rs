@@ -4,7 +4,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | [`requests`] | converts a frozen keyspace to requests |
+//! | [`requests`] | converts a snapshot of the keyspace to requests |
 //! | `asking` | copies the keys from a running server |
 //! | `files` | reads the keys from a directory without changing it |
 

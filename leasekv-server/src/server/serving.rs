@@ -13,8 +13,8 @@ use crate::redis::transaction::WATCH_WRITE;
 use crate::redis::{self, Command, Error, Kind, Limits, Spec, pack};
 use leasekv::consensus::Time;
 
-/// The maximum number of requests in flight per client. At the limit, the server pauses reading from the client.
-/// Requests are batched into log entries, and one client should not fill a whole batch.
+/// The server pauses reading from a client that has this many requests in flight. Otherwise one client could fill a
+/// whole log entry, which batches the requests of all clients.
 const MAX_WAITING: usize = 8_192;
 /// The server pauses reading from a client when the estimated size of its outstanding replies reaches this many bytes.
 const MAX_EXPECTED_BYTES: usize = 16 << 20;
@@ -42,10 +42,10 @@ pub enum Turn {
 ///
 /// - `own_bytes`: the size of the replies buffered for this client.
 /// - `others_bytes`: the size of the replies buffered for all other clients.
-/// - `stuck_since`: see [`Connection::stuck_since`].
+/// - `stuck_since`: the time at which the connection [stalled](Connection::stuck_since), if it has.
 ///
-/// All reply buffers share one memory limit. A single client may use all of it, because clients often send a whole
-/// pipeline before they read. At the limit, the server serves only clients that are below their fair share.
+/// All reply buffers share one memory limit. One client may use all of it, because clients often send a whole pipeline
+/// before they read any replies. At the limit, the server serves only clients that use less than an equal share.
 fn turn(
     client: &Client,
     own_bytes: usize,
@@ -87,7 +87,8 @@ pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
 /// Processes requests from the start of `bytes`, and returns the number of bytes consumed. If a request must wait,
 /// reading from the connection is [paused](Connection::is_stopped).
 ///
-/// Read the clock for `now` only after receiving the bytes. An earlier time could make an expired lease look valid.
+/// The caller must measure `now` after receiving the bytes. With an earlier time, a leader could answer a read although
+/// its lease has expired.
 ///
 /// # Panics
 ///
@@ -350,8 +351,7 @@ fn ask(
     Ok(())
 }
 
-/// Whether a read from this client would be answered immediately. For a delayed read, the caller must count the
-/// estimated reply size against the memory limit.
+/// Whether a read from this client would be answered immediately. If not, the caller must reserve memory for the reply.
 fn reads_at_once(client: &Client, member: &Member) -> bool {
     let consensus = member.consensus();
     client.longest_write() == 0

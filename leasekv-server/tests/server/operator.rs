@@ -104,7 +104,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until a key has this value in a server's own copy.
+    /// Waits until the server with index `place` has applied `key` = `value`. The server may be a follower.
     pub(crate) fn await_value(&self, place: usize, key: &str, value: &str) {
         let mut client = self.client(place);
         client.ask(&["READONLY"]);

@@ -30,8 +30,8 @@ fn a_pipeline_is_answered_though_nothing_is_read_before_its_end() {
     }
 }
 
-/// A client pipelines one write and many PINGs. The server holds the PONGs until the write is durable, so it must store
-/// them compactly.
+/// A client pipelines one write and a million PINGs. The PONGs must wait for the write's reply, and must all fit within
+/// the server's memory limit meanwhile.
 #[test]
 fn a_million_pings_behind_a_write_are_answered() {
     let cluster = Cluster::start(1, &["--max-buffers", "20000000"]);

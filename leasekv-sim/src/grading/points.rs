@@ -26,7 +26,7 @@ impl Default for Points {
 }
 
 impl Points {
-    /// Reads a file with points.
+    /// Parses the JSON file that says how many points each test is worth.
     ///
     /// # Errors
     ///

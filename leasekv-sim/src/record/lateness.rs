@@ -39,7 +39,7 @@ impl Lateness {
         self.by = self.by.max(by);
     }
 
-    /// Whether no delays were found. Ignores the fields `others` and `is_estimated`.
+    /// Whether the host kept up with the run: no stalls, no socket overflows and no long waits for a processor.
     pub fn is_none(&self) -> bool {
         let nothing = Lateness {
             others: self.others,

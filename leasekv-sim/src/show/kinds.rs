@@ -31,9 +31,10 @@ pub struct Kind {
     pub trace: Option<PathBuf>,
 }
 
-/// Returns the string `kind: detail`, by which similar failures are grouped. The detail is:
-/// - the cause's description, for the kinds `incorrect` and `rule`;
-/// - otherwise the last line of replica output that the cause quotes, if any.
+/// Returns a failure's signature, `kind: detail`. Failures with the same signature are grouped.
+///
+/// The detail is usually the last line of replica output in `cause.quote`. For the kinds `incorrect` and `rule`, it is
+/// `cause.text`.
 pub fn common(cause: &Cause) -> String {
     let detail = match cause.kind {
         "incorrect" | "rule" => &cause.text,

@@ -165,7 +165,8 @@ fn write_violation(text: &mut String, report: &Report, paint: Paint) -> std::fmt
     writeln!(text, "\n{title}:\n{how}")
 }
 
-/// Writes the number of "doomed" requests, unless it is zero. These reached a replica just as it was killed.
+/// Writes how many requests could not be answered because their replica was killed just as they were sent. Writes
+/// nothing if there were none.
 fn write_doomed(text: &mut String, report: &Report) -> std::fmt::Result {
     let doomed = report.evidence.doomed;
     if doomed == 0 {
@@ -349,8 +350,8 @@ fn write_errors(
     Ok(())
 }
 
-/// Returns the cause of a failure in one line. A broken consensus invariant takes priority, because it explains all
-/// other errors. Invariants are checked only for this project's own replica.
+/// Returns the cause of a failed run in one line. If a consensus invariant was violated, that is the cause: any other
+/// errors follow from it. (Only leasekv's own replica has its invariants checked.)
 pub fn cause(report: &Report, found: Option<&Violation>) -> String {
     let promise = found.filter(|found| found.kind == "invariant");
     let said = match (promise, report.why(), found) {
@@ -380,8 +381,8 @@ pub fn why(report: &Report, found: Option<&Violation>, command: &str, paint: Pai
         Some(time_ns) => {
             let before = report.timeline.faults.iter().rev();
             let mut before = before.filter(|fault| {
-                // Find the last fault before the failure. If a replica died at the very moment of the failure, skip
-                // that death: it is the failure itself.
+                // Find the last fault before the failure. A replica's crash at exactly that time is the failure itself,
+                // so it does not count.
                 let at = nanoseconds(fault.time);
                 at < time_ns || at == time_ns && !matches!(fault.kind, FaultKind::Died { .. })
             });
@@ -390,7 +391,8 @@ pub fn why(report: &Report, found: Option<&Violation>, command: &str, paint: Pai
                 Some(fault) => {
                     let ago = (time_ns - nanoseconds(fault.time)) as f64 / 1e9;
                     let who = match fault.kind {
-                        // For a death, `fault.text` already has a subject: the replica.
+                        // Most fault descriptions need "the simulator" in front to form a sentence. The description of
+                        // a crash already names the replica.
                         FaultKind::Died { .. } => "",
                         _ => "the simulator ",
                     };

@@ -37,7 +37,7 @@ impl Lines {
     }
 }
 
-/// The user's terminal, or the file or pipe that replaces it.
+/// The simulator's output: a terminal, or a file or pipe if stdout is redirected.
 #[derive(Debug)]
 pub struct Terminal {
     orders: SyncSender<Order>,

@@ -1,6 +1,6 @@
 //! Validates the records of a trace, so that the rendering code can assume they are consistent.
 //!
-//! The replicas' state reports also pass these checks before they are added to a trace.
+//! Replicas can report their internal state during a run. These reports are validated before they enter the trace.
 
 use std::collections::HashMap;
 

@@ -138,8 +138,8 @@ pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
     found.retain(|change| change.p < level);
     result.changes = found;
     let needed = noise::pairs_needed(level);
-    // List the configs that have too few runs to detect a change. Omit those where a change was found anyway, which can
-    // happen if only one of `before` and `now` has few runs.
+    // Warn about configs with too few runs to detect a change. `runs` is the size of the smaller sample only, so a
+    // change may have been detected anyway. Do not warn in that case.
     let has_changed = |config: &String| result.changes.iter().any(|it| it.config == *config);
     most.retain(|(config, runs)| *runs < needed && !has_changed(config));
     if !most.is_empty() {
@@ -149,8 +149,8 @@ pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
     result
 }
 
-/// Pairs the runs with the same seed. Returns `None` if neither set contains all seeds of the other, or if a seed
-/// occurs twice in a set.
+/// Pairs the runs with the same seed. Returns `None` if a run in the smaller list has no partner, or if a list repeats
+/// a seed.
 fn pairs<'s>(before: &'s [Sample], now: &'s [Sample]) -> Option<Vec<(&'s Sample, &'s Sample)>> {
     let by_seed: HashMap<u64, &Sample> = before.iter().map(|it| (it.seed, it)).collect();
     let pair = |it: &'s Sample| Some((*by_seed.get(&it.seed)?, it));
@@ -190,10 +190,10 @@ fn change(
     Some(([was.len(), is.len()], [mean(&was), mean(&is)], difference))
 }
 
-/// Counts the grading tiers that a run has lost. The tiers are bonus, full, partial and none. For example, getting
-/// partial where bonus was achievable loses 2.
+/// Counts how many grades a run is below the best achievable result. The grades ("tiers") are `bonus`, `full`,
+/// `partial` and `none`. For example, `partial` instead of `bonus` counts as 2.
 ///
-/// The losses for messages, failures and duplicates are added up. Latency is compared separately.
+/// Returns the sum over three metrics: messages, failures and duplicates. Latency is compared separately.
 fn lost_tiers(sample: &Sample) -> f64 {
     let pairs = sample.tiers.iter().zip(sample.reachable).take(3);
     let lost = pairs.map(|(tier, best)| scoring::lost_tiers(*tier, best));

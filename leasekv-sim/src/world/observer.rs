@@ -22,9 +22,9 @@ use leasekv::id::Id;
 const MAX_TYPES: usize = 50;
 /// The longest name of a message type, in bytes. Longer ones are counted as [`OTHER`].
 const MAX_TYPE_BYTES: usize = 160;
-/// The catch-all name for message types that exceed `MAX_TYPES` or `MAX_TYPE_BYTES`.
+/// The catch-all name for message types, used if there are too many types or a type's name is too long.
 const OTHER: &str = "(other)";
-/// A change of leader within this time after a fault is expected, and is not reported.
+/// The grace period after a fault. Leader changes are normal during this time, and are not reported.
 const SETTLING: Duration = Duration::from_secs(2);
 /// The observer reports two simultaneous leaders if their claims to lead alternate (A, B, A) within this time.
 const IN_TURNS: Duration = Duration::from_secs(1);
@@ -214,8 +214,8 @@ impl Observer {
         &mut types[at]
     }
 
-    /// Tracks who claims to lead, using the `leader` field of a message. Also detects a replaced leader, or two leaders
-    /// at the same time.
+    /// Records a claim to leadership: a message that names its own sender as `leader`. Uses these claims to detect
+    /// leader changes and simultaneous leaders.
     fn note_leader(&mut self, from: usize, leader: Id, now: Duration, split: bool) {
         let own = self.roster.replica(from);
         if leader != own {

@@ -1,8 +1,10 @@
 //! Tests with replicas that have one known mistake each. The test bench must name the mistake in the terminal, in the
 //! JSON results and on the HTML page about the run.
 //!
-//! These replicas, the *stand-ins*, are Python programs in this directory. Without Python 3, the tests are ignored, and
-//! their names say why. Without a browser, only the size of the HTML page is checked.
+//! These replicas are Python programs in this directory. They are called *stand-ins*, because they take the place of a
+//! student's program.
+//!
+//! Without Python 3, the tests are skipped. Without a browser, only the size of the HTML page is checked.
 //!
 //! With `LEASEKV_BROWSER=required`, a page must also open within 3 s. This check is off by default, because it could
 //! fail on a busy machine.
@@ -30,8 +32,8 @@ const PAGE_BYTES: u64 = 10_000_000;
 struct StandIn {
     /// The name of the program's file, without its extension.
     name: &'static str,
-    /// The name under which the JSON results must report the bug. It is either the `kind` of an element of `causes`, or
-    /// the key of a non-empty top-level list.
+    /// The bug's expected name in the JSON results. It must appear as `causes[i].kind`, or as the name of a non-empty
+    /// top-level list.
     cause: &'static str,
     /// Phrases that the simulator's diagnosis must contain, in this order.
     says: &'static [&'static str],
@@ -48,8 +50,8 @@ struct StandIn {
 enum Clock {
     /// Virtual time, in which a run takes less than a second.
     Virtual,
-    /// Real time, for bugs that involve real processes, their output or their disks. The test of endless redirects also
-    /// uses it, because that test would be slower in virtual time.
+    /// Real time. Needed for bugs that involve real processes, their output or their disks. Also used where simulating
+    /// would take longer, as with endless redirects.
     Real,
 }
 
@@ -68,8 +70,8 @@ const fn stand_in(
     }
 }
 
-/// All replicas with a known bug. The first two produce the largest HTML pages, which are slow to render. Starting them
-/// early lets them use the CPU while the real-time tests mostly wait.
+/// All replicas with a known bug. The two with the largest HTML pages come first, so that their slow rendering overlaps
+/// with the other tests.
 const ALL: [StandIn; 13] = [
     StandIn {
         events: r#"[{"type": "kill_leader", "time": 1}]"#,
@@ -223,8 +225,9 @@ fn main() {
     libtest_mimic::run(&arguments, trials).exit();
 }
 
-/// A replica that stores everything before it acknowledges it must lose nothing, even if all replicas are killed at the
-/// same time. The number of unanswered requests is not checked, because it depends on the machine.
+/// Kills all replicas at once. These replicas store each put before they acknowledge it, so no data may be lost.
+///
+/// The test ignores unanswered requests, because their number depends on the machine.
 fn remembers() {
     let directory = tempfile::tempdir().expect("a directory");
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stand_ins/remembers.py");

@@ -37,7 +37,7 @@ pub(crate) struct Progress {
     pub next: Index,
     /// The last index that has been sent in this term.
     pub sent_through: Index,
-    /// The highest commit index that was sent to the follower in an append that asked for a response.
+    /// The highest commit index sent to the follower. Appends that request no response do not update it.
     pub told: Index,
     /// Whether the follower needs more entries than fitted into the last append.
     pub backlog: bool,
@@ -72,7 +72,8 @@ impl Progress {
         matches!(self.state, State::Replicate)
     }
 
-    /// Whether to send entries now instead of with the next heartbeat. `last` is the leader's last index.
+    /// Whether to send entries now instead of with the next heartbeat. `last` is the leader's last index, and
+    /// `patience` is the response timeout.
     pub(crate) fn wants_entries(&self, now: Time, last: Index, patience: Duration) -> bool {
         match self.state {
             State::Probe { .. } => self.contact.awaiting.is_none(),
@@ -88,8 +89,8 @@ impl Progress {
     ///
     /// - A snapshot transfer has its own schedule.
     /// - A follower that has started an election gets a message at once.
-    /// - Unacknowledged entries are resent early, if the caller asks for that (`resends`) or the follower is far
-    ///   behind. The first resend comes after twice the response timeout, `patience`. The wait then doubles each time.
+    /// - If `resends` is set or the follower is far behind, unacknowledged entries are resent with exponential backoff.
+    ///   The first wait is `2 * patience`, where `patience` is the response timeout.
     pub(crate) fn heartbeat_at(
         &self,
         interval: Duration,

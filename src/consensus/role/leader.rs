@@ -1,10 +1,10 @@
 //! The leader role: committing entries (Raft §5.3, §5.4.2), the lease, membership changes, and leadership transfer.
 //!
 //! There are two departures from Raft:
-//! - A new leader commits nothing until the leases of earlier leaders have expired. It computes their expiry from the
-//!   age of its last log entry. Each commit then renews its own lease (`lease.rs`).
-//! - A leader that cannot reach a quorum does not step down (no check-quorum, thesis §6.2). Instead it marks its
-//!   appends as `in_doubt`, which leaves the followers free to elect another leader.
+//! - The leader holds a lease, which each commit renews (`lease.rs`). A new leader commits nothing until the old
+//!   leader's lease has expired. The age of the last log entry tells it how long to wait.
+//! - A leader that cannot reach a quorum does not step down (no check-quorum, thesis §6.2). Instead it sets the flag
+//!   `in_doubt` in its appends. The flag allows the followers to elect another leader.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -85,8 +85,10 @@ impl Leader {
         self.commit(core, told);
     }
 
-    /// Commits the entries that are durable on a quorum, or up to `told` if that is higher. `told` is a commit index
-    /// reported by a follower, or zero if there is no report. (Followers that forward appends can commit first.)
+    /// Commits the entries that are durable on a quorum.
+    ///
+    /// Unlike in plain Raft, followers forward appends to each other, so a follower may see a quorum first. `told` is
+    /// the commit index that a follower reported, or zero if none did. Entries up to `told` are committed too.
     ///
     /// Does nothing if all these entries are from earlier terms (Raft §5.4.2), or while a previous leader's lease might
     /// still be valid.
@@ -107,11 +109,11 @@ impl Leader {
         core.log.commit_through(held);
     }
 
-    /// Whether the configuration may change now (thesis §4.1). Two rules keep the quorums of all possible leaders
-    /// overlapping:
-    /// - The previous change must be committed.
-    /// - This leader must have committed an entry of its own term. Otherwise an uncommitted change of an earlier leader
-    ///   could still win, and differ from the new one in two voters (Ongaro's correction of 2015).
+    /// Whether the membership may change now (thesis §4.1). There are two conditions:
+    /// - The previous change is committed.
+    /// - This leader has committed an entry in its own term (Ongaro's correction of 2015).
+    ///
+    /// Without them, two changes could be in progress at once, and their quorums might not overlap.
     pub(crate) fn may_configure<C: Command>(core: &Core<C>) -> bool {
         let (log, options) = (&core.log, &core.options);
         let has_committed =

@@ -12,8 +12,8 @@ pub(crate) enum Transition {
     AskForPreVotes {
         /// Whether the leader is suspected to have failed.
         leader_suspected: bool,
-        /// The votes that this replica has won, if its election has just timed out. They are kept because late votes
-        /// may still complete the quorum.
+        /// The votes from this replica's last election, if it has just timed out. Late votes may still complete the
+        /// quorum.
         votes: Vec<Id>,
     },
     /// Stand for election in a new term.

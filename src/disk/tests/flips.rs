@@ -59,8 +59,7 @@ fn reopen(disk: &SimulatedDisk) -> Result<State, OpenError> {
     opened.map(|(_, state, _)| state)
 }
 
-/// Lists all files with the length of their written part. After that part, a log segment has zeros as room for more
-/// frames.
+/// Returns each file's name and length. The length excludes the preallocated zeros at the end of a log segment.
 fn written(disk: &SimulatedDisk) -> Vec<(String, usize)> {
     let written = |(name, _): (String, usize)| {
         let bytes = disk.read(&name).expect("it is there");

@@ -1,6 +1,7 @@
-//! Coverage events for the model checker. A search that finds no violation proves something only if it has reached the
-//! interesting situations, so tests require these events to occur. Events are recorded at each step and are not part of
-//! a state's identity, so they do not enlarge the state space.
+//! Coverage events for the model checker. A search without violations means little if it never reached the interesting
+//! situations. So tests also require certain events to occur.
+//!
+//! Events are recorded outside the states, so they do not enlarge the state space.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,34 +20,34 @@ pub(crate) enum Event {
     Elected,
     /// A follower relays the leader's entries to another follower.
     Relayed,
-    /// A follower commits an entry before the leader does. This is possible because a relayed append carries the
-    /// acknowledgements of the followers that it has passed.
+    /// A follower commits an entry before the leader does. An append collects acknowledgements as it is relayed from
+    /// follower to follower, so a follower can be the first to see a quorum.
     CommittedOnRoute,
     /// A client is told that its put took effect.
     Stored,
     /// A follower learns from a relayed append that a quorum holds a put. It answers the client without waiting for the
     /// leader's commit index.
     StoredOnRoute,
-    /// Each put names the replica that should answer the client. Here, a different replica answers.
+    /// The leader chose one replica to answer a put's client, but a different replica answers.
     StoredByAnother,
     /// A put is answered a second time.
     StoredTwice,
     /// A put is appended in one term, but committed only in a later term.
     CommittedInherited,
-    /// The leader appends a `TakeOver` entry: from now on, it answers the puts that were assigned to an unreachable
-    /// follower.
+    /// A follower that should answer some clients is unreachable. The leader appends a `TakeOver` entry, so that it can
+    /// answer them itself.
     TookOver,
-    /// A replica applies a `TakeOver` entry, by which a leader takes over answering a follower's clients.
+    /// A replica applies a `TakeOver` entry. (Such an entry lets the leader answer clients in a follower's place.)
     AppliedTakeOver,
-    /// A log truncation removes a `TakeOver` entry, by which a leader tried to take over answering a follower's
-    /// clients.
+    /// A `TakeOver` entry is truncated from a log. (Such an entry lets the leader answer clients in a follower's
+    /// place.)
     LostTakeOver,
-    /// A replica delays its answer to a committed put, because an uncommitted `TakeOver` entry may reassign the put to
-    /// another replica.
+    /// A replica should answer the client of a committed put, but waits: an uncommitted `TakeOver` entry may give that
+    /// job to another replica.
     Waits,
-    /// A replica applies a put but does not answer the client, although the put was assigned to this replica.
+    /// The leader chose a replica to answer a put's client. That replica applies the put, but sends no answer.
     KeptQuiet,
-    /// A put is overwritten in the log of the leader that added it, and its client is redirected.
+    /// A former leader finds that a put it appended was overwritten, and redirects the put's client.
     Overwritten,
     /// A get is answered.
     Read,

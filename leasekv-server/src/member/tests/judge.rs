@@ -53,7 +53,7 @@ fn most_advanced(world: &World) -> Result<&Member, String> {
     member.ok_or_else(|| "nobody is there".to_owned())
 }
 
-/// Checks that no acknowledged write is lost, not even a write of several megabytes.
+/// Reads back the keys that the clients wrote only once, and checks that no acknowledged write is lost.
 fn things_are_there(world: &World) -> Result<(), String> {
     let keyspace = most_advanced(world)?.keyspace();
     for (number, thing) in world.clients.things.iter().enumerate() {
@@ -99,8 +99,7 @@ fn members_agree(world: &World) -> Result<(), String> {
         if *states.entry(through).or_insert_with(|| state.clone()) != state {
             return Err(format!("different keyspaces through {through}"));
         }
-        // Do not check the lag of a member that has lost its data directory. Its peers may ignore it, and then it never
-        // catches up.
+        // A member that has lost its data directory is allowed to lag: its peers may refuse to replicate to it.
         if !node.has_forgotten {
             applied.push(through.0);
         }
@@ -149,8 +148,8 @@ fn lists_are_right(world: &World) -> Result<(), String> {
     }
     // For each connection and list: the position of the latest element that was appended.
     let mut last: BTreeMap<(Connection, &str), usize> = BTreeMap::new();
-    // The first lost push of each connection. A push is lost if it got no reply and is not in the list. Later pushes on
-    // that connection must not take effect.
+    // For each connection: the first push that was lost (no reply, and not in the list). No later push on that
+    // connection may take effect.
     let mut ended: BTreeMap<Connection, &str> = BTreeMap::new();
     for it in pushed() {
         let Pushed {
@@ -163,7 +162,8 @@ fn lists_are_right(world: &World) -> Result<(), String> {
         match (fate, place) {
             (Fate::Done, None) => return Err(format!("{element} was acknowledged and is gone")),
             (Fate::NotDone, Some(_)) => return Err(format!("{element} was refused and is there")),
-            // Clients need a lock to push to this list. So a missing element may have been refused rather than lost.
+            // A push to this list is refused unless the client holds a lock. That may be why the element is missing, so
+            // do not count the push as lost.
             (Fate::Unknown, None) if locks::is_guarded(list) => {}
             (Fate::Unknown, None) => {
                 ended.entry(*connection).or_insert(element);

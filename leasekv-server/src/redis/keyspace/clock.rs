@@ -1,7 +1,7 @@
-//! The *expiry clock*, which decides when keys expire, and the versions of the log format.
+//! The clock that decides when keys expire (the *expiry clock*). This module also lists the log format versions.
 //!
-//! The timestamps of log entries advance the clock, so it is the same on all members. It is also called the *log's
-//! clock*, and its reading the *log's time*.
+//! The timestamps in log entries advance the clock, so all members agree on the time. Other modules also call it the
+//! *log's clock*, and its reading the *log's time*.
 
 /// The oldest version of the log format. In this version, key expiry follows the leader's wall clock. In later
 /// versions, it is independent of wall clocks.
@@ -46,7 +46,7 @@ impl Clock {
         self.version
     }
 
-    /// This clock's reading as Unix time in milliseconds. The conversion uses the offset to the leader's wall clock.
+    /// This clock's reading, converted to Unix time in milliseconds. Unix time follows the leader's wall clock.
     pub fn day_ms(&self) -> u64 {
         self.since_1970(self.ms)
     }

@@ -1,8 +1,9 @@
 //! A key with its value and expiry time.
 //!
-//! A small string is stored in the same allocation as its key, because most values are small strings. Large strings and
-//! collections have their own allocation, in which they can grow. Snapshots share items with the keyspace, so a shared
-//! item is copied before it is changed.
+//! Most values are small strings, so these share one allocation with their key. Large strings and collections have
+//! their own allocation, in which they can grow.
+//!
+//! Items are copy-on-write, because snapshots share them with the keyspace.
 
 use std::sync::Arc;
 
@@ -14,8 +15,10 @@ const MAX_PACKED_BYTES: usize = 4096;
 /// The estimated memory overhead of each item, in bytes. It covers reference counts, lengths, the allocator's
 /// bookkeeping and the item's slot in the trie.
 const OVERHEAD_BYTES: usize = 60;
-/// The extra memory overhead of an `Item::Large`, in bytes. It must not vary between builds: scripts are charged for
-/// item sizes, and a script must run out of budget at the same point on every member.
+/// The extra memory overhead of an `Item::Large`, in bytes.
+///
+/// Item sizes count towards a Lua script's work limit, and all members must abort a script at the same point. So this
+/// value must be the same in every build.
 const LARGE_BYTES: usize = 80;
 
 #[derive(Clone, Debug)]

@@ -57,8 +57,8 @@ impl Keyspace {
         self.databases.get(database).visits.load(Ordering::Relaxed)
     }
 
-    /// A script may run only a limited number of steps. Returns the extra steps that this command uses up, for example
-    /// by visiting all keys or copying a long value.
+    /// Returns the extra work that a command causes, for example by visiting all keys or copying a long value. The work
+    /// is measured in steps, and counts towards the calling script's limit.
     fn steps(&self, database: usize, spec: &Spec, args: &[&[u8]]) -> usize {
         let items = self.databases.get(database);
         match spec.command {
@@ -68,8 +68,7 @@ impl Keyspace {
                 let bytes: usize = values
                     .map(|item| match item.collection() {
                         None => item.bytes(),
-                        // In log formats before `TYPES_VERSION`, a command on a list costs more steps the larger the
-                        // list is.
+                        // In older log formats, the size of a list also counts towards the script's work limit.
                         Some(all @ Collection::List(list))
                             if self.clock().version() < TYPES_VERSION =>
                         {

@@ -1,9 +1,10 @@
 //! Scripts in Lua 5.1.
 //!
-//! Scripts are replicated through the log and run on every member, so they must be deterministic. A result may depend
-//! only on the keyspace, the replicated clock and the arguments. Scripts therefore cannot observe memory addresses,
-//! local clocks or the garbage collector, and their random numbers follow a fixed sequence. A
-//! [budget](budget::MAX_STEPS) of steps limits how long they run.
+//! Every member runs each script from the log, so scripts must be deterministic:
+//! - A result may depend only on the keyspace, the replicated clock and the arguments.
+//! - Scripts cannot observe memory addresses, local clocks or the garbage collector.
+//! - Random numbers follow a fixed sequence.
+//! - A script's running time is limited by counting its steps, up to a fixed [budget](budget::MAX_STEPS).
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -92,7 +93,7 @@ fn with_machine<R>(version: u32, run: impl FnOnce(&Machine) -> R) -> R {
 
 /// Runs `EVAL script numkeys [key ...] [arg ...]`, or `EVAL_RO` if `is_readonly` is set.
 ///
-/// - `version` is the log format version. It selects the available functions, and their cost in the script's budget.
+/// - `version` is the log format version. It decides which Lua functions exist, and how their work is counted.
 /// - `day_ms` is the Unix time according to the log, in milliseconds.
 /// - `run` executes the Redis commands that the script calls.
 ///

@@ -23,8 +23,8 @@ const ENCODINGS: [(&str, &str); 14] = [
     ("stream-node-max-entries", "100"),
 ];
 
-/// Checks the arguments of `CONFIG SET`. This server cannot change settings that way, so each new value must equal the
-/// current one. The settings in [`ENCODINGS`] accept any value, because they have no effect.
+/// Checks the arguments of `CONFIG SET`, which never changes anything on this server. It accepts only a setting's
+/// current value. Exception: the settings in [`ENCODINGS`] have no effect, and accept any value.
 pub(super) fn check_set(words: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     let (pairs, []) = words.as_chunks() else {
         return Err(Error::SYNTAX);

@@ -25,7 +25,7 @@ use leasekv::id::Id;
 /// When the simulator's executable is started with this name as `argv[0]`, it runs as the built-in leasekv replica.
 pub const OWN_REPLICA: &str = "leasekv";
 
-/// The time between two checks of a replica that is about to exit.
+/// The polling interval while the simulator waits for a replica to exit.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// The arguments with which a replica is started, and restarted.
@@ -95,8 +95,8 @@ impl<'w> Children<'w> {
         })
     }
 
-    /// Starts a new replica and returns its process ID. `reader` handles the replica's output. If `reader` collects
-    /// state reports, the replica is told to print them.
+    /// Starts a new replica and returns its process ID. `reader` handles the replica's output. It also determines
+    /// whether the replica is asked to print reports of its internal state.
     ///
     /// # Errors
     ///
@@ -146,14 +146,14 @@ impl<'w> Children<'w> {
         Ok(life.process())
     }
 
-    /// Asks a replica to exit: sends SIGTERM to its processes, and later SIGKILL if necessary. If the replica turns out
-    /// to have died already, its death is still reported as unexpected.
+    /// Asks a replica to exit: sends SIGTERM to its processes, and later SIGKILL if necessary. If the replica had
+    /// already crashed, that crash is still reported.
     pub fn terminate(&mut self, replica: usize, now: Instant) {
         self.replicas[replica].life.terminate_all(now);
     }
 
-    /// Kills all of a replica's processes immediately. If the replica turns out to have died already, its death is
-    /// still reported as unexpected.
+    /// Kills all of a replica's processes immediately. If the replica had already crashed, that crash is still
+    /// reported.
     pub fn kill(&mut self, replica: usize) {
         self.replicas[replica].life.kill();
     }
@@ -190,7 +190,8 @@ impl<'w> Children<'w> {
         endings
     }
 
-    /// The time until the next poll with [`Children::look_after`] is due. `None` if waiting for SIGCHLD is enough.
+    /// The time until the caller should poll the processes again with [`Children::look_after`]. `None` if no replica is
+    /// in the middle of exiting: the caller can then just wait for SIGCHLD.
     pub fn look_again_in(&self) -> Option<Duration> {
         let mut all = self.replicas.iter();
         all.any(|replica| !(replica.life.is_running() || replica.life.is_over()))

@@ -6,18 +6,21 @@
 //! | [`order`] | the settings of a run |
 //! | [`run`] | makes one run and returns its results |
 //! | `driver` | the main loop, with cores instead of processes and queues instead of sockets; restarts from disks |
-//! | `checks` | checks the cores' promises |
+//! | `checks` | checks the cores' invariants |
 //! | `clocked` | a core with its own clock |
-//! | `translate` | converts between the messages of cores and those of `world` |
+//! | `translate` | converts between the cores' messages and the simulator's |
 //! | `queue` | messages on their way to replicas |
 //! | `inboxes` | messages from replicas to the simulator |
-//! | [`speaker`] | the core that is running when a log message is written |
+//! | [`speaker`] | tracks which core is running, to label log messages |
 //! | `waits` | the delays with which the simulator wakes up |
 //! | `transcript` | everything that happens in a run, as text |
 //! | `recorder` | records the data for a trace |
 //!
-//! `world` knows nothing about Raft, and the cores know nothing about the simulator. Only this module connects the two.
-//! It must never read a clock. All random numbers come from the run's seed, so a run can be repeated byte for byte.
+//! The simulator's `world` module knows nothing about Raft, and the cores know nothing about the simulator. Only this
+//! module connects the two.
+//!
+//! A seed must reproduce a run byte for byte. So this module must never read a real clock, and derives all random
+//! numbers from the seed.
 
 mod checks;
 mod clocked;

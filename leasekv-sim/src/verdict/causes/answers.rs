@@ -6,17 +6,17 @@ use crate::record::observed::{KNOWN_DEAD, Origin, WrongValue};
 use crate::verdict::history_check::Linearizability;
 use leasekv::id::Id;
 
-/// How many redirects to long-dead replicas are worth reporting if the run failed.
+/// In a failed run, redirects to long-dead replicas are reported if there are at least this many.
 const TOO_MANY_TO_THE_DEAD: u64 = 10;
-/// How many redirects to long-dead replicas are worth reporting if the run passed.
+/// In a run that passed, redirects to long-dead replicas are reported if there are at least this many.
 const MANY_TO_THE_DEAD: u64 = 1_000;
 /// How many redirects of one request count as a redirect loop if the run failed. A normal election causes only a few.
 const GOES_ROUND: u64 = 20;
 /// How many redirects of one request count as a redirect loop if the run passed. A partition alone causes a few dozen.
 const GOES_ROUND_OFTEN: u64 = 100;
 
-/// Finds puts that were acknowledged to the client before a quorum could have confirmed them. This is always a bug. If
-/// it does not explain why the run failed, it is reported as a mere hint.
+/// Finds puts that were acknowledged to the client before a quorum could have confirmed them. That is always a bug, but
+/// not always the reason why the run failed. Without evidence of a link, it is reported as only a possible cause.
 pub(super) fn early(seen: &Seen<'_>) -> Option<Cause> {
     let early = &seen.observed.early;
     let first = early.first.first()?;
@@ -46,8 +46,8 @@ pub(super) fn early(seen: &Seen<'_>) -> Option<Cause> {
         Evidence::at(it.time, Some(it.by), Some(it.request), text)
     });
     let cause = Cause::new("early_answer", text).shown_by(evidence, count);
-    // Did an early acknowledgement cause the failure? For a stale read, check whether the put that the read missed was
-    // acknowledged early.
+    // Some puts were acknowledged before they reached a quorum. Decide whether that explains the failure. It explains a
+    // stale read only if the read missed one of these puts.
     let explains = match &seen.observed.wrong_value {
         Some(wrong) => early.first.iter().any(|it| it.request == wrong.current),
         None => seen.linearizability.known() == Some(false) || seen.has_few_messages(),
@@ -236,8 +236,8 @@ pub(super) fn redirects_in_a_circle(seen: &Seen<'_>) -> Option<Cause> {
         dead.any(|it| it.id == id)
     };
     let to_the_living = most.hops.iter().filter(|(_, to)| !dead(*to)).count();
-    // A few redirects are no loop. Neither are redirects that mostly lead to dead replicas, which
-    // `redirects_to_the_dead` reports.
+    // Report a loop only if there are many redirects, and at least half of them point to living replicas.
+    // `redirects_to_the_dead` covers redirects to dead ones.
     let least = match seen.failed() {
         true => GOES_ROUND,
         false => GOES_ROUND_OFTEN,

@@ -1,6 +1,7 @@
-//! Initial states for model checks with five replicas. The leader sends a put along a chain of two followers (its
-//! *route*), and the second follower answers the client. So a put can be answered before the other two followers have
-//! received it.
+//! Initial states for model checks with five replicas.
+//!
+//! The leader sends a put along a chain of two followers (its *route*). These three replicas are a quorum, so the
+//! second follower can answer the client at once. The other two followers may not have the put yet.
 
 use leasekv::id::Id;
 use leasekv::kv::Command;
@@ -31,7 +32,7 @@ pub(crate) enum Reached {
 }
 
 /// Returns a state in which leader 0 has sent a put along the chain 0 → 1 → 2, and has heard nothing back. `reached`
-/// says how far the put got. Replica 2 is last in the chain, so it is the one that must answer the client.
+/// says how far the put got. Replica 2 completes the quorum, and has the job of answering the client.
 fn put_on_route(options: &Options, reached: Reached) -> State {
     let state = led(options).put(0).deliver_to(1);
     let state = match reached {
@@ -43,9 +44,9 @@ fn put_on_route(options: &Options, reached: Reached) -> State {
     state.lose_all()
 }
 
-/// Returns a state in which a put is committed, but the follower assigned to answer its client is down.
+/// Returns a state in which a put is committed, but its *answerer* is down: the follower that should answer the client.
 ///
-/// 1. After [`put_on_route`], leader 0 and the assigned follower, 2, both fail.
+/// 1. After [`put_on_route`], leader 0 and the answerer, replica 2, both fail.
 /// 2. Replica 1 is elected and commits the put. Replicas 3 and 4 learn of the commit.
 /// 3. Replica 1 is about to append a `TakeOver` entry, which lets it answer in place of replica 2.
 pub(crate) fn answerer_absent(options: &Options, reached: Reached) -> State {
@@ -72,11 +73,11 @@ pub(crate) fn answerer_absent(options: &Options, reached: Reached) -> State {
     state.begin()
 }
 
-/// Returns a state with two puts. Each has a follower assigned to answer its client, and both followers are down.
+/// Returns a state with two puts. For each put, the follower that should answer the client is down.
 ///
 /// 1. After [`answerer_absent`], replica 0 comes back.
 /// 2. Leader 1 sends a second put along the chain 1 → 3 → 4. `second` says how far the put gets.
-/// 3. Replica 4, which is assigned to that put, fails.
+/// 3. Replica 4, which should answer the second put, fails.
 ///
 /// The leader can now append `TakeOver` entries, which let it answer both clients itself.
 pub(crate) fn two_answerers_absent(options: &Options, first: Reached, second: Reached) -> State {
@@ -89,8 +90,9 @@ pub(crate) fn two_answerers_absent(options: &Options, first: Reached, second: Re
     state.lose_all().gone(4).begin()
 }
 
-/// Continues from [`answerer_absent`]: replica 0 comes back, and leader 1 appends a `TakeOver` entry, which reaches
-/// `hops` followers. Once committed, the entry lets the leader answer a client in place of a failed follower.
+/// Returns a state in which leader 1 is taking over a failed follower's job of answering a client.
+///
+/// After [`answerer_absent`], replica 0 comes back. The leader appends a `TakeOver` entry, and `hops` followers get it.
 pub(crate) fn taking_over(options: &Options, reached: Reached, hops: usize) -> State {
     let state = answerer_absent(options, reached).returned(0);
     let mut state = state.wake_at_deadline(1);

@@ -28,8 +28,8 @@ pub(crate) fn led(options: &Options, common_clock: bool) -> State {
     state.begin()
 }
 
-/// Replica 0 has just committed its first put, and so holds a lease. The lease counts from the entry's creation, one
-/// tick ago. Replica 1 has the put, but replica 2 does not.
+/// Leader 0 has just committed its first put, which gave it a lease. One tick of the lease has already passed. Replica
+/// 1 has the put, but replica 2 does not.
 pub(crate) fn just_leased(options: &Options) -> State {
     let state = led(options, true).put(0).deliver_to(1);
     leased_with(state, options)
