@@ -27,11 +27,11 @@ use std::process::Command;
 use std::sync::Mutex;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-/// The text with which each command of a sample begins.
+/// The shell prompt in front of example commands in the documentation.
 const PROMPT: &str = "$ ";
 /// The placeholder for omitted lines of output.
 const LEFT_OUT: &str = "...";
-/// The options that name a file to be written.
+/// The command-line options whose value is an output file.
 const WRITING: [&str; 6] = [
     "--report",
     "--trace",
@@ -64,7 +64,7 @@ fn commands_in_the_pages_write_into_target_only() {
     for page in pages() {
         let mut text = read(&page);
         for sample in samples(&text) {
-            // Do not check the program's own output: the commands that it suggests may write outside `target/`.
+            // Skip the example output. It may suggest commands that write outside `target/`, which is allowed.
             text = text.replace(&sample.output, "");
         }
         for line in text.lines().filter(|line| line.contains("./run ")) {
@@ -214,8 +214,8 @@ fn the_autograder_grades_a_submission() {
     }
 }
 
-/// Runs the example commands in the documentation, filtered by `wanted`, and checks that they print the documented
-/// output. With `UPDATE_GOLDENFILES=1`, updates the documentation instead.
+/// Checks that the documentation's example commands print the documented output. Runs a command only if `wanted`
+/// returns `true` for it. With `UPDATE_GOLDENFILES=1`, updates the documentation instead.
 fn hold_against_the_program(wanted: impl Fn(&str) -> bool) {
     let update = std::env::var_os("UPDATE_GOLDENFILES").is_some_and(|value| value == "1");
     let mut seen = 0;
@@ -255,7 +255,7 @@ fn hold_against_the_program(wanted: impl Fn(&str) -> bool) {
     );
 }
 
-/// A fenced block with a command and its output.
+/// An example in the documentation: a code block with a command and its output.
 struct Sample {
     /// Which lines of the output the page shows, as given in a `<!-- shown: … -->` comment. `None` means all lines.
     shown: Option<String>,
@@ -265,7 +265,7 @@ struct Sample {
     output: String,
 }
 
-/// Returns the commands on a page that are followed by their output, in their order.
+/// Finds the examples in a Markdown page: code blocks with a `./run` command and its output.
 fn samples(text: &str) -> Vec<Sample> {
     let lines: Vec<&str> = text.lines().collect();
     let mut samples = Vec::new();
@@ -381,8 +381,7 @@ fn run(commands: &str) -> String {
 
 fn run_in(place: &Path, command: &str) -> String {
     let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"));
-    // Set the environment variables that affect the output to fixed values, so that the environment of this test makes
-    // no difference.
+    // Pin the environment variables that affect the output.
     program
         .current_dir(place)
         .env_remove("RUST_LOG")

@@ -20,8 +20,8 @@ use crate::id::Id;
 
 /// The maximum length of an address in bytes: a host name, a colon and a port.
 pub const MAX_ADDRESS_BYTES: usize = 260;
-/// The maximum number of member IDs that a cluster can ever use. A configuration lists removed members too, and must
-/// fit into the metadata of a snapshot file.
+/// The maximum number of member IDs that a cluster can ever use. The configuration keeps removed IDs forever, so
+/// without a limit it could become too large for a snapshot's metadata.
 const MAX_IDS: usize = 10_000;
 
 /// The cluster-wide settings that are replicated through the log: the membership and the lease duration.

@@ -60,8 +60,7 @@ impl<T> Queue<T> {
         })
     }
 
-    /// The position of the first item for which `is_before` returns `false`. It must return `true` for all items
-    /// before that one and `false` for all after it.
+    /// Finds the first position where `is_before` is `false`, by binary search. Works like `slice::partition_point`.
     pub(super) fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
         let (mut start, mut end) = (0, self.len);
         while start < end {

@@ -1,8 +1,7 @@
-//! The header file of a replica's directory. It contains the version of the directory's format, and the IDs of the
-//! replica and its cluster.
+//! The header file of a replica's directory. It has two parts:
 //!
-//! The file starts with the version as a line of plain text, so that people and future releases can always read it. A
-//! frame with the IDs follows (see `frame.rs`).
+//! - The format version, as a line of plain text that people and future releases can always read.
+//! - The IDs of the replica and its cluster, in a checksummed record (see `frame.rs`).
 
 use super::access::Access;
 use super::errors::{Damage, Failure, OpenError};
@@ -22,8 +21,8 @@ pub const LATEST_FORMAT: u32 = 4;
 const SEEDED_FORMAT: u32 = 4;
 
 const TITLE: &str = "leasekv directory, format ";
-/// Returns the sequence number for the header file's only frame. The file's first line states the format version in
-/// plain text. Deriving the number from the version makes damage to that line detectable.
+/// Returns the sequence number for the header file's checksummed record. The number depends on the format version. So
+/// if the plain-text version in the file's first line is corrupted, the two no longer match.
 fn frame_number(format: u32) -> u64 {
     u64::from(format - 1)
 }
@@ -92,8 +91,8 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32)
     let known = (FIRST_FORMAT..=LATEST_FORMAT).map(|format| (format, format!("{TITLE}{format}\n")));
     let found = { known }.find(|(_, title)| bytes.starts_with(title.as_bytes()));
     let (format, title) = found.ok_or_else(|| no_title(place.clone(), &bytes))?;
-    // A corrupted version number also makes the frame after it look invalid (see `frame_number`). So report all damage
-    // at the offset of the version number.
+    // If the rest of the file looks invalid, the real cause may be a corrupted version number (see `frame_number`). So
+    // all errors point at the version number.
     let damage = |found: String| {
         OpenError::Damaged(Damage {
             place: place.clone(),

@@ -1,8 +1,8 @@
-//! The contents of a frame's body: a sequence of items.
+//! Encodes the *items* that are stored on disk, such as log entries. Each frame (checksummed block) of a file holds a
+//! sequence of items.
 //!
-//! An item is a byte for its kind, followed by its fields. Numbers are encoded as LEB128: seven bits a byte, the
-//! lowest first, with the highest bit set in all bytes but the last. This module must never interpret an entry or a
-//! piece of a snapshot.
+//! An item is a tag byte followed by its fields. Numbers are LEB128 varints. This module must treat the contents of
+//! entries and snapshots as opaque bytes.
 
 /// The state besides the log that a replica must never forget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -11,11 +11,11 @@ pub struct HardState {
     pub term: u64,
     /// The replica that got this replica's vote in the current term; `None` if it has not voted.
     pub vote: Option<u16>,
-    /// The replica's incarnation number.
+    /// A random number that changes whenever the replica loses its stored state, so that peers can detect the loss.
     pub incarnation: u32,
 }
 
-/// An item in the body of a frame.
+/// One record in a file, such as a log entry or a part of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Item<'a> {
     /// The owner of the directory. This is the first item in the directory's header file.
@@ -31,7 +31,7 @@ pub(super) enum Item<'a> {
         segment: u64,
         /// The length of the previous segment, in bytes.
         previous_bytes: u64,
-        /// An upper bound for the log's last index at the start of this segment.
+        /// The log's last index when this segment was created, or an overestimate of it.
         last_index: u64,
     },
     /// The new hard state, which replaces the previous one.
@@ -62,7 +62,8 @@ pub(super) enum Item<'a> {
     End {
         /// The total length of the snapshot's pieces, in bytes.
         bytes: u64,
-        /// The number of the first log frame whose entries still count. The snapshot replaces those of earlier frames.
+        /// The log is written in numbered blocks, called frames. Recovery ignores the entries before this frame,
+        /// because the snapshot replaces them.
         log_from: u64,
     },
     /// An extra key-value pair that the caller stores. It overwrites any earlier value for its key.
@@ -165,7 +166,7 @@ pub(super) struct Items<'a> {
 }
 
 impl<'a> Items<'a> {
-    /// Creates a reader for the items in this body of a frame.
+    /// Starts reading at the first item in `body`.
     pub(super) fn of(body: &'a [u8]) -> Items<'a> {
         Items { body, at: 0 }
     }

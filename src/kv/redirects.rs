@@ -16,8 +16,8 @@ use crate::id::Id;
 pub(super) struct Redirects(BTreeMap<Id, (Time, u64)>);
 
 impl Redirects {
-    /// Records that a client is redirected to the leader. To bound memory, first clears the map if it has `limit`
-    /// entries.
+    /// Records that a client is redirected to the leader. If `limit` redirects are already stored, they are all dropped
+    /// first, to bound memory.
     pub(super) fn note(&mut self, now: Time, request: &Request, limit: usize) {
         if self.0.len() >= limit {
             self.0.clear();
@@ -26,9 +26,10 @@ impl Redirects {
             .insert(request.client, (now, hash(&request.operation)));
     }
 
-    /// Whether this same request was redirected to the current leader less than `window` ago. If so, the client
-    /// probably could not reach the leader. A different request proves nothing: the client may have sent it before the
-    /// redirect arrived.
+    /// Whether this request was already redirected to the current leader less than `window` ago. If so, the client
+    /// probably could not reach the leader.
+    ///
+    /// The client's other requests do not count, because it may have sent them before it got the redirect.
     pub(super) fn is_back(&self, now: Time, request: &Request, window: Duration) -> bool {
         self.0.get(&request.client).is_some_and(|(at, before)| {
             *before == hash(&request.operation) && now.since(*at) < window

@@ -23,8 +23,8 @@ use crate::consensus::{Compactor, Consensus, Index, Term, Time};
 use crate::id::Id;
 use crate::routes::Routes;
 
-/// The maximum number of entries to apply in one step. Applying this many takes 1 to 2 ms. One append message never
-/// carries more, so the limit only matters when a replica has a backlog, for example after a restart.
+/// The maximum number of entries to apply in one step. Applying this many takes 1 to 2 ms. The limit matters only when
+/// a replica has a backlog, for example after a restart.
 const MOST_AT_ONCE: u64 = 512;
 
 /// One replica's store, and its state for serving clients.
@@ -40,7 +40,7 @@ pub struct Service {
     /// Whether the last step hit the limit `MOST_AT_ONCE` and left committed entries unapplied. If so, the next step
     /// must run immediately.
     is_behind: bool,
-    /// The commit index at the last check for overwritten puts. The check is repeated only when the index changes.
+    /// The commit index when `redirect_overwritten` last ran. That function does nothing until the index changes.
     decided: Index,
     replies: Replies,
     /// Requests that have arrived since the last step.
@@ -115,13 +115,14 @@ impl Service {
         service
     }
 
-    /// Handles a peer's progress report, which says up to which log index puts have been applied and answered.
+    /// Handles a peer's report on which puts have been answered. Replicas exchange these reports because followers
+    /// answer clients too.
     pub fn hear(&mut self, from: Id, note: Note) {
         self.replies.hear(from, note);
     }
 
-    /// Returns a progress report: how far this replica has applied the log and answered clients' puts. The caller
-    /// should attach it to every message to a peer.
+    /// Returns a report on which puts have been answered. Peers need it because followers answer clients too. The
+    /// caller should attach it to every message to a peer.
     pub fn note(&self) -> Note {
         self.replies.note()
     }
@@ -133,8 +134,8 @@ impl Service {
 
     /// Queues a client's request for the next [`advance`](Self::advance).
     ///
-    /// Deferring the request matters when the process resumes after a pause: the replica first handles the messages
-    /// that arrived meanwhile, and only then serves the request.
+    /// The request is not served at once, because the process may just have resumed from a pause. It should first read
+    /// its peers' messages, which may announce a new leader.
     pub fn ask(&mut self, request: Request) {
         if self.asked.len() < self.options.limits.max_held_requests {
             return self.asked.push(request);
@@ -173,8 +174,8 @@ impl Service {
 
     /// Takes a snapshot if the log has grown too long, and removes the entries that the latest snapshot covers.
     ///
-    /// A follower may be responsible for answering a put, and does so when it applies the put. Installing a snapshot
-    /// would skip that step. So a new snapshot is not used until all its puts are known to have been answered.
+    /// A new snapshot is held back until all its puts have been answered. The reason is that followers answer clients
+    /// too, when they apply a put. A follower that received the put inside a snapshot would never answer.
     fn compact(&mut self, consensus: &mut Consensus<Command>) {
         let limits = &self.options.limits;
         let share = u64::from(limits.log_percent) * self.store.bytes() as u64 / 100;
@@ -250,12 +251,14 @@ impl Service {
         }
     }
 
-    /// Applies committed entries in order. Stops early in two cases:
-    /// - The next entry is a put, and it is not yet decided who answers the client: a follower or the leader.
-    /// - `MOST_AT_ONCE` entries have been applied. The next step then runs immediately, and gets are held until then.
+    /// Applies committed entries in order, at most `MOST_AT_ONCE` per call. If more remain, reads wait for the
+    /// next call, which follows immediately.
+    ///
+    /// Either the leader or a follower may answer a put's client. If that choice is still open for a put, this function
+    /// stops before the put.
     fn apply(&mut self, consensus: &Consensus<Command>) {
-        // Apply nothing while our commit index is known to lag. Applying a put can make this replica answer the
-        // client, but a later entry may have moved that duty to the leader.
+        // Wait until we have caught up with the leader's commit index. A follower may answer a client when it applies a
+        // put. But an entry that we still lack may say that the leader answers instead.
         if !consensus.is_current() {
             self.is_behind = false;
             return;
@@ -422,8 +425,8 @@ impl Service {
         self.wait(consensus, request, None);
     }
 
-    /// Whether the leader may append a put now. A leader that may have lost its quorum holds puts back, because it can
-    /// redirect a client only while the put is not yet in the log.
+    /// Whether the leader may append a put now. It may not if it suspects that it has lost its quorum. It might then
+    /// have to redirect the client, which is unsafe once the put is in the log.
     fn takes_puts(&self, consensus: &Consensus<Command>, routes: &Routes) -> bool {
         let open = self.replies.count_open();
         !routes.doubts_quorum(consensus) && open < self.options.limits.max_unsettled
@@ -471,8 +474,8 @@ impl Service {
         self.replies.took_in(at, &put);
     }
 
-    /// Proposes a `TakeOver` entry if a replica that owes answers to clients seems to have failed. Once the entry is
-    /// committed, the leader answers those clients itself.
+    /// Some puts are answered by a follower. If that follower seems to have failed, the leader proposes a `TakeOver`
+    /// entry. Once the entry is committed, the leader answers those puts itself.
     fn take_over(&mut self, consensus: &mut Consensus<Command>, routes: &Routes) {
         while let Some(take_over) = self.replies.take_over(consensus, routes, &self.options) {
             consensus
@@ -482,8 +485,8 @@ impl Service {
         }
     }
 
-    /// Redirects clients that have waited too long, in case this replica is cut off from the others. A leader redirects
-    /// them only while it suspects that it has lost its quorum.
+    /// Redirects clients that have waited too long: this replica may be partitioned, so they should try another one. A
+    /// leader does this only if it suspects that it has lost its quorum.
     pub fn pass_on_overdue(&mut self, consensus: &Consensus<Command>, routes: &Routes) {
         if consensus.leads() && !routes.doubts_quorum(consensus) {
             return;
@@ -577,8 +580,8 @@ impl Service {
         &self.options
     }
 
-    /// Hashes all state that affects the service's future behaviour. One thing is left out: where clients are
-    /// redirected while there is no leader.
+    /// Hashes the state for the model checker. Covers everything that affects future behaviour, except the choice of
+    /// redirect target while there is no leader.
     pub fn fingerprint(&self, measure: Measure, hasher: &mut impl Hasher) {
         let Service {
             options,

@@ -1,7 +1,7 @@
 //! Measures pipelines of commands that add elements to hashes, sorted sets, lists and sets.
 //!
-//! Each request adds an element to one of 100 collections. The element must be new: otherwise Redis would have nothing
-//! to log or sync. So the collections keep growing, and each measurement starts with fresh servers.
+//! Each request adds a new element to one of 100 collections. A duplicate might be a no-op, and Redis would then
+//! skip the disk write. Because the collections keep growing, each measurement starts with fresh servers.
 
 use std::time::Duration;
 
@@ -15,8 +15,7 @@ use crate::{ROUNDS, figures};
 /// The number of distinct elements. This is as many as [`crate::language::key`] can generate.
 const ELEMENTS: u64 = 1_000_000_000_000;
 
-/// The type of collection that a measurement fills. The load generator normally sends `SET` with a generated key. Here
-/// it adds that key to a collection instead, for example with `SADD`.
+/// The type of collection that the benchmark adds elements to.
 #[derive(Clone, Copy)]
 enum Add {
     Hash,

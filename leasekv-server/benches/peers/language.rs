@@ -1,4 +1,4 @@
-//! The common interface to the protocols of the compared systems.
+//! A common interface to the wire protocols of the benchmarked servers.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};

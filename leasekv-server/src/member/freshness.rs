@@ -19,8 +19,8 @@ pub(super) struct Freshness {
 }
 
 impl Freshness {
-    /// Notes at the end of a step whether this member's keys are up to date. `is_behind` says whether there are
-    /// committed entries that are not applied yet.
+    /// Updates the time at which this member's data was last known to be current. Call it after each step. `is_behind`
+    /// means that some committed entries are not applied yet.
     pub(super) fn note(&mut self, consensus: &Consensus<Batch>, is_behind: bool) {
         let is_alone = consensus.members().votes_alone();
         let heard_ago = match consensus.leads() {
@@ -38,10 +38,10 @@ impl Freshness {
             .is_some_and(|at| now.since(at) >= IDLE_RENEWAL)
     }
 
-    /// How stale this member's data may be. `None` if this member has not caught up since it started.
+    /// How stale this member's data may be; `None` if this member has not caught up since it started.
     ///
-    /// An idle leader confirms its leadership only every few seconds. In between, its data counts as fresh, unless the
-    /// leader suspects that it has lost its quorum.
+    /// An idle leader renews its lease only every few seconds. Between renewals the result is zero, unless the leader
+    /// suspects that it has lost its quorum.
     pub(super) fn age(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
         let age = self.fresh_at.map(|at| now.since(at))?;
         let has_no_doubt = consensus.leads() && !consensus.doubts_quorum();

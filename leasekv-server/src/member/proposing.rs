@@ -6,14 +6,13 @@ use super::{Leadership, Member};
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use leasekv::consensus::Time;
 
-/// Some entries are logged only to advance the clock, so that keys expire. This is the minimum interval between them,
-/// in milliseconds.
+/// To make keys expire, an idle leader appends entries that carry only a timestamp. This is the minimum interval
+/// between such entries, in milliseconds.
 const MS_BETWEEN_TIMES: u64 = 1_000;
 
 impl Member {
-    /// Creates a log entry from the queued requests, unless the maximum number of entries is in flight. Without
-    /// requests, an entry is created only to renew the lease, to advance the expiry clock, or to upgrade the log
-    /// format.
+    /// Creates a log entry from the queued requests, unless too many entries are in flight. An entry may also be
+    /// created without requests: to renew the lease, to log the current time, or to upgrade the log format.
     pub(super) fn propose(&mut self) {
         if !self.can_propose() {
             return;
@@ -35,8 +34,8 @@ impl Member {
                 for (request, args) in reads.each_read() {
                     self.serve(*request, &args);
                 }
-                // A read may have found its key expired but not yet removed. `serve` has put such reads back in the
-                // queue. Removing the key takes a log entry, so propose one.
+                // If a read finds an expired key, `serve` requeues the read until the key is removed. Removing a key
+                // takes a log entry, so propose one.
                 if self.requests.gathered.needs_entry {
                     self.propose();
                 }
@@ -73,10 +72,10 @@ impl Member {
         self.log_time.version() < self.allowed_version && !self.must_switch()
     }
 
-    /// Whether this leader must now log an upgrade of the log format.
+    /// Whether this leader must now append an entry that upgrades the log format.
     ///
-    /// The leader first waits until it has committed an entry of its own term, so that a quorum is known to follow it.
-    /// A sole voter is its own quorum, so it logs the upgrade at once, before any request.
+    /// A new leader first commits another entry, to confirm that it has a quorum. If it is the only voter, it upgrades
+    /// at once.
     pub(super) fn must_switch(&self) -> bool {
         matches!(self.leadership, Leadership::Leading(_))
             && self.log_time.version() < self.allowed_version
@@ -95,22 +94,23 @@ impl Member {
             || has_peers && self.freshness.must_renew(self.consensus.now())
     }
 
-    /// Whether an entry is needed only for its timestamp. There are three possible reasons:
+    /// Whether the leader must append an entry just to log the current time, which members need for expiring keys. It
+    /// must do so if:
     ///
     /// - Keys are due to expire.
     /// - The wall clock has jumped, and some keys have a TTL.
-    /// - This leader is about to hand over the leadership, and its successor needs a fresh timestamp.
+    /// - A leadership transfer is about to happen, and the next leader needs the current time.
     fn must_tell_time(&self) -> bool {
         let has_jumped = || self.log_time.has_day_jumped(self.consensus.now());
         let is_due = |at_ms| at_ms <= self.log_ms() || has_jumped();
         self.must_inform_successor() || self.ends_at_ms().is_some_and(is_due)
     }
 
-    /// Returns the time, in milliseconds, at which the leader must next log a timestamp; `None` if no key has a TTL.
-    /// Keys expire by the timestamps in the log, so even an idle leader must create entries.
+    /// Keys expire by the timestamps in the log. Returns the deadline for logging the next timestamp, in milliseconds;
+    /// `None` if no key has a TTL.
     ///
-    /// If a peer has just restarted, the timestamp is due as soon as possible. Otherwise that peer, if elected, would
-    /// have to trust its own wall clock, which may be wrong.
+    /// A peer that has just restarted needs a timestamp soon. If it became leader without one, it would have to trust
+    /// its own wall clock.
     fn ends_at_ms(&self) -> Option<u64> {
         let keyspace = &self.store.keyspace;
         let next_end_ms = keyspace.next_end_ms()?;
@@ -122,7 +122,7 @@ impl Member {
     }
 
     /// The time at which this leader must wake up and create an entry to expire keys. `None` if no key has a TTL, this
-    /// member is not the leader, or an entry is in flight.
+    /// member is not the leader, an entry is in flight, or a log format upgrade is pending.
     pub(super) fn next_end_of_keys(&self) -> Option<Time> {
         let is_leading = matches!(self.leadership, Leadership::Leading(_));
         let at_ms = self.ends_at_ms().filter(|_| {

@@ -17,10 +17,10 @@ use leasekv::consensus::{Compactor, Consensus, Index};
 use leasekv::stored::codec;
 use leasekv::stored::opening::Rebuilt;
 
-/// Compaction takes no snapshot until the in-memory log exceeds 1/16 of the keyspace's size, even if the configured
-/// limit is lower. Snapshots of a large keyspace should be rare, because each one causes a lot of copy-on-write work.
+/// Compaction waits until the in-memory log exceeds 1/16 of the keyspace's size. This keeps snapshots of a large
+/// keyspace rare, because they are expensive: later writes must copy the memory that the snapshot shares.
 const SHARE_OF_KEYS: usize = 16;
-/// Deleted collections are trees that are freed gradually. Each call of `compact` frees this many branches.
+/// Deleted collections are freed gradually. Each call of `compact` frees this many of their tree nodes.
 const FREED_AT_ONCE: usize = 16;
 /// The number of requests whose keys are prefetched together.
 const FETCHED_AT_ONCE: usize = 16;
@@ -109,7 +109,8 @@ pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
     });
 }
 
-/// Advances the keyspace's expiry clock to the batch's timestamp, and applies any clock metadata in the batch.
+/// Advances the keyspace's clock to the batch's timestamp. The batch may also set the wall-clock time and the log
+/// format version.
 fn set_clock(keyspace: &mut Keyspace, batch: &Batch) {
     let mut clock = keyspace.clock();
     batch.set(&mut clock);

@@ -14,8 +14,8 @@ const DECIMALS: usize = 17;
 const MAX_BITS: u64 = 1024;
 /// The maximum length of an operand's text, in bytes. A formatted sum is always shorter.
 const MAX_TEXT_BYTES: usize = 400;
-/// Exponents in requests are clamped to this magnitude. Beyond it, a number is too large anyway, or so small that it is
-/// rounded to zero.
+/// The limit for the exponent in a number such as `1e5000`. Clamping to this limit does not change the result: the
+/// number still overflows, or still rounds to zero.
 const MAX_EXPONENT: i64 = 1000;
 
 pub(super) const INVALID: Error = Error::constant("ERR value is not a valid float");
@@ -35,7 +35,7 @@ pub(super) fn sum(a: &[u8], b: &[u8]) -> Result<String, Error> {
     }
 }
 
-/// A number with at most 64 significant bits, as a fraction.
+/// A floating-point number with a 64-bit mantissa, stored as an exact fraction.
 #[derive(Clone, Debug)]
 struct Fraction {
     numerator: BigInt,

@@ -26,18 +26,18 @@ pub trait Item: Clone + Default {
     /// The key under which the trie stores this item.
     fn key(&self) -> &[u8];
 
-    /// Prefetches the item's reference count by reading it. The result has no meaning.
+    /// Loads the item's reference count into the CPU cache. The return value is meaningless.
     ///
-    /// A processor overlaps cache misses for plain reads, but not for atomic updates. So cloning many items is several
-    /// times faster if all of them are read first.
+    /// Touching many items before cloning them is several times faster. Cloning updates the count atomically, so its
+    /// cache misses happen one at a time. The misses of plain reads overlap.
     fn touch(&self) -> u64;
 }
 
 /// The number of hash bits per level, for the top [`WIDE_LEVELS`] levels. A wide fan-out keeps the trie shallow.
 const WIDE_BITS: u32 = 7;
 const WIDE_LEVELS: u32 = 2;
-/// The number of hash bits per level, below the top [`WIDE_LEVELS`] levels. It is small, so that splitting a leaf does
-/// not create many nearly empty leaves.
+/// The number of hash bits per level in the lower levels of the trie. With a wide fan-out there, splitting a leaf would
+/// create many nearly empty leaves.
 const BITS: u32 = 2;
 /// The maximum depth of the trie. At this depth, all 64 hash bits are used up.
 const MAX_LEVELS: u32 = WIDE_LEVELS + (u64::BITS - WIDE_LEVELS * WIDE_BITS) / BITS;
@@ -173,13 +173,13 @@ impl<T: Item> Trie<T> {
         Some(&self.leaf(place.hash).leaf.entries()[at].item)
     }
 
-    /// Returns mutable access to the item at a position. The key must exist, and must not be changed.
+    /// Returns the item at `place`, which must be occupied. The caller must not change the item's key.
     pub fn get_mut(&mut self, place: &Place) -> &mut T {
         let at = place.at.expect("the key is there");
         self.root.leaf_mut(place.hash).0.item_mut(at)
     }
 
-    /// Inserts an item at a position. The key must not exist yet.
+    /// Inserts an item with a new key. `place` must be the result of calling `find` for that key.
     pub fn insert(&mut self, place: &Place, item: T) {
         let at = place.at.expect_err("the key is not there");
         let (mut node, mut level) = (&mut self.root, 0);
@@ -224,8 +224,8 @@ impl<T: Item> Trie<T> {
         self.at_leaf(hash, start)
     }
 
-    /// Iterates over `(hash, item)` pairs to the end of the trie. Starts in the leaf that covers `hash`, at index
-    /// `skipped`.
+    /// Iterates over `(hash, item)` pairs, from the leaf for `hash` to the end of the trie. Skips the first `skipped`
+    /// items.
     fn at_leaf(&self, hash: u64, skipped: usize) -> impl Iterator<Item = (u64, &T)> {
         let mut next = Some(hash);
         let leaves = std::iter::from_fn(move || {
@@ -241,9 +241,8 @@ impl<T: Item> Trie<T> {
         entries.map(|entry| (entry.hash, &entry.item))
     }
 
-    /// Frees the trie incrementally, because dropping millions of items at once would cause a long pause. `leaves`
-    /// limits how many leaves one call frees. Returns whether anything is left. After the first call, use no other
-    /// method.
+    /// Frees up to `leaves` leaves, and returns whether anything is left. Call it repeatedly to drop a huge trie
+    /// without a long pause. After the first call, the trie must not be used for anything else.
     pub fn dismantle(&mut self, leaves: usize) -> bool {
         (0..leaves).all(|_| self.root.dismantle())
     }
@@ -358,7 +357,7 @@ impl<T: Item> Branch<T> {
     }
 }
 
-/// The number of bits of the hash that the first `level` levels of branches use.
+/// The number of hash bits consumed on the way from the root to depth `level`.
 fn used_bits(level: u32) -> u32 {
     let wide = level.min(WIDE_LEVELS);
     wide * WIDE_BITS + (level - wide) * BITS

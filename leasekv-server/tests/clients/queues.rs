@@ -152,8 +152,8 @@ impl Library {
         self.example.ends_with(".py")
     }
 
-    /// The `PYTHONPATH` for this library: the inherited one, with `DIR/for-PACKAGE` inserted before each `DIR`. That
-    /// subdirectory lets a library have its own versions of conflicting dependencies.
+    /// Builds the `PYTHONPATH` for this library. For each inherited `DIR`, Python searches `DIR/for-PACKAGE` first.
+    /// That lets libraries use different versions of the same dependency.
     fn python_path(&self) -> OsString {
         let shared = env::var_os("PYTHONPATH").unwrap_or_default();
         let paths = env::split_paths(&shared)

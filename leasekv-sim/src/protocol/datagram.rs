@@ -26,15 +26,14 @@ pub enum Refused {
     Malformed(String),
 }
 
-/// Decodes and validates a datagram from a replica. A message to another replica keeps the raw datagram as its payload,
-/// for forwarding.
-///
-/// If the header is valid, two problems yield `Ok` with [`Body::Wrong`] instead of an `Err`: an unknown destination,
-/// and an invalid answer to a client.
+/// Decodes and validates a datagram from a replica. If it is addressed to another replica, the result includes the raw
+/// bytes for forwarding.
 ///
 /// # Errors
 ///
-/// If the datagram is not a valid message.
+/// If the datagram is not a valid message. Two cases return `Ok` with [`Body::Wrong`] instead:
+/// - The destination is unknown.
+/// - An answer to a client has a valid header, but an invalid body.
 pub fn read<'a>(bytes: &'a [u8], roster: &Roster) -> Result<Envelope<'a, &'a [u8]>, Refused> {
     if bytes.is_empty() {
         return Err(Refused::Unreadable("empty".to_owned()));
@@ -223,8 +222,8 @@ fn is_proper(id: &str) -> bool {
 #[serde(transparent)]
 struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// A JSON field that should be a string, but deserializes from any type. The type is checked later, because it matters
-/// only for some kinds of message.
+/// A JSON field that should be a string. Parsing accepts any type, because a wrong type is an error only in some kinds
+/// of message.
 #[derive(Default)]
 enum Loose<'a> {
     #[default]
@@ -255,8 +254,8 @@ impl<'a> Loose<'a> {
         let shown = quoted(&text);
         match is_proper(&text) {
             true => text.parse().map_err(|_| ()),
-            // Accept a misspelled ID, such as `000a` for `000A`, but treat it as an unknown participant. The university
-            // course's simulator does so too, because it compares IDs as strings.
+            // The university course's simulator compares IDs as strings: `000a` is valid, but does not match `000A`. Do
+            // the same, and treat such an ID as an unknown participant.
             false if python::reads_as_id(&text) => Ok(Roster::STRANGER),
             false => Err(()),
         }

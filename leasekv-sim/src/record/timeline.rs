@@ -1,7 +1,7 @@
-//! The timeline of a run: leaders, faults and waiting requests over time, for the displays.
+//! The timeline of a run: its leaders, faults and waiting requests over time.
 //!
-//! Every run records a timeline, so it must stay small. It leaves out the individual network messages, which go into
-//! the optional `journal`.
+//! Every run records a timeline, so it must stay small. It therefore leaves out individual network messages. The module
+//! `journal` records those on request.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use leasekv::id::Id;
 /// The maximum number of leader changes to store. Further ones are only counted. If replicas disagree about the leader,
 /// every message can look like a change.
 const MAX_LEADERS: usize = 10_000;
-/// The maximum number of notes to store. A typical run has a few dozen.
+/// The timeline stores at most this many of the simulator's messages to the user. A typical run has a few dozen.
 const MAX_NOTES: usize = 1_000;
 
 /// The timeline of a run. Each list is in the order of time.
@@ -130,7 +130,7 @@ impl TryFrom<FaultKeys> for Fault {
 }
 
 impl Timeline {
-    /// Notes a new leader.
+    /// Records a leader change. If the list is full, the change is only counted.
     pub fn lead(&mut self, time: Duration, leader: Id) {
         if self.leaders.len() < MAX_LEADERS {
             self.leaders.push(Leader { time, leader });
@@ -139,7 +139,7 @@ impl Timeline {
         }
     }
 
-    /// Notes one of the simulator's messages to the user.
+    /// Records a message from the simulator to the user, unless the list is full.
     pub fn note(&mut self, time: Duration, text: &str) {
         if self.notes.len() < MAX_NOTES {
             self.notes.push(Note {

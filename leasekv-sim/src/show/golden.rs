@@ -99,7 +99,7 @@ pub(crate) fn report() -> Report {
     }
 }
 
-/// Returns the observations of the run that [`report`] describes.
+/// Returns made-up diagnostic details, such as duplicate answers, for the sample [`report`].
 fn observed() -> Observed {
     let at = Duration::from_millis;
     Observed {

@@ -63,7 +63,7 @@ fn rows(reports: &[Report], paint: Paint, narrow: Option<u16>) -> Table {
             .set_content_arrangement(ContentArrangement::Dynamic)
             .set_width(columns),
     };
-    // In a narrow table, replaces the separator `otherwise` with a line break.
+    // In a narrow table, this closure splits `text` into lines. `otherwise` is the separator to split at.
     let or_line = |text: &str, otherwise: &str| match narrow {
         None => text.to_owned(),
         Some(_) => text.replace(otherwise, "\n"),

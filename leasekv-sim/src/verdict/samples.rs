@@ -137,7 +137,7 @@ impl Sweep {
         values
     }
 
-    /// The number of runs that earned each tier of credit (bonus, full, partial, none) in a metric.
+    /// Counts the runs by their grade for `metric`: bonus, full, partial and no credit, in that order.
     pub fn tiers(&self, metric: usize) -> [usize; 4] {
         let mut counts = [0; 4];
         for sample in &self.samples {
@@ -146,8 +146,8 @@ impl Sweep {
         counts
     }
 
-    /// How many grades the runs fell short of the best possible grade for this metric, on average. The grades are
-    /// bonus, full, partial and no credit. So partial credit instead of the bonus counts as 2.
+    /// The average distance between a run's grade for `metric` and the best possible grade. The scale is bonus, full,
+    /// partial, none. For example, the distance from bonus to partial is 2.
     pub fn lost_tiers(&self, metric: usize) -> f64 {
         let lost = |sample: &Sample| lost_tiers(sample.tiers[metric], sample.reachable[metric]);
         let sum: u64 = self

@@ -1,13 +1,13 @@
-//! The interface between a driver and the simulation.
+//! The interface between the simulation and its *driver*, the code that runs the replicas and delivers messages.
 //!
-//! A run proceeds in turns (rounds of the main loop), as in the course's simulator:
+//! The driver repeats these steps, as the university course's simulator does:
 //!
-//! - The driver waits for a datagram, but no longer than until [`Simulation::next_deadline`].
-//! - It takes one datagram from each replica that has sent any, in the order of the replicas' indices, and passes each
-//!   to [`Simulation::step`].
-//! - It calls [`Simulation::fire`] until that returns `false`, which ends the turn.
+//! - Wait for a datagram, at most until [`Simulation::next_deadline`].
+//! - Go through the replicas in order. If a replica has sent datagrams, pass one to [`Simulation::step`].
+//! - Call [`Simulation::fire`] until it returns `false`.
 //!
-//! After each call of `step` or `fire`, the driver carries out the actions that the simulation requests.
+//! One such round is a *turn*. After each call of `step` or `fire`, the driver carries out the actions that the
+//! simulation requests.
 //!
 //! [`Simulation::next_deadline`]: super::simulation::Simulation::next_deadline
 //!
@@ -30,12 +30,12 @@ pub enum Input<'a, P> {
     /// A replica has sent a datagram that is empty or not UTF-8: `(replica index, reason)`. The simulation responds by
     /// killing the replica, and counts it as dead.
     Unreadable(usize, String),
-    /// A replica's process has exited on its own: `(replica index, exit status)`. The driver may notice this only after
-    /// the run has ended, or after it has tried to kill the replica. The exit still counts as a crash.
+    /// A replica's process has exited on its own: `(replica index, exit status)`. This counts as a crash even if it is
+    /// noticed late, for example after the run has ended or when killing the replica.
     Died(usize, String),
     /// The replica with this index was asked to exit, did not do so in time, and was killed.
     HadToBeKilled(usize),
-    /// The last lines on stderr of the replica with this index. Follows [`Input::Died`].
+    /// A crashed replica's last output on stderr: `(replica index, lines)`. Reported after [`Input::Died`].
     LastWords(usize, Vec<String>),
 }
 

@@ -58,8 +58,9 @@ fn a_sweep_shows_how_its_metrics_are_spread_and_its_worst_seeds() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// The overview page starts with links to the configs that have failed runs. Running in parallel can distort timings,
-/// so both the overview and each run's page say how many runs shared the machine.
+/// Checks two things:
+/// - The overview page starts with links to the configs that have failed runs.
+/// - The pages say how many runs shared the machine, because that can distort timings.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn a_page_of_many_configs_leads_to_those_that_failed() {
@@ -120,8 +121,8 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// A value that equals a grade's threshold misses that grade. So its bar must be drawn on the worse side of the
-/// threshold line, even if it is the chart's last or only bar.
+/// To earn a grade, a value must be strictly better than the threshold. So a bar exactly at the threshold must be drawn
+/// on the worse side of the line. This includes a chart's last or only bar.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn bars_stand_on_the_right_side_of_thresholds() {

@@ -201,8 +201,8 @@ fn a_reader_that_goes_away_ends_the_run_without_a_panic() {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let first = lines.next().unwrap().unwrap();
     assert!(first.starts_with("# Running short.json with "), "{first}");
-    // The simulator must notice a closed stdout even if no message wakes it. So close the pipe only when the replicas
-    // have gone quiet. That is after a second, when the replica script starts printing `chat`.
+    // Test that the simulator notices a closed stdout even without network traffic. So first wait for the line `chat`.
+    // The replicas print it after a second, when they have stopped sending messages.
     lines.find(|line| line.as_ref().unwrap().ends_with("chat"));
     drop(lines);
     let begin = Instant::now();
@@ -220,8 +220,8 @@ fn a_reader_that_goes_away_ends_the_run_without_a_panic() {
     wait_until("nobody is left", || processes_with(&name).is_empty());
 }
 
-/// A shell script that starts the replica in a session of its own. So no signal to the script's process group reaches
-/// the replica.
+/// A shell script that starts the replica with `setsid`. The replica then survives if the script's process group is
+/// killed.
 const ESCAPING: &str = r#"setsid "$ECHO" "$@" "$0"
 exit"#;
 

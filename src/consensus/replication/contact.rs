@@ -10,7 +10,7 @@ use crate::consensus::time::Time;
 /// The times of the leader's latest messages to and from one follower.
 #[derive(Clone, Debug)]
 pub(crate) struct Contact {
-    /// Whether the follower has started a campaign. The leader then sends it an append at once, to show that no
+    /// Whether the follower is trying to get elected. The leader then sends it an append at once, to show that no
     /// election is needed.
     pub seeks_leader: bool,
     /// Whether the follower was silent during this leader's election, and has been silent ever since.
@@ -75,7 +75,8 @@ impl Contact {
         } = self;
         (seeks_leader, missing, unanswered).hash(hasher);
         let interval = timing.heartbeat_interval;
-        // Hash each timestamp as an age, capped at the longest timeout that uses it. All greater ages behave alike.
+        // Hash how long ago each event happened. Cap that age: once all timeouts have expired, the exact age no longer
+        // matters.
         let longest = measure.horizon().max(4 * interval).max(timing.retry_max);
         let awaiting = awaiting.map(|at| measure.age(at, longest));
         (measure.age(*sent_at, interval), awaiting).hash(hasher);

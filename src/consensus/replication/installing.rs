@@ -2,8 +2,8 @@
 //!
 //! The follower must keep its log if it already has the snapshot's last entry, or has committed up to that index.
 //!
-//! If this follower later becomes leader, it uses the arrival times of its entries to tell when the old leader's lease
-//! expires. A snapshot has no such times. To be safe, its entries count as having arrived when it was installed.
+//! A new leader must wait for the old leader's lease to expire. It computes that time from when it received its
+//! entries. For entries in a snapshot, it uses the time of installation, which can only make the wait longer.
 
 use ::log::{error, info};
 
@@ -53,7 +53,7 @@ pub(crate) fn take_part<C: Command>(core: &mut Core<C>, leader: Id, part: &Snaps
     }
 }
 
-/// Whether this replica needs a snapshot that ends at `last`, because its log lacks some of those entries.
+/// Whether the snapshot ending at `last` covers any entry that this replica lacks.
 fn is_needed<C: Command>(core: &Core<C>, last: LogId) -> bool {
     let is_new = last.index > core.log.commit() && !core.log.holds(last);
     is_new || core.options.makes(Mistake::InstallOverNewer)

@@ -31,7 +31,8 @@ pub(crate) fn take_append<C: Command>(core: &mut Core<C>, leader: Id, append: Ap
         };
         // Do not commit beyond `matched`: later entries in this log may differ from the leader's.
         core.commit_at_least(append.commit.min(matched));
-        // A replica that started empty may have lost its data, so it must not vote until it has all committed entries.
+        // A newcomer is a replica that started empty. It may have lost data, so it must not vote. It stops being a
+        // newcomer once it has all committed entries.
         core.is_newcomer &= append.commit > matched;
         if append.response_wanted && core.log.last() == last_before {
             receipts::report_if_syncing(core, leader, append.sent_at);
@@ -50,11 +51,10 @@ pub(crate) fn take_append<C: Command>(core: &mut Core<C>, leader: Id, append: Ap
     }
 }
 
-/// Skips the entries of an append that this log has already compacted. Returns the new `previous` and the remaining
-/// entries.
+/// Skips the start of an append if this log has already compacted those entries. That is safe, because they are
+/// committed. Returns the new `previous` and the remaining entries.
 ///
-/// Skipping is safe, because compacted entries are committed. An append that conflicts with the last compacted entry is
-/// returned unchanged, so that the caller rejects it.
+/// If the append conflicts with the last compacted entry, nothing is skipped. The caller then rejects the append.
 fn behind_base<'a, C>(
     log: &Log<C>,
     previous: LogId,

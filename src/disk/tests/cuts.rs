@@ -1,4 +1,5 @@
-//! Power losses at every point of a scenario, with several random outcomes for each point.
+//! Tests recovery from a power loss at every disk operation. Each case runs several times, because a random part of the
+//! unsynced data survives.
 
 use super::model::{self, Change, State, batch};
 use crate::disk::directory::{Directory, ValidLog};
@@ -64,8 +65,8 @@ fn take(
     directory.finish_snapshot(valid)
 }
 
-/// Writes a snapshot over and over, cutting the power at each disk operation in turn. Recovery must find either the old
-/// state or the new one.
+/// Cuts the power while a snapshot is written: at the first disk operation, then at the second, and so on. Each time,
+/// recovery must find either the old state or the new one.
 fn lose_power_everywhere(index: u64, valid: ValidLog) {
     let (mut before_found, mut after_found) = (0, 0);
     for stop_at in 1.. {
@@ -97,8 +98,8 @@ fn lose_power_everywhere(index: u64, valid: ValidLog) {
             assert_eq!(open(&disk).1, state, "after call {stop_at}, way {way}");
         }
         if !was_stopped {
-            // Check that enough disk operations were tested: at least seven write the snapshot, and several more remove
-            // old segments.
+            // Check that enough disk operations were tested. Writing the snapshot takes at least seven, and removing
+            // old segments takes several more.
             assert!(stop_at > 10, "only {stop_at} calls");
             break;
         }

@@ -39,7 +39,7 @@ pub struct Step<'a, C> {
     pub consensus: &'a Consensus<C>,
     /// The last index that the replica has applied.
     pub applied: Index,
-    /// The expiry of the replica's lease, converted from its own clock to the common clock; `None` without a lease.
+    /// When the replica's lease expires, in the simulation's global time; `None` without a lease.
     pub lease_end: Option<Duration>,
 }
 
@@ -153,8 +153,8 @@ impl<C: Command> Raft<C> {
         self.follow_log(replica)?;
         self.check_leader(replica)?;
         self.check_commit(replica, step.applied)?;
-        // A lease is violated if an entry of a later term commits while the lease is valid. So check only if this
-        // replica holds a lease, or has just made the first commit of a new term.
+        // While a lease is valid, no leader of a later term may commit. This step can have broken that rule only if the
+        // replica holds a lease, or has just made a term's first commit.
         if replica.lease_left().is_some() || self.committing_term > committing {
             self.check_leases(step.time)?;
         }
@@ -278,11 +278,9 @@ impl<C: Command> Raft<C> {
         Ok(())
     }
 
-    /// Checks the leader's `matchIndex` for each follower: the two logs must really match up to that index. This holds
-    /// even if another follower relayed the acknowledgement.
+    /// Checks that each follower's log really matches the leader's up to `matchIndex`.
     ///
-    /// A follower is exempt if it has lost its stored state. It is also exempt if it has moved to a later term, because
-    /// it may have changed its log since the acknowledgement.
+    /// Skips followers that have lost their stored state or moved to a later term, because their logs may have changed.
     fn check_receipts(&self, leader: &Consensus<C>) -> Checked {
         let own = &self.replicas[usize::from(leader.members().own().0)].mirror;
         for (peer, matched) in leader.matched() {
@@ -356,8 +354,8 @@ impl<C: Command> Raft<C> {
                 .expect("what is committed is in the log");
             self.committed.push(entry);
         }
-        // Count commits by followers too. Unlike in standard Raft, a follower can commit before the leader: appends
-        // travel along a chain of followers, and the last one sees the quorum first.
+        // Unlike in standard Raft, a follower can commit before the leader, so its commits count too. Followers forward
+        // an append to each other, and the last one is the first to know that a majority has it.
         self.committing_term = self.committing_term.max(own.0);
         if commit > through {
             self.check_quorum(replica, at)?;
@@ -365,9 +363,8 @@ impl<C: Command> Raft<C> {
         self.check_configurations(replica, through)
     }
 
-    /// Checks lease safety: while a replica's own clock says that its lease is valid, no leader of a later term may
-    /// commit. This applies even if the lease holder is paused, has failed or receives no gets, because the other
-    /// replicas cannot tell.
+    /// Checks lease safety: while a replica's lease is valid by its own clock, no leader of a later term may commit.
+    /// There is no exception for a paused, failed or idle lease holder: the others must assume that it serves reads.
     fn check_leases(&self, time: Duration) -> Checked {
         for (number, known) in self.replicas.iter().enumerate() {
             if let (Some((led, _)), Some(end)) = (known.leading, known.lease_end)
@@ -404,16 +401,16 @@ impl<C: Command> Raft<C> {
         }
     }
 
-    /// Hashes the recorded history for the model checker. Leaves out whatever cannot affect a later check.
+    /// Hashes the checker's state for the model checker. Leaves out whatever cannot affect a later check.
     ///
-    /// Entries that are no longer in any log are left out too. Their only use is to catch a leader that replaces one of
-    /// its own entries, and the check that a leader never truncates its log already covers that.
+    /// Entries that are no longer in any log are left out too. They could only reveal that a leader has overwritten its
+    /// own entry, and another check already catches that.
     pub fn fingerprint(&self, hasher: &mut impl Hasher) {
         let Raft {
             // Not hashed: this is a copy of the replicas' state, which the model checker already hashes.
             replicas: _,
             leaders,
-            // Not hashed: `entries` is only a lookup table for comparing logs, and its IDs are arbitrary.
+            // Not hashed: this is only a lookup table that speeds up comparing logs.
             entries: _,
             committed,
             // Not hashed: this can be derived from `committed`.
@@ -444,8 +441,8 @@ fn check_loyalty<C: Command>(
 ) -> Checked {
     let heard_ago = sender.leader_heard_ago();
     let limit = sender.options().timing.suspected_stickiness;
-    // Ignore a message from the leader that arrived in this same step. The replica may have granted the pre-vote before
-    // it saw that message.
+    // The pre-vote is wrong only if the replica heard from the leader in an earlier step. Within this step, the
+    // pre-vote may have come first.
     let was_heard_before = |ago: Duration| !ago.is_zero() && sender.now() <= before + ago;
     let is_loyal = heard_ago.is_some_and(|ago| ago < limit && was_heard_before(ago));
     match &message.body {

@@ -44,10 +44,11 @@ fn bounded(scenes: Vec<State>) -> Bounded {
     }
 }
 
-/// The leader changes while a put is forwarded 0 → 1 → 2. As the last in the chain, replica 2 should answer the client.
+/// The leader changes while a put is forwarded from leader 0 to follower 1 to follower 2. Follower 2 completes the
+/// majority, so it should answer the client.
 ///
-/// Replica 0 is the old leader, and may be cut off at any time. Replica 1, 2 or 3 may be elected by any quorum (4 would
-/// behave like 3). The search allows one put, one election, and one retry by either leader. That covers these cases:
+/// Replica 0 may be cut off at any time, and replica 1, 2 or 3 may be elected. (Electing 4 is equivalent to electing
+/// 3.) The search allows one put, one election and one retry. That covers these cases:
 /// - The put is lost at any hop.
 /// - Replica 2's response is lost, late or unnecessary.
 /// - The new leader may or may not have the put, and may or may not have heard from replica 2.
@@ -72,10 +73,10 @@ fn route() -> Bounded {
 }
 
 /// Like [`route`], but replica 1 or 2 may restart at any time and lose all its state. Only replica 1 can be elected,
-/// and only by a bare majority.
+/// with exactly three votes.
 ///
-/// The peers detect the loss, because they have heard from the replica before. They ignore its new messages, but
-/// messages from before the restart may still arrive. (The checks with three replicas cover an undetected loss.)
+/// The peers detect the data loss, and ignore the restarted replica. But its messages from before the restart may still
+/// arrive. (The checks with three replicas cover an undetected loss.)
 fn forgotten_on_route() -> Bounded {
     Bounded {
         must_happen: vec![
@@ -93,11 +94,11 @@ fn forgotten_on_route() -> Bounded {
     }
 }
 
-/// A put's *answerer* is the replica that should send `ok` to the client. Here the answerer, replica 2, is unreachable.
-/// So the new leader, replica 1, appends a take-over entry, which lets it send the `ok` itself.
+/// Follower 2 is responsible for sending a put's `ok` to the client, but is unreachable. So the new leader, replica 1,
+/// appends an entry saying that it will send the `ok` itself.
 ///
-/// Replica 2 may reconnect at any point: before the entry is appended, before it is committed, or later. Replica 1 may
-/// also fail and be replaced. Replica 0 stays down, so the next leader then needs replica 2 for a quorum.
+/// Replica 2 may reconnect at any point. Replica 1 may also fail. Replica 0 is already down, so the next leader then
+/// needs replica 2 for a quorum.
 fn answerer_returns() -> Bounded {
     Bounded {
         must_happen: vec![
@@ -121,8 +122,8 @@ fn answerer_returns() -> Bounded {
     }
 }
 
-/// Two followers should each answer a put, but both are unreachable. One of the puts is from an earlier term. The
-/// followers may reconnect in any order.
+/// Two followers are each responsible for sending a put's `ok` to the client, but both are unreachable. One of the puts
+/// is from an earlier term. The followers may reconnect in any order.
 fn two_answerers_return() -> Bounded {
     let scene = |first, second| two_answerers_absent(&batched(), first, second);
     Bounded {
@@ -148,8 +149,8 @@ fn two_answerers_return() -> Bounded {
     }
 }
 
-/// Replica 2 should answer a put, but is unreachable. It then reconnects, becomes the leader, and may fail again before
-/// it commits anything.
+/// Follower 2 is responsible for sending a put's `ok` to the client, but is unreachable. It then reconnects, becomes
+/// the leader, and may fail again before it commits anything.
 fn absent_answerer_leads() -> Bounded {
     let scene = |reached| answerer_absent(&batched(), reached).returned(0).begin();
     Bounded {
@@ -165,8 +166,9 @@ fn absent_answerer_leads() -> Bounded {
     }
 }
 
-/// A follower should answer a put, but is unreachable. The leader appends a take-over entry in order to answer the put
-/// itself, and then fails. At most one other replica has that entry, so the next leader may overwrite it.
+/// A follower is responsible for sending a put's `ok` to the client, but is unreachable. The leader appends an entry
+/// saying that it will send the `ok` itself. It fails before that entry reaches a majority, so the next leader may
+/// overwrite the entry.
 fn take_over_is_overwritten() -> Bounded {
     let scene = |reached, hops| taking_over(&batched(), reached, hops);
     Bounded {

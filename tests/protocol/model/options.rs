@@ -40,7 +40,7 @@ pub(crate) fn coarse() -> Options {
         quorum_doubt: ALMOST,
     };
     options.routes = routes::Options {
-        // The leader weighs the cost of a resend against the time that it saves. At zero cost, it always resends.
+        // Treat messages as free, so that the leader never skips a retry to save messages.
         message_price: Duration::ZERO,
         burst_routes: 1,
         remembered_attempts: 0,
@@ -84,8 +84,8 @@ pub(crate) fn batched() -> Options {
     options
 }
 
-/// The leader answers puts in place of a follower that has gone silent. With these options, it waits one extra tick
-/// before doing so for puts from earlier terms.
+/// Some puts are answered by a follower. If that follower is silent, the leader answers instead. These options make the
+/// leader wait one tick longer if the put is from an earlier term.
 pub(crate) fn patient() -> Options {
     let mut options = batched();
     options.kv.timing.answerer_return = TICK + ALMOST;

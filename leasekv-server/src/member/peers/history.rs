@@ -1,15 +1,14 @@
 //! Detects that a member's data directory has been replaced by an older copy.
 //!
-//! The directory stores a history with one record per run of the member's process. A record has a random ID (the
-//! *mark*) and a write counter. Once these are durable, the member reports them to its peers.
+//! At each startup, the member adds a record to its directory. The record has a random ID, and a counter that grows
+//! with disk writes. The member reports its latest durable record to its peers, which remember it.
 //!
-//! An older copy does not match what the peers remember: the reported run is missing, or has a lower counter or a
-//! different mark.
+//! In an older copy of the directory, that record is missing or has a lower counter.
 
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of records in a history. Each startup adds one. Older records are dropped, so they can no longer
-/// be used to detect a rollback.
+/// The number of startups that a data directory remembers. Older ones can no longer help to detect an outdated copy of
+/// the directory.
 pub const MAX_STARTS: usize = 200;
 
 /// The record of one run of the member's process.
@@ -17,29 +16,30 @@ pub const MAX_STARTS: usize = 200;
 struct Start {
     /// A random ID for this run of the process.
     mark: u32,
-    /// The write counter, which grows as the member writes to its data directory.
+    /// A counter that grows as this process writes to the data directory.
     count: u64,
 }
 
-/// A point in a data directory's history, such as "the third run of the process, with the write counter at 17".
+/// A version stamp for a data directory. It changes when the member restarts, and as the member writes to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moment {
     /// The number of times that the member has been started, including this time.
     start: u64,
     /// The random ID that was chosen when the process started.
     mark: u32,
-    /// The write counter. It is 0 at startup, and grows as the member writes to its data directory.
+    /// A counter that is 0 at startup, and grows as the member writes to its data directory.
     count: u64,
 }
 
 impl Moment {
-    /// Whether both moments come from the same process, with no restart in between.
+    /// Whether `self` and `other` were recorded by the same process, with no restart in between.
     pub fn is_of_same_start(&self, other: &Moment) -> bool {
         (self.start, self.mark) == (other.start, other.mark)
     }
 }
 
-/// A data directory's history, with one record per run of the process. It is used to detect outdated copies.
+/// A list of the member's startups, stored in its data directory. Peers use the list to detect that the directory was
+/// replaced by an older copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     /// The number of old records that were dropped from `starts`.
@@ -57,7 +57,7 @@ impl History {
         self.starts.push(Start { mark, count: 0 });
     }
 
-    /// Sets the current write counter. The counter begins at 0 after every restart.
+    /// Updates the counter that tracks disk writes since the latest startup.
     pub fn count(&mut self, count: u64) {
         if let Some(last) = self.starts.last_mut() {
             last.count = count;
@@ -74,8 +74,7 @@ impl History {
         })
     }
 
-    /// Whether `moment` is a past or present point of this history. Also `true` if its record is so old that it has
-    /// been dropped.
+    /// Whether this data directory has ever been in the state `moment`. Also `true` if `moment` is too old to check.
     pub fn includes(&self, moment: &Moment) -> bool {
         if moment.start <= self.forgotten {
             return true;
@@ -97,7 +96,7 @@ mod tests {
         original.count(5);
         let copy = original.clone();
         assert!(copy.includes(&original.now().expect("it has begun")));
-        // Case 1: the directory was copied while the member was running, so only the write counter differs.
+        // Case 1: the directory is copied while the member is running. The member then writes to the original.
         original.count(6);
         let heard = original.now().expect("it has begun");
         assert!(!copy.includes(&heard));

@@ -1,26 +1,39 @@
-//! Tracks information about a member's peers that Raft itself does not keep. Three decisions depend on it:
+//! Tracks information about a member's peers that Raft itself does not keep.
 //!
-//! - **Versions.** The log may use the latest version that all members can read ([`Peers::version`]).
-//! - **Old copies.** A member that restarts with an older copy of its directory, or with an empty one, has lost votes
-//!   and log entries. To detect this, each directory keeps a [`history`] of its starts and writes. A position in the
-//!   history is a *moment*. Each member stores the latest moment that each peer has reported, and refuses a peer whose
-//!   history lacks that moment. A leader also refuses a follower that has lost entries after acknowledging them. A
-//!   member takes part in consensus only while no peer refuses it. After its start, it first waits until all reachable
-//!   peers have accepted it ([`Peers::takes_part`]).
-//! - **Founding.** Members with empty logs may elect a leader only if no other member has data. Otherwise the logs may
-//!   be empty because their directories were lost ([`Peers::may_found`]).
+//! # Log format
 //!
-//! There are two connections between each pair of members, and each member sends on the one that it has opened. It
-//! first sends an [introduction](introduction::Introduction), and later [notices](Notice) of changes. All information
-//! about a member comes from this one connection, so it arrives in order. The only message in the other direction is
-//! the [answer](Answer) to the introduction, which accepts or refuses the member.
+//! The log may use the latest format version that all members can read ([`Peers::version`]).
 //!
-//! An operator who has restored an old copy by mistake must be able to put the latest directory back. So no peer may
-//! store the moments of a refused copy, not even a peer that has accepted the copy. Two rules ensure this: peers take
-//! moments only from notices, not from introductions; and a member includes its moment in notices only while it takes
-//! part in consensus.
+//! # Bootstrapping
 //!
-//! This module must not use a socket, a clock or a disk. The driver transmits the messages, and stores the values that
+//! A member with an empty log may be new, or may have lost its data directory. So such members may elect a leader only
+//! if no other member has data ([`Peers::may_found`]).
+//!
+//! # Connections
+//!
+//! Each member opens a connection to every peer. It sends a [handshake](introduction::Introduction), and later
+//! [status updates](Notice). These share one connection, so they arrive in order. The peer sends back only an
+//! [answer](Answer), which accepts or rejects the handshake.
+//!
+//! # Lost data
+//!
+//! If a member restarts with an empty or outdated directory, it has forgotten votes and log entries. It must stay out
+//! of Raft:
+//!
+//! - Each directory has a version stamp that changes with restarts and writes (see [`history`]).
+//! - A member stores the last stamp that each peer has reported. It rejects the peer if the peer's directory has never
+//!   had that stamp.
+//! - A leader also rejects a follower that has lost entries after acknowledging them.
+//! - A member takes part in Raft only while no peer rejects it. At startup, it waits for the reachable peers to accept
+//!   it ([`Peers::takes_part`]).
+//!
+//! An operator may restore an old copy by mistake, and then put the right directory back. If any peer had stored the
+//! copy's stamp, it would now reject the right directory. To prevent that, peers store stamps only from status updates.
+//! And an update has a stamp only while its sender takes part in Raft.
+//!
+//! # I/O
+//!
+//! This module must not use a socket, a clock or a disk. The caller transmits the messages, and stores the values that
 //! [`Peers::to_keep`] returns.
 
 pub mod history;
@@ -49,8 +62,8 @@ use storing::Storing;
 /// How long a starting member waits for its peers to accept or reject its handshake. A closed port is noticed
 /// immediately, but a machine that is switched off never responds.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The delay before this member saves a peer's reported write counter ([`Moment`]) to disk. A peer's first report after
-/// a restart is saved without delay.
+/// Each peer regularly reports a version stamp for its data directory. This member saves the stamp within this delay,
+/// or at once if the peer has just restarted.
 const STORING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// This member's view of its peers: their addresses, versions, connection states and so on.
@@ -59,8 +72,8 @@ pub struct Peers {
     /// The highest log format version that this member advertises. With `--hold-version`, it can be lower than what the
     /// program supports.
     version: u32,
-    /// The data directory's history: one record, with a write counter, for each time this member was started. Peers use
-    /// it to detect that the directory was replaced by an older copy.
+    /// The list of this member's startups. Peers use it to detect that this member's data directory was replaced by an
+    /// older copy.
     history: History,
     /// The status that this member reports to its peers: whether it has a log, and whether its disk is nearly full.
     state: State,
@@ -101,10 +114,10 @@ struct Peer {
     /// The peer's last reported status. If the peer runs the old release 3f83848, which reports nothing, the status is
     /// inferred from its Raft messages.
     state: Option<State>,
-    /// The last write counter that the peer reported while it took part in Raft. If the peer reconnects with an older
-    /// counter, its data directory was rolled back.
+    /// The last known version stamp of the peer's data directory. If the peer reconnects with an older stamp, it has
+    /// lost data.
     moment: Option<Moment>,
-    /// The last log index that the peer acknowledged while this member was the leader, and the term at that time.
+    /// The peer's `matchIndex` from when this member last led, together with the term in which it led.
     acknowledged: LogEnd,
     /// Whether this member has rejected the peer's handshake.
     is_refused: bool,
@@ -141,12 +154,11 @@ const HISTORY: u8 = 3;
 /// The storage key for the counter of disk writes. The counter is part of `history`, but is stored separately because
 /// it changes more often.
 const COUNT: u8 = 4;
-/// The storage key for the peers' last reported write counters ([`Moment`]).
+/// The storage key for the version stamps of the peers' data directories.
 const MOMENTS: u8 = 5;
 
 impl Peers {
-    /// Restores the information about the peers at startup. `kept` holds the values from [`to_keep`](Self::to_keep)
-    /// that were found in the data directory.
+    /// Restores the information about the peers at startup. `kept` is the saved state from the data directory.
     ///
     /// # Errors
     ///
@@ -244,10 +256,10 @@ impl Peers {
         self.peers.contains_key(&id)
     }
 
-    /// Whether `from` may be a cluster member. Only then may its handshake be passed to [`greet`](Self::greet).
+    /// Whether `from` may be a cluster member. Check this before calling [`greet`](Self::greet).
     ///
-    /// Current and former members qualify. So does an unknown sender that already has a cluster configuration, because
-    /// it may have just joined. The number of such senders is limited.
+    /// Current and former members qualify. So do a limited number of unknown senders, because they may have just
+    /// joined. Their handshake must show that they have a cluster configuration.
     pub fn may_be_member(&self, from: Id, its: Option<&Introduction>) -> bool {
         let is_other = from != self.members.own() && !from.is_unknown();
         let has_room = self.peers.len() < 2 * MAX_MEMBERS;
@@ -262,7 +274,8 @@ impl Peers {
         &self.address
     }
 
-    /// Yields (ID, announced address, whether that address is known to work) for the peers and for this member.
+    /// Yields `(ID, address, works)` for each member that has announced an address, including this member. `works` says
+    /// whether the member is known to be reachable there.
     pub fn announced(&self) -> impl Iterator<Item = (Id, &str, bool)> {
         let others = self.peers.iter().filter_map(|(id, peer)| {
             let address = peer.address.as_deref()?;
@@ -415,7 +428,8 @@ impl Peers {
             .is_quorum(|id| id == self.members.own() || self.is_reachable(id))
     }
 
-    /// If no majority is reachable, looks for a possible cause: a peer whose handshake this member has rejected.
+    /// Returns a peer that this member has rejected, to help explain why there is no quorum. `None` if a majority is
+    /// reachable.
     pub fn missed(&self) -> Option<Id> {
         let mut peers = self.peers.iter();
         let refused = peers.find(|(_, peer)| peer.is_refused);
@@ -452,8 +466,8 @@ impl Peers {
 
     /// Whether members with empty logs may bootstrap a new cluster; see [`Consensus::allow_founding`].
     ///
-    /// Every reachable peer must have reported an empty log. Unreachable peers are ignored, unless some peer is known
-    /// to have had data in the past.
+    /// Every reachable peer must have reported an empty log. If any peer was ever known to have data, all peers must
+    /// also be reachable.
     pub fn may_found(&self, now: Time) -> bool {
         self.awaited(now).is_none()
     }
@@ -488,8 +502,7 @@ impl Peers {
             && !self.members.is_quorum(|id| is_short(id) == Some(false))
     }
 
-    /// The reason why this member does not take part in consensus, or cannot bootstrap a new cluster yet; `None` if
-    /// there is no such reason.
+    /// Returns the problem, if any, that keeps this member from taking part in Raft or from bootstrapping a cluster.
     pub fn problem(&self, now: Time) -> Option<Problem> {
         if let Some(refused) = self.refused() {
             return Some(refused);
@@ -527,14 +540,14 @@ impl Peers {
             .is_none_or(|started| now.since(started) < PATIENCE)
     }
 
-    /// Records that Raft state is about to be written to disk. This schedules an increment of the write counter, which
-    /// lets peers detect outdated copies of the data directory.
+    /// Records that Raft state is about to be written to disk. Writes are tracked so that peers can recognize an
+    /// outdated copy of the data directory.
     pub fn note_write(&mut self) {
         self.storing.has_written |= !self.peers.is_empty();
     }
 
-    /// Returns the values that the event loop must write to disk now. The result is empty while the previous values are
-    /// not [durable](Self::note_durable) yet.
+    /// Returns the metadata that the caller must now save to disk. The result is empty while the previous save is in
+    /// progress; see [`note_durable`](Self::note_durable).
     pub fn to_keep(&mut self, now: Time) -> Kept {
         let mut kept = Kept::new();
         let Some(due) = self.storing.due(now) else {

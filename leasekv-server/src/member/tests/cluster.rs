@@ -56,14 +56,13 @@ pub(super) struct Cluster {
     pub(super) now: Duration,
     pub(super) rng: Xoshiro256PlusPlus,
     events: BTreeMap<(Duration, u64), Event>,
-    /// The last number given to an event, a connection or a partition.
+    /// A counter that generates unique IDs for events, connections and partitions.
     numbers: u64,
     /// The machines, by the IDs of their members.
     pub(super) nodes: Vec<Node>,
     /// The number of founding members.
     pub(super) founders: usize,
-    /// Since when the tests can trust the cluster to expire keys on time. `None` while expiry depends on a wall clock,
-    /// which may be wrong.
+    /// The time from which the tests expect keys to expire punctually. `None` while the leader's clock may be wrong.
     pub(super) trusted_since: Option<Duration>,
     /// The time at which members are allowed to use the latest version of the log format.
     switches_at: Duration,
@@ -140,7 +139,7 @@ impl Cluster {
         &self.nodes[usize::from(id.0)]
     }
 
-    /// The members in the latest committed configuration. The result lists all of them as peers.
+    /// The members in the latest committed configuration. Calling `peers()` on the result returns all of them.
     pub(super) fn members(&self) -> Members {
         let founders = (0..self.founders).map(|at| (id(at), String::new()));
         let first = Configuration::first(founders, Duration::ZERO);
@@ -167,7 +166,7 @@ impl Cluster {
         self.events.insert((self.now + delay, number), event);
     }
 
-    /// Draws the time that a message takes.
+    /// Returns a random network delay for a message.
     pub(super) fn travel(&mut self) -> Duration {
         Duration::from_micros(self.rng.random_range(50..400))
     }
@@ -346,8 +345,8 @@ impl Cluster {
         self.tell(|| format!("{at} ends"));
         self.nodes[at].end();
         if self.nodes.iter().all(|node| !node.knows_time) {
-            // Key expiry uses a cluster time that is replicated through the log. Now no running member knows that time.
-            // So the next leader will fall back on its wall clock, which may be wrong.
+            // No running member knows the cluster's time any more. The next leader will use its own wall clock, so keys
+            // may expire at the wrong time.
             self.trusted_since = None;
         }
         self.break_connections(at);
@@ -637,8 +636,8 @@ impl Cluster {
         }
         let leads_anew = present.0 == RoleName::Leader && before.0 != RoleName::Leader;
         if leads_anew && !self.nodes[at].knows_time {
-            // Key expiry uses a cluster time from the log, but this leader has not learned that time since it started.
-            // So it falls back on its wall clock, which may be wrong.
+            // The new leader has not learned the cluster's time since it started. It uses its own wall clock, so keys
+            // may expire at the wrong time.
             self.trusted_since = None;
         }
         self.follow_links(at);
@@ -710,7 +709,7 @@ impl Cluster {
             .then_some((link.arrives - self.now, link.connected))
     }
 
-    /// Records a violation of the guarantees of consensus, if there is one.
+    /// Records a violation if a Raft safety check has failed.
     fn note(&mut self, checked: Checked) {
         if let Err(broken) = checked {
             self.break_promise(broken.to_string());
@@ -812,8 +811,8 @@ impl Cluster {
         self.tell(|| format!("nothing breaks any more; all lose power first: {lose_power}"));
         for at in 0..self.nodes.len() {
             self.nodes[at].disk.calm();
-            // A leader that is shutting down would exit later and stay down. Crash it now, so that the next loop
-            // restarts it.
+            // All members must end up running, but a leader may be in the middle of a shutdown. Crash that leader now,
+            // so that the loop below restarts it.
             let member = self.nodes[at].member.as_ref();
             if member.is_some_and(|member| {
                 lose_power || member.resigns_at.is_some() && member.steps_down_at.is_none()

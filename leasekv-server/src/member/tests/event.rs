@@ -58,7 +58,7 @@ pub(super) enum Event {
         is_readonly: bool,
         requests: Vec<Request>,
     },
-    /// A reply arrives at a client; `None` if the connection was closed.
+    /// A client receives a reply, or learns that its connection was closed.
     Answered {
         client: usize,
         connection: Connection,

@@ -77,8 +77,8 @@ impl Operators {
         let (before, commit) = (log.configured_at(), log.commit());
         let has_committed = log.id_at(commit).is_some_and(|it| it.term == term);
         let outcome = member.pursue(goal, &node.peers);
-        // If the leader has changed the membership, check that Raft allows a change at this point. Checking for lost
-        // data is not enough, because a premature change rarely loses any.
+        // If the leader has changed the membership, check that Raft allows a change now. A premature change rarely
+        // causes visible damage, so the other checks would miss it.
         if member.consensus().log().configured_at() != before {
             if !has_committed {
                 cluster.break_promise(format!(
@@ -116,8 +116,8 @@ impl Operators {
     /// - no completed change has been undone
     /// - removed members have exited
     ///
-    /// There is one exception: a removed member that knows no current member cannot learn of its removal. This function
-    /// shuts such a member down.
+    /// A removed member may have no peer left to tell it of its removal. That is not an error: this function simply
+    /// stops the member.
     pub(super) fn finish_changes(&mut self, cluster: &mut Cluster) {
         if let Some(Operator { goal, reason }) = self.all.iter().find(|it| it.goal.is_some()) {
             cluster.break_promise(format!("all is well, but {goal:?} waits: {reason}"));

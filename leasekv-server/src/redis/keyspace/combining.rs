@@ -10,7 +10,8 @@ use crate::redis::number::float;
 use crate::redis::reply::Reply;
 use crate::redis::types::{Set, SortedSet, Text};
 
-/// One operand: a set, whose members have the score 1, or a sorted set. Both are `None` if the key is missing.
+/// One input of a set operation: a plain set or a sorted set. Members of a plain set have the score 1. For a missing
+/// key, both `set` and `sorted` are `None`.
 struct Source<'a> {
     set: Option<&'a Set>,
     sorted: Option<&'a SortedSet>,
@@ -140,7 +141,8 @@ impl<'a> Combination<'a> {
         Ok(all)
     }
 
-    /// Calls `take` for each member of the result. In a union, it is called once for each operand that has the member.
+    /// Calls `take` for each member of the result. A union is not deduplicated: a member of two input sets is visited
+    /// twice.
     fn visit(mut self, mut take: impl FnMut(&Text, f64)) {
         if self.operation != Operation::Difference {
             self.sources.sort_by_key(Source::len);

@@ -18,39 +18,39 @@ use crate::trie::{Place, Trie};
 /// The length of a key's hash in bits. SCAN uses hashes as cursors, and some clients read cursors as floating-point
 /// numbers, which are exact only up to 53 bits.
 const HASH_BITS: u32 = 48;
-/// The number of trie leaves freed per write after FLUSHDB or FLUSHALL. The old keys are freed gradually.
+/// FLUSHDB and FLUSHALL free the old keys gradually. Each later write frees this many trie leaves.
 const DISMANTLED_AT_ONCE: usize = 8;
-/// The number of expiry times freed per write after FLUSHDB or FLUSHALL.
+/// FLUSHDB and FLUSHALL free the old expiry times gradually. Each later write frees this many.
 const ENDS_FORGOTTEN_AT_ONCE: usize = 256;
 
-/// The sample size for the average expiry time: only the N earliest and the N latest times are averaged. The result is
-/// exact for up to N expiring keys.
+/// The average expiry time is estimated from a sample: this many keys that expire first, and this many that expire
+/// last.
 const AVERAGED: usize = 50_000;
 
 #[derive(Debug)]
 pub(crate) struct Items {
     /// The seed for hashing keys. It keeps clients from crafting hash collisions.
     seed: u64,
-    /// The expiry clock, as of the last write. Expired keys count as missing, even if they are still stored.
+    /// The clock that decides which keys have expired. Only log entries advance it. An expired key counts as missing,
+    /// even if it is still stored.
     pub(super) clock: Clock,
     /// All items, indexed by key hash. A hash uses only the top `HASH_BITS` bits of its `u64`.
     trie: Trie<Item>,
     /// The total memory of the items, in bytes.
     bytes: usize,
-    /// The expiry index: a sorted set of `(expiry time, key hash)`. Two keys may share a pair if their hashes collide.
+    /// The expiry index: a sorted set of `(expiry time, key hash)`. If two keys have the same pair, it is stored once.
     ends: Ends,
     /// The keys under `WATCH` that are still unchanged.
     pub(super) watched: Watched,
-    /// Items and expiry times that were cleared and are not freed yet.
+    /// Data that FLUSHDB or FLUSHALL has deleted, but whose memory is not freed yet.
     cleared: Vec<(Trie<Item>, Ends)>,
-    /// The key hashes of the collections changed by the current log entry, for waking blocked clients. `None` means
-    /// that any key may have changed.
+    /// The collections that the current log entry has changed, as key hashes. Clients blocked on these keys must be
+    /// woken. A `None` element stands for all keys.
     pub(super) changed: Vec<Option<u64>>,
-    /// The counter from which random numbers are derived. Before each write, all members set it to the same value, so
-    /// they draw the same numbers.
+    /// The state of the random number generator. All members reset it to the same value before each write, so they get
+    /// the same random numbers.
     pub(super) draws: AtomicU64,
-    /// The total work that commands have spent examining elements, in steps. Lua scripts have a step limit, and the
-    /// work of their commands counts towards it.
+    /// A measure of how much data commands have examined. It is used to stop Lua scripts that do too much work.
     pub(super) visits: AtomicUsize,
 }
 
@@ -89,7 +89,7 @@ impl Items {
         self.bytes
     }
 
-    /// The earliest expiry time by the replicated clock, in milliseconds; `None` if no key expires.
+    /// The earliest expiry time, in milliseconds on `self.clock`; `None` if no key has a TTL.
     pub(super) fn next_end_ms(&self) -> Option<u64> {
         self.ends.first().map(|&(end_ms, _)| end_ms)
     }
@@ -99,7 +99,7 @@ impl Items {
         self.ends.len()
     }
 
-    /// The average expiry time by the replicated clock, in milliseconds; 0 if no key expires.
+    /// The average expiry time, in milliseconds on `self.clock`; 0 if no key has a TTL.
     pub(super) fn average_end_ms(&self) -> u64 {
         let (first, last) = (self.ends.iter(), self.ends.iter().rev());
         let some = first.take(AVERAGED).chain(last.take(AVERAGED));
@@ -287,8 +287,10 @@ impl Items {
             .transpose()
     }
 
-    /// Calls `change` on a key's collection, or on an empty collection if the key is missing. `change` returns the
-    /// number of changes; if that is 0, no key is created and no `WATCH` is triggered. A key left empty is deleted.
+    /// Calls `change` on a key's collection. A missing key counts as an empty collection, and a collection that becomes
+    /// empty is deleted.
+    ///
+    /// `change` returns how many changes it made. If it returns 0, no key is created and no `WATCH` is triggered.
     pub(super) fn edit<T: Type>(
         &mut self,
         key: &[u8],
@@ -337,8 +339,8 @@ impl Items {
             % end as u64) as usize
     }
 
-    /// Records that a command has examined `element`. If a Lua script called the command, this counts towards the
-    /// script's step limit. Even a command with a short request and reply can examine many elements.
+    /// Records that a command has examined `element`. A Lua script may do only a limited amount of work, and that
+    /// includes the elements examined by its commands.
     pub(super) fn note_visit(&self, element: &[u8]) {
         self.visits.store(
             self.visits
@@ -371,8 +373,7 @@ impl Items {
 mod tests {
     use super::*;
 
-    /// Returns the position of a key, as if all keys had the same hash. Real keys with equal hashes are too hard to
-    /// find.
+    /// Looks up a key with a fixed fake hash, so that all keys collide. Real collisions are too hard to find.
     fn place(items: &Items, key: &[u8]) -> Place {
         items.trie.find(9 << 16, key)
     }

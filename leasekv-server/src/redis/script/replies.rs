@@ -12,7 +12,7 @@ use crate::redis::reply::{Protocol, Reply};
 
 /// The maximum nesting depth of tables in a script's result.
 const MAX_DEPTH: usize = 100;
-/// The cost of converting one value between RESP and Lua. It counts towards the script's step limit.
+/// A script may run only a limited number of steps. Converting one value between RESP and Lua counts as this many.
 const PART_STEPS: usize = 10;
 
 /// Creates `{err = text}`, the Lua form of an error reply.
@@ -44,7 +44,7 @@ pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &Budget) -> Result<Va
         b'+' => Ok(Value::Table(status_table(lua, line)?)),
         b'-' => {
             let table = error_table(lua, line)?;
-            // Redis adds this field for its own use, but scripts can see it.
+            // Set this field only for compatibility. Redis uses it internally, but scripts can see it.
             table.raw_set("ignore_error_stats_update", true)?;
             Ok(Value::Table(table))
         }

@@ -59,8 +59,8 @@ pub fn ask(
 ///
 /// An error message: the cluster cannot be reached or refuses, or the directory cannot be created.
 pub fn join(settings: &Settings) -> Result<(), String> {
-    // Lock the data directory first, to check that it is usable. Failing after the join would leave the cluster with a
-    // learner that never starts.
+    // Check that the data directory is usable before joining. Otherwise the cluster could end up with a learner that
+    // never starts.
     let files = RealFiles::lock(&settings.data).map_err(|error| error.to_string())?;
     let address = settings
         .advertise
@@ -113,7 +113,7 @@ fn read_owner(reply: &str) -> Option<DirectoryOwner> {
     })
 }
 
-/// The members that can be asked.
+/// A client that sends membership requests to the cluster, trying one member after another.
 struct Cluster<'s> {
     /// The members' addresses, in the order in which they are tried. Never empty.
     addresses: VecDeque<String>,
@@ -172,8 +172,8 @@ impl Cluster<'_> {
         }
     }
 
-    /// Makes `address` the next one to try. Also turns on retries for failed connections: this is called only after a
-    /// member has replied, so the cluster is known to exist.
+    /// Makes `address` the next one to try. Call this only after a member has replied. The cluster is then known to
+    /// exist, so failed connections are retried from now on.
     fn prefer(&mut self, address: &str) {
         self.is_patient = true;
         self.addresses.retain(|other| other != address);

@@ -18,8 +18,8 @@ struct Stage {
     now: Duration,
 }
 
-/// A run with five replicas and 10 puts, one every half second from second 1 on. Requests and events happen exactly at
-/// their times. `changes` can override all of these settings.
+/// Sets up a run with five replicas and 10 puts, sent at 1 s, 1.5 s, 2 s and so on. Requests and events have no timing
+/// jitter. `changes` can override these settings.
 fn stage(changes: Value) -> Stage {
     stage_with_seed(changes, 1)
 }
@@ -56,7 +56,7 @@ impl Stage {
         std::iter::from_fn(next).map(|(action, _)| action).collect()
     }
 
-    /// Makes all requests and executes all events that are due. Returns the resulting actions.
+    /// Triggers all client requests and events that are due. Returns the resulting actions.
     fn fire(&mut self) -> Vec<Action<u32>> {
         while self.simulation.fire(self.now) {}
         self.actions()

@@ -37,8 +37,8 @@ impl State {
             let is_among = |envelope: &&Arc<Envelope>| {
                 voters.contains(&envelope.from) || voters.contains(&envelope.to)
             };
-            // Deliver all pre-vote messages before any vote request, so that the candidate hears from every voter. Once
-            // elected, it would regard a silent voter as unreachable.
+            // Deliver all pre-vote messages first. Otherwise the candidate could win before it has heard from every
+            // voter, and would consider the rest unreachable.
             let order = |envelope: &&Arc<Envelope>| {
                 let stage = match envelope.letter.message.body {
                     Body::PreVote(_) => 0,

@@ -44,7 +44,7 @@ fn a_seed_replays_a_run_byte_for_byte() {
     assert_ne!(first.trace, run_traced("advanced-4", 8).trace);
 }
 
-/// A search for a seed that exposes a deliberately injected bug, with the config and options to use.
+/// A test case that injects a bug, and tries seeds until a run exposes it.
 struct Search {
     name: &'static str,
     make: fn(&mut Order),
@@ -57,7 +57,8 @@ struct Search {
 /// so this is plenty.
 const MOST_SEEDS: u64 = 100;
 
-/// The replica options for all runs with an injected bug. They are pinned, so that new defaults cannot hide a bug.
+/// The replica options for all runs with an injected bug. They are set explicitly, so that changing a default cannot
+/// make these tests miss a bug.
 const PINNED: &str =
     "lease=300ms,heartbeat_interval=1500ms,message_price=1ms,answerer_doubt=100ms,burst_routes=1";
 
@@ -65,7 +66,7 @@ const PINNED: &str =
 /// it.
 const ONE_AT_A_TIME: &str = "max_append_entries=1";
 
-/// An option for a lease that is longer than an election.
+/// A replica option that lets the old leader's lease outlast the election of a new leader.
 const LONG_LEASE: &str = "lease=3s";
 
 /// Options with which replicas often become candidates at the same time.
@@ -96,8 +97,8 @@ const SNAPSHOTS: &str = "log_floor=0,log_percent=0";
 
 /// Returns storage settings that inject the bug `mistake` and make log segments short.
 fn directories(mistake: DiskMistake) -> Settings {
-    // The bug `DamageTakenForEnd` shows only if the middle of a segment is corrupted, so it gets longer segments. The
-    // other bugs show only if there are many segments.
+    // Most of the bugs show up only with many segments, so keep segments short. `DamageTakenForEnd` needs longer ones,
+    // because it shows up only when the middle of a segment is corrupted.
     let segment_bytes = match mistake {
         DiskMistake::DamageTakenForEnd => 4_000,
         _ => 400,
@@ -186,8 +187,8 @@ fn snapshots_are_taken_and_installed_all_the_time_and_no_promise_is_broken() {
         assert_eq!(run.report.counters.incorrect, 0, "{name} with {text}");
         run.snapshots
     };
-    // Three sets of options: for snapshots in one part, for snapshots in many parts, and for a log that keeps a few
-    // entries.
+    // Test three cases: a snapshot fits in one message, a snapshot needs many messages, and compaction leaves a few
+    // entries in the log.
     let ways = [
         SNAPSHOTS,
         "log_floor=0,log_percent=0,max_append_bytes=400",
