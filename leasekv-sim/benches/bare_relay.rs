@@ -157,7 +157,8 @@ impl Relay {
         }
     }
 
-    /// Handles a put that the followers have relayed back to the leader: answers the client, and stores the value.
+    /// Answers a put and stores its value. The put has travelled round a ring of followers, and its return to the
+    /// leader is the acknowledgement.
     fn come_round(&mut self, datagram: Datagram<'_>, mid: Cow<'_, str>) {
         if self.underway.remove(&*mid).is_some() {
             let client = datagram.client.unwrap_or_default();

@@ -35,7 +35,8 @@ pub struct StateChange {
     /// The term.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
-    /// The candidate that the replica has voted for in its term, or [`Id::UNKNOWN`].
+    /// The replica's vote in its current term: [`Id::UNKNOWN`] if it has not voted, `None` if the report omits the
+    /// field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vote: Option<Id>,
     /// The leader of the term as far as the replica knows, or [`Id::UNKNOWN`].

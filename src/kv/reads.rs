@@ -38,8 +38,8 @@ impl ReadPoint {
         }
     }
 
-    /// Whether the get can be answered now. The last applied index, `applied`, must be high enough. Also, the client
-    /// must have no unanswered put to the same key.
+    /// Whether the get can be answered now. All entries that the get must see have to be applied. Also, the client must
+    /// have no unanswered put to the same key.
     pub(super) fn is_reached(
         self,
         get: &Request,

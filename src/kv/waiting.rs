@@ -14,7 +14,7 @@ use crate::consensus::{Consensus, Time};
 use crate::id::Id;
 
 /// Client requests that cannot be served yet. A follower holds them until it knows a leader. A leader holds them until
-/// it has a quorum or a lease.
+/// it has confirmed that a majority still follows it.
 #[derive(Clone, Debug)]
 pub(super) struct Waiting {
     /// Requests that wait for a leader. On the leader itself, the queue holds puts that cannot be appended yet.

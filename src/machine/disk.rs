@@ -1,5 +1,5 @@
-//! The disk of a machine in virtual time. A replica's directory is written exactly as on a real disk, but the files are
-//! simulated: they can lose data, tear writes and fail.
+//! A replica's disk in the simulator. The real storage code runs on top of simulated files, which can lose data, tear
+//! writes and fail.
 //!
 //! A sync takes some time, and takes effect when it ends. Writes that arrive meanwhile are batched into the next sync.
 //! After a crash during a sync, only some of the writes are on the disk.

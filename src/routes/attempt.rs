@@ -41,7 +41,7 @@ pub(crate) enum Next {
     /// Send the unacknowledged entries to one more follower, as a backup. The caller must then check at once whether to
     /// send more.
     Copy,
-    /// Keep waiting. The delay is still too short to justify the messages of a retry.
+    /// Do not resend yet. A retry costs messages, and the clients have not waited long enough to justify that cost.
     Wait,
 }
 

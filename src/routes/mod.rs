@@ -194,8 +194,8 @@ impl Routes {
         if reads > self.reads
             && let Some(attempt) = &mut self.attempt
         {
-            // The leader may have postponed a retry to save messages. More reads are waiting now, so decide again as
-            // soon as the last append times out.
+            // More reads now wait for a quorum to confirm the leadership, which makes resending the last append more
+            // urgent. Consider a retry as soon as that append times out.
             let late = attempt.sent_at + consensus.patience();
             attempt.retry_at = attempt.retry_at.min(late);
         }

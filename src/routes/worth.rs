@@ -38,7 +38,7 @@ pub(crate) struct Unanswered {
     pub arrival: f64,
     /// An append is relayed along a chain of this many followers. Together with the leader, they form a quorum.
     pub route: u32,
-    /// The number of times that the leader has sent the unacknowledged entries.
+    /// The number of times that the leader has sent the pending entries without getting them acknowledged.
     pub failures: u32,
     /// The number of extra followers that were sent the unacknowledged entries, in case the leader fails.
     pub copies: u32,
@@ -52,7 +52,7 @@ pub(crate) struct Unanswered {
     pub longest: Duration,
 }
 
-/// A possible transmission, with its cost and benefit.
+/// One way in which the leader could resend its pending entries. It costs messages, and may shorten the clients' wait.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Offer {
     /// The expected number of messages, responses included.

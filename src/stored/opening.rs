@@ -44,7 +44,7 @@ pub struct Memory<C, S> {
     pub consensus: Restored<C>,
     /// The store, restored from the snapshot in `consensus`; empty if there is no snapshot.
     pub store: S,
-    /// Extra bytes that the caller stores with each write, such as its commit index. This is the latest value.
+    /// The caller's own metadata from the last write, such as a commit index.
     pub beside: Vec<u8>,
 }
 

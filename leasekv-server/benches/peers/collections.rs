@@ -1,7 +1,7 @@
 //! Measures pipelines of commands that add elements to hashes, sorted sets, lists and sets.
 //!
-//! Each request adds a new element to one of 100 collections. A duplicate might be a no-op, and Redis would then
-//! skip the disk write. Because the collections keep growing, each measurement starts with fresh servers.
+//! Each request adds an element to one of 100 collections. The elements are all different, because Redis may skip the
+//! disk write for a duplicate. The collections keep growing, so each measurement starts with fresh servers.
 
 use std::time::Duration;
 

@@ -21,8 +21,9 @@ const FRAME_BYTES: usize = 32;
 /// The content of one log entry: write requests and a timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Batch {
-    /// The entry's timestamp in milliseconds. Members expire keys by the highest timestamp applied so far, not by their
-    /// own clocks. So they all expire a key at the same log index. In log format 1, this is the leader's Unix time.
+    /// The entry's timestamp in milliseconds. Members expire keys by the highest timestamp applied so far, so they all
+    /// expire a key at the same log index. The leader advances the timestamps with its monotonic clock. (The old log
+    /// format 1 uses the leader's wall clock instead.)
     pub at_ms: u64,
     /// The [encoded](crate::redis::pack) write requests, after any metadata [`Record`]s. May be empty: an idle leader
     /// still appends entries, to renew its lease and to make keys expire.

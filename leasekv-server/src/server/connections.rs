@@ -106,7 +106,7 @@ impl Connection {
         match &self.remote {
             Remote::Client(client) => Held {
                 requests: self.input.len() + client.queued_bytes(),
-                // Sent bytes take up memory while they remain in the output buffer, so count them too.
+                // Count the whole output buffer, including bytes that were sent but not yet freed.
                 replies: self.output.end().len() + client.held_bytes(),
             },
             _ => Held::default(),

@@ -127,8 +127,8 @@ pub fn write_answer(answer: &Answer, to: &mut Vec<u8>) {
     });
 }
 
-/// Decodes the peer's answer to the handshake. Returns `None` for an empty frame, which is how the previous release
-/// accepts a connection.
+/// Decodes the peer's answer to the handshake. `None` means that a peer of the previous release has accepted the
+/// connection: such peers answer with an empty frame.
 ///
 /// # Errors
 ///

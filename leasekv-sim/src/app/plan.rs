@@ -25,7 +25,7 @@ use leasekv::replica::Options;
 /// A planned run and its output files. With in-process replicas, one `Task` stands for several runs: one per seed.
 #[derive(Debug)]
 pub struct Task {
-    /// The test that this task runs. `None` unless the task is part of a run of the university course's test suite.
+    /// The test, if this task comes from the university course's test suite.
     pub test: Option<&'static Test>,
     /// The scenario to simulate.
     pub config: Arc<Config>,

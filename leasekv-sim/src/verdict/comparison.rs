@@ -190,8 +190,8 @@ fn change(
     Some(([was.len(), is.len()], [mean(&was), mean(&is)], difference))
 }
 
-/// Counts how many grades a run is below the best achievable result. The grades ("tiers") are `bonus`, `full`,
-/// `partial` and `none`. For example, `partial` instead of `bonus` counts as 2.
+/// Returns the number of grades that a run has lost. Each metric is graded `bonus`, `full`, `partial` or `none`. For
+/// example, a metric loses 2 grades if it gets `partial` where `bonus` was achievable.
 ///
 /// Returns the sum over three metrics: messages, failures and duplicates. Latency is compared separately.
 fn lost_tiers(sample: &Sample) -> f64 {

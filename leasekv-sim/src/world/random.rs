@@ -39,7 +39,7 @@ pub enum Stream {
     ClientDrops,
     /// Picks how fast each replica's simulated clock runs.
     ClockRates,
-    /// Decides by how much the main loop oversleeps in virtual time, as it would on a real machine.
+    /// The random stream for timer jitter: in virtual time, the simulator wakes a little late, as on a real machine.
     Waits,
     /// Decides how long each sync of a simulated disk takes, and which data survives a crash.
     Disks,

@@ -43,7 +43,8 @@ impl Turn {
         self.begun = true;
     }
 
-    /// Whether the wait for a datagram is over, so that the main loop may trigger the requests and events that are due.
+    /// Whether the main loop may trigger due requests and events. Each iteration first waits until any replica sends a
+    /// datagram, or until [`LONGEST_WAIT`] has passed.
     pub fn may_fire(&self, now: Duration) -> bool {
         self.begun || now >= self.longest_wait()
     }

@@ -33,7 +33,7 @@
 //!   put that it has answered, but it does not know which ones it has answered. It answers no put in that log, and
 //!   reports them all to the others as *forgotten*.
 //! - The leader takes over forgotten puts without waiting. The restarted replica applies such a put only when the put
-//!   has been taken over or is settled.
+//!   has been taken over, or is known to have been answered.
 //! - If the restarted replica itself becomes the leader, no other replica can take over its forgotten puts. It then
 //!   applies them without answering their clients.
 

@@ -66,7 +66,8 @@ pub(super) struct Ledger {
     seen: Index,
     /// The key hash of each put in `items`, in the same order. A separate array is faster to search.
     keys: VecDeque<u64>,
-    /// For each replica, the number of puts that it may still have to answer. Uncommitted entries count, too.
+    /// The number of open client replies assigned to each replica. (The leader can assign a put's reply to a follower.)
+    /// Uncommitted puts count, too.
     holders: Vec<(Id, usize)>,
     /// The number of possibly unanswered puts for each `(client, key)`, by hash. A client's get must wait for that
     /// client's puts to the same key. Many gets may be waiting, so this lookup must be fast.

@@ -81,7 +81,8 @@ impl Mirror {
         self.0.get(place as usize).copied()
     }
 
-    /// Whether this copy contains the last entry that `log` has compacted away. `true` if `log` was never compacted.
+    /// Whether the checker's uncompacted copy of the log agrees with `log` at the compaction point. `true` if `log` was
+    /// never compacted.
     pub(super) fn holds_base<C: Command>(&self, log: &Log<C>) -> bool {
         let base = log.base();
         let own = self.at(base.index).map(|(term, _)| term);

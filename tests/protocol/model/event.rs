@@ -25,8 +25,8 @@ pub(crate) enum Event {
     CommittedOnRoute,
     /// A client is told that its put took effect.
     Stored,
-    /// A follower learns from a relayed append that a quorum holds a put. It answers the client without waiting for the
-    /// leader's commit index.
+    /// Followers pass a put along a chain, and the last one completes the quorum. That follower answers the client
+    /// without waiting for the leader.
     StoredOnRoute,
     /// The leader chose one replica to answer a put's client, but a different replica answers.
     StoredByAnother,
@@ -34,8 +34,8 @@ pub(crate) enum Event {
     StoredTwice,
     /// A put is appended in one term, but committed only in a later term.
     CommittedInherited,
-    /// A follower that should answer some clients is unreachable. The leader appends a `TakeOver` entry, so that it can
-    /// answer them itself.
+    /// The leader has delegated some client replies to a follower, which is now unreachable. The leader appends a
+    /// `TakeOver` entry, so that it can send the replies itself.
     TookOver,
     /// A replica applies a `TakeOver` entry. (Such an entry lets the leader answer clients in a follower's place.)
     AppliedTakeOver,

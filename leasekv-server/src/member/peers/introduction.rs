@@ -64,8 +64,8 @@ pub enum Refusal {
 /// A status update that a member sends to its peers after the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// A stamp that shows how recent the sender's data directory is. Peers remember the stamp, to detect a later
-    /// restart from an old backup. `None` while the sender does not take part in consensus.
+    /// The version stamp of the sender's data directory. If the sender later reconnects with an older stamp, its peers
+    /// know that it was restored from a backup.
     pub moment: Option<Moment>,
     /// The sender's present state.
     pub state: State,

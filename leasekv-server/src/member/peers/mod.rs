@@ -27,9 +27,8 @@
 //! - A member takes part in Raft only while no peer rejects it. At startup, it waits for the reachable peers to accept
 //!   it ([`Peers::takes_part`]).
 //!
-//! An operator may restore an old copy by mistake, and then put the right directory back. If any peer had stored the
-//! copy's stamp, it would now reject the right directory. To prevent that, peers store stamps only from status updates.
-//! And an update has a stamp only while its sender takes part in Raft.
+//! A rejected member reports no stamp in its status updates, so its peers keep the stamp that they had. An operator who
+//! has restored an old copy by mistake can therefore put the right directory back.
 //!
 //! # I/O
 //!
@@ -428,8 +427,8 @@ impl Peers {
             .is_quorum(|id| id == self.members.own() || self.is_reachable(id))
     }
 
-    /// Returns a peer that this member has rejected, to help explain why there is no quorum. `None` if a majority is
-    /// reachable.
+    /// Helps to explain a missing quorum: returns a peer whose connection this member has refused. `None` if a majority
+    /// is reachable.
     pub fn missed(&self) -> Option<Id> {
         let mut peers = self.peers.iter();
         let refused = peers.find(|(_, peer)| peer.is_refused);

@@ -5,7 +5,7 @@
 //!
 //! Each member saves:
 //! - its own *history*: a list of its startups, each with a write counter
-//! - each peer's *moment*: the latest startup and write counter that the peer has reported
+//! - each peer's *version stamp* (`Moment`): the latest startup and write counter that the peer has reported
 
 use std::time::Duration;
 
@@ -18,8 +18,7 @@ const COUNTING_INTERVAL: Duration = Duration::from_millis(100);
 /// 500 ms apart.
 const COUNTING_SHARE: u32 = 10;
 
-/// The schedule for saving write counters: this member's own, and its peers'. A write counter grows as a member writes
-/// to disk, so a lower value reveals a rollback.
+/// The schedule for saving the version stamps of data directories: this member's own stamp, and those of its peers.
 #[derive(Debug)]
 pub(super) struct Storing {
     /// Whether the member's list of startups (`History`) must be saved. Set at startup, and when the member first
@@ -27,7 +26,7 @@ pub(super) struct Storing {
     pub(super) has_new_history: bool,
     /// Whether the member has written to its directory since the last increment of `count`.
     pub(super) has_written: bool,
-    /// The deadline for saving the counters that peers have reported; `None` if there is nothing new to save.
+    /// The deadline for saving the version stamps of the peers' directories; `None` if no stamp has changed.
     moments_at: Option<Time>,
     /// A counter that grows as this member writes to disk. The latest increment may not be durable yet.
     count: u64,
@@ -58,8 +57,7 @@ impl Storing {
         }
     }
 
-    /// Schedules a save of the counters that peers have reported. If a save is already scheduled, the earlier time
-    /// wins.
+    /// Makes sure that the version stamps of the peers' directories are saved by the given time.
     pub(super) fn store_moments_at(&mut self, at: Time) {
         self.moments_at = Some(self.moments_at.map_or(at, |before| before.min(at)));
     }

@@ -222,8 +222,8 @@ fn search_for_the_rarest_mistakes() {
     }
 }
 
-/// Injects the bug `mistake`, and asserts that one of `seeds` simulation runs fails. That run must pass without the
-/// bug. The runs use a long leader lease, which makes bugs more likely to show.
+/// Injects the bug `mistake`, and asserts that the simulation fails for at least one seed. That seed must pass without
+/// the bug. The runs use a long leader lease, which makes bugs more likely to show.
 fn assert_found(mistake: Mistake, seeds: u64) {
     let plan = Plan {
         lease: Some(Duration::from_millis(1_500)),

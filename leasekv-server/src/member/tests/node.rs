@@ -206,7 +206,7 @@ impl Node {
         self.paused_until = Duration::ZERO;
     }
 
-    /// Reads the directory for a new start of the member.
+    /// Recovers the member's state from its simulated disk, as at startup.
     pub(super) fn open(
         &mut self,
         now: Duration,

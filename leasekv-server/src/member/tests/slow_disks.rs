@@ -54,7 +54,8 @@ pub(super) fn await_write(world: &mut World) {
     }
 }
 
-/// Asserts that the cluster soon acknowledges a write. `present` has each running member's sync time, in milliseconds.
+/// Asserts that the cluster soon acknowledges a write. The slice lists the running members' fsync latencies in
+/// milliseconds.
 ///
 /// The time limit depends on the fastest quorum. For example, with five members it depends on the third fastest disk.
 fn assert_short_outage(world: &mut World, present: &[u64], what: &str) {

@@ -71,8 +71,8 @@ impl Frozen {
         }
     }
 
-    /// The end position of the snapshot: every item (record) in it has a lower number. This is not a count, because the
-    /// numbering has gaps.
+    /// An exclusive upper bound for the numbers of the snapshot's items. Items are numbered with gaps, so this is not
+    /// their count.
     pub fn items(&self) -> u64 {
         let keys = self.databases.iter().map(|(_, keys)| keys.len());
         ((1 + self.tokens.len() + keys.sum::<usize>() + self.watched.len()) as u64)

@@ -11,7 +11,8 @@ pub(super) struct Options {
     pub(super) has_plus: bool,
     /// A space: positive numbers begin with a space.
     pub(super) has_space: bool,
-    /// `#`: hexadecimal numbers have a prefix, and floating-point numbers keep their point.
+    /// The printf flag `#`: hexadecimal numbers start with `0x`, and floating-point numbers always have a decimal
+    /// point.
     pub(super) is_alternative: bool,
     /// `0`: numbers are padded with zeros.
     pub(super) has_zeros: bool,

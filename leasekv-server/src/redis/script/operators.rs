@@ -14,8 +14,8 @@ const RESERVED: &[u8] = b"__script_";
 /// The name of a Lua helper object that intercepts `..` and `^`. It is inserted as an extra operand, so that Lua calls
 /// its metamethod: `a .. b` becomes `a .. __script_joint .. b`.
 pub(super) const JOINT: &str = "__script_joint";
-/// The name of a Lua helper function. `...` is rewritten to `__script_values(...)`, so that the copied arguments count
-/// towards the script's work limit.
+/// The name of a Lua helper function that is wrapped around each use of varargs (`...`). Expanding varargs copies every
+/// value, and the helper counts those copies towards the script's work limit.
 pub(super) const VALUES: &str = "__script_values";
 
 /// Whether a token is inside a function's parameter list, where `...` must not be rewritten.

@@ -307,8 +307,8 @@ pub fn note_refusal(client: &mut Client, name: &[u8]) {
         Some(_) if ends => client.transaction = None,
         Some(transaction) => transaction.abort(),
         None if name.eq_ignore_ascii_case(b"watch") => {
-            // Make the next `EXEC` abort, by adding a watch with the invalid ID 0. `EXEC` will not find that watch, and
-            // will assume that its key has changed.
+            // Make the next `EXEC` abort, by giving the client a watch with the invalid ID 0. `EXEC` treats an unknown
+            // watch ID like a changed key.
             let mut unknown = Vec::new();
             pack(&[b"watch", b"", &[0; 8]], &mut unknown);
             if !client.watches.ends_with(&unknown) {

@@ -113,8 +113,8 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
     }
 }
 
-/// Writes the expiry time of a key, if it has one. This must follow the whole value: `PEXPIREAT` with a past time
-/// deletes the key, and any later part of the value would recreate the key without an expiry time.
+/// Writes a `PEXPIREAT` command for a key that has an expiry time. A large value is dumped as several commands, and
+/// this one must come last. Otherwise it could delete an expired key that the remaining commands would recreate.
 fn write_end(last: Option<(Vec<u8>, Option<u64>)>, to: &mut impl Write) -> io::Result<()> {
     let Some((key, Some(end_ms))) = last else {
         return Ok(());

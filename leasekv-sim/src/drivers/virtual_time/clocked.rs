@@ -34,8 +34,8 @@ pub(super) struct Core {
     pub(super) clock_read_at: Option<Duration>,
     /// The time at which the replica's next timer fires, on the simulator's clock.
     pub(super) deadline: Duration,
-    /// The arrival time of the last datagram to this replica, used to keep datagrams in order as local sockets do. Only
-    /// an injected network delay can reorder them.
+    /// The latest arrival time scheduled for a datagram to this replica. The next datagram arrives no earlier, because
+    /// local sockets preserve order. Only an injected network delay can reorder datagrams.
     pub(super) last_in: Duration,
 }
 

@@ -44,9 +44,9 @@ fn put_on_route(options: &Options, reached: Reached) -> State {
     state.lose_all()
 }
 
-/// Returns a state in which a put is committed, but its *answerer* is down: the follower that should answer the client.
+/// Returns a state in which a put is committed but unanswered. Replica 2 was chosen to answer the client, and is down.
 ///
-/// 1. After [`put_on_route`], leader 0 and the answerer, replica 2, both fail.
+/// 1. After [`put_on_route`], leader 0 and replica 2 both fail.
 /// 2. Replica 1 is elected and commits the put. Replicas 3 and 4 learn of the commit.
 /// 3. Replica 1 is about to append a `TakeOver` entry, which lets it answer in place of replica 2.
 pub(crate) fn answerer_absent(options: &Options, reached: Reached) -> State {
