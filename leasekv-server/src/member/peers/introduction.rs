@@ -65,7 +65,7 @@ pub enum Refusal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
     /// The version stamp of the sender's data directory. If the sender later reconnects with an older stamp, its peers
-    /// know that it was restored from a backup.
+    /// know that it was restored from a backup. `None` while the sender does not take part in Raft.
     pub moment: Option<Moment>,
     /// The sender's present state.
     pub state: State,
