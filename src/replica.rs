@@ -43,7 +43,7 @@ pub enum Input {
     Letter {
         /// The sender.
         from: Id,
-        /// The Raft message, plus a note on which puts have been answered.
+        /// The message received.
         letter: Letter,
     },
     /// A client's request.
@@ -52,12 +52,12 @@ pub enum Input {
     Durable(u64),
 }
 
-/// A message between replicas: a Raft message, plus a note on which puts have been answered.
+/// A message between replicas. It wraps a Raft message, and also tells the receiver which puts have been answered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Letter {
     /// The Raft message.
     pub message: Message<Command>,
-    /// The sender's note, if any: "All puts up to this log index have been answered."
+    /// The sender's progress in answering puts. Replicas exchange this because followers answer clients too.
     pub note: Option<Note>,
 }
 
@@ -66,8 +66,8 @@ pub struct Letter {
 pub struct Write {
     /// The changes to the Raft state.
     pub consensus: consensus::Write<Command>,
-    /// The log index up to which all puts have been answered. It is stored so that a restarted replica does not answer
-    /// them again. Losing it is harmless: clients only get duplicate answers.
+    /// The log index up to which all puts have been answered. Storing it keeps a restarted replica from answering them
+    /// again. It is not needed for safety: at worst, a client gets a duplicate answer.
     pub settled: Index,
 }
 
@@ -78,7 +78,7 @@ pub struct Restored {
     pub consensus: consensus::Restored<Command>,
     /// The key-value store, rebuilt from the snapshot.
     pub store: Store,
-    /// The last stored [`Write::settled`]: all puts up to this log index have been answered.
+    /// The log index up to which all puts had been answered, according to the last stored write.
     pub settled: Index,
 }
 
@@ -113,10 +113,10 @@ pub enum Output {
     Send {
         /// The receiver.
         to: Id,
-        /// The Raft message, plus a note on which puts have been answered.
+        /// The message to send.
         letter: Letter,
     },
-    /// Answer a client. Each received copy of a request gets at most one answer from this replica.
+    /// Answer a client. A replica answers a request at most once, unless it receives the request again.
     Answer(Answer),
 }
 
@@ -223,8 +223,8 @@ impl Replica {
         self.routes.follow(&self.consensus);
         self.service.advance(&mut self.consensus, &mut self.routes);
         self.routes.flush(&mut self.consensus, now);
-        // A leader redirects timed-out requests only if it suspects that it has lost its quorum. `flush` updates that
-        // suspicion, so it must run first.
+        // A leader redirects waiting clients only if it seems to have lost its quorum. `flush` detects that, so this
+        // call must come after `flush`.
         self.service.pass_on_overdue(&self.consensus, &self.routes);
     }
 
@@ -252,21 +252,19 @@ impl Replica {
         View { replica: self }
     }
 
-    /// Hashes the replica's state for the model checker.
+    /// Hashes the replica's state, so that the model checker can recognize states that it has already visited.
     ///
-    /// Replicas with equal hashes, options and seeds ([`reseed`](Self::reseed)) behave identically. One exception:
-    /// while there is no leader, they may redirect clients to different replicas.
+    /// Replicas with equal hashes, options and random seeds behave identically, except in where they redirect clients
+    /// while there is no leader.
     ///
-    /// Timestamps are hashed relative to `now`, rounded to multiples of `step`. The clock must advance in such
-    /// multiples, so that the rounding loses nothing. Timestamps that are too old to matter all get the same hash.
+    /// Timestamps are hashed relative to `now`, in units of `step`. So the clock must advance in multiples of `step`.
     pub fn fingerprint(&self, now: Time, step: Duration, hasher: &mut impl Hasher) {
         let Replica {
             consensus,
             routes,
             service,
         } = self;
-        // This is the key-value service's longest timeout. Once a timestamp is older than that, its exact age does not
-        // matter.
+        // Timestamps older than the service's longest timeout all have the same effect, so they get the same hash.
         let horizon = service.options().timing.answerer_return;
         let measure = Measure::new(now, step, horizon);
         consensus.fingerprint(measure, hasher);
@@ -336,8 +334,8 @@ impl<'a> View<'a> {
         &self.replica.consensus
     }
 
-    /// The time at which this leader starts to suspect that it has lost its quorum. `None` if nothing points to such a
-    /// loss, or if this replica is not the leader.
+    /// When this replica, as leader, will suspect that it is cut off, unless a quorum responds first. `None` if it is
+    /// not the leader, or too few messages have gone unanswered.
     pub fn doubts_from(&self) -> Option<Time> {
         self.replica.routes.doubts_from(self.consensus())
     }
@@ -391,7 +389,7 @@ impl<'a> View<'a> {
         self.log().commit()
     }
 
-    /// The last entry of the log.
+    /// The term and index of the last log entry.
     pub fn last(&self) -> LogId {
         self.log().last()
     }

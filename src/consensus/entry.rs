@@ -36,8 +36,8 @@ pub struct Entry<C> {
 /// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Payload<C> {
-    /// No command. The first entry of each leader's term is a no-op: committing it also commits the entries of
-    /// earlier terms (Raft §5.4.2, §8). A no-op also serves to renew the lease.
+    /// An empty entry. A leader appends one at the start of its term, to commit the entries of earlier terms (Raft
+    /// §5.4.2, §8). It also appends no-ops to renew its read lease, because a lease starts with a committed entry.
     Noop,
     /// A command.
     Command(C),

@@ -1,4 +1,4 @@
-//! Read-only access to a replica's state, for the code that uses consensus, for checks and for displays.
+//! Read-only access to a replica's Raft state.
 
 use std::time::Duration;
 
@@ -74,13 +74,14 @@ impl<C: Command> Consensus<C> {
         self.core.log.last_index() > Index::ZERO
     }
 
-    /// Whether this replica has caught up with the commit index that a leader last sent. Always `true` on the leader.
+    /// Whether this replica has committed everything that a leader last reported as committed. Always `true` on the
+    /// leader.
     pub fn is_current(&self) -> bool {
         self.core.is_current()
     }
 
-    /// Whether this replica has reached the commit index that the leader last sent. A new leader's commit index may be
-    /// stale, so an entry of the current term must also be committed.
+    /// Whether this replica has committed everything that the current leader has reported as committed, including an
+    /// entry of the current term. Without such an entry, the leader's own commit index could be stale.
     pub fn is_up_to_date(&self) -> bool {
         self.core.knows_leader_commit()
             && self.core.is_current()
@@ -101,8 +102,8 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// The configured lease duration. While a change to it is uncommitted, returns the shorter of the old and new
-    /// value.
+    /// The duration of a leader's lease. A log entry can change this setting. Until that entry is committed, the
+    /// shorter of the old and new durations applies.
     pub fn lease(&self) -> Duration {
         super::lease::duration(&self.core)
     }
@@ -119,7 +120,7 @@ impl<C: Command> Consensus<C> {
         self.replicator()?.doubts_from(&self.core)
     }
 
-    /// Whether this replica leads and doubts that it can reach a quorum.
+    /// Whether this replica is a leader that has waited too long for a quorum to respond, and so may be cut off.
     pub fn doubts_quorum(&self) -> bool {
         self.doubts_from().is_some_and(|from| self.core.now >= from)
     }

@@ -1,7 +1,6 @@
-//! Access to the file system, with errors that name the file. After the first failed change, all further changes are
-//! refused.
+//! A wrapper around the file system that adds file names to errors, and becomes read-only once a modification fails.
 //!
-//! This module must never depend on the contents of the files.
+//! It treats files as plain bytes. File formats belong in other modules.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! All constants for serving clients, with their units, reasons and constraints.
+//! The timeouts and size limits of the key-value service.
 
 use std::time::Duration;
 
@@ -22,48 +22,48 @@ pub struct Timing {
     /// During a long outage, the wait grows up to `client_hold_max`.
     pub client_hold: Duration,
     /// The maximum time that a replica holds a request while no leader is known. A replica that can reach a quorum
-    /// expects a new leader soon, so it does not redirect the client earlier.
+    /// waits this full time, because an election is likely to succeed soon.
     pub client_hold_max: Duration,
     /// If a redirected client comes back with the same request within this time, the redirect has not helped. The
     /// replica then suspects that the leader has failed.
     pub suspicion_window: Duration,
-    /// The leader picks a follower, the *answerer*, to reply to each put. If that follower is silent for this long, the
-    /// leader replies to the client itself.
+    /// How long the leader waits for a silent *answerer* on a reliable network. The answerer is the follower chosen to
+    /// reply to a put's client. After the wait, the leader replies instead.
     ///
-    /// This short timeout is for reliable networks. There, silence usually means a crash, so a duplicate reply is
-    /// unlikely.
+    /// The wait can be short, because on such a network silence usually means a crash.
     pub answerer_patience: Duration,
-    /// Followers reply to puts for the leader. On a lossy network, the leader waits this long for a silent follower
-    /// before it replies itself. The follower may only be cut off and have replied already, so a short wait would risk
-    /// a duplicate reply. Reads of that key wait too.
+    /// How long the leader waits on a lossy network before it answers a put that it had delegated to a now silent
+    /// follower. The follower may have answered already, so a short wait would risk a duplicate. Reads of the put's key
+    /// are delayed too.
     pub answerer_doubt: Duration,
-    /// Followers reply to puts for the leader. For a put from an earlier term, the leader waits this long for a silent
-    /// follower before it replies itself. The wait is long because the client probably has its reply already.
+    /// How long the leader waits before it answers a put from an earlier term, if the replica assigned to answer it is
+    /// silent. The wait is long because the client probably has its answer already.
     pub answerer_return: Duration,
 }
 
 /// Size limits.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limits {
-    /// The maximum length of each of a replica's request queues. Further requests are answered with `fail`.
+    /// The maximum length of each queue of waiting client requests. Further requests are answered with `fail`.
     pub max_held_requests: usize,
-    /// The maximum total size of the requests in each queue, in bytes. Only their strings count, such as keys and
-    /// values. Further requests are answered with `fail`.
+    /// The maximum size of each queue of waiting client requests, in bytes of keys, values and other strings. Further
+    /// requests are answered with `fail`.
     pub max_held_bytes: usize,
-    /// How many recently redirected clients a replica remembers. At the limit, it forgets them all.
+    /// How many redirected clients a replica remembers, to notice when one comes back with the same request. At the
+    /// limit, it forgets them all.
     pub max_remembered_clients: usize,
     /// How many recent puts a replica remembers, to detect a put that the network delivers twice.
     pub max_remembered_puts: usize,
-    /// The maximum number of puts in the log whose clients may still be waiting for an answer. Further puts are queued.
+    /// The maximum number of puts that are in the log but not yet known to be answered. Further puts are queued.
     pub max_unsettled: usize,
     /// The maximum encoded size of a put, in bytes; the size is estimated conservatively. A larger put is answered with
     /// `fail`, because no datagram could carry it to the followers.
     pub max_put_bytes: usize,
-    /// A log smaller than this many bytes is never compacted. The default costs little memory, and the university
-    /// course's tests never reach it.
+    /// The size in bytes below which the log is never compacted. The default is high enough that short runs take no
+    /// snapshots.
     pub log_floor: usize,
-    /// The log is compacted when it exceeds both `log_floor` and this percentage of the store's size. So snapshots
-    /// become rarer as they become more expensive.
+    /// The log size that triggers a snapshot, as a percentage of the store's size. A larger store costs more to
+    /// snapshot, so it is snapshotted less often. The threshold is at least `log_floor` bytes.
     pub log_percent: u32,
 }
 

@@ -13,7 +13,7 @@ use crate::consensus::snapshot::{Restorable, State};
 /// The key-value store. Replicas that have applied the same entries have equal stores.
 #[derive(Clone, Debug)]
 pub struct Store {
-    /// The latest put to each key. The puts are shared with the log.
+    /// The latest put to each key.
     latest: Chunks,
     recent: Recent,
 }
@@ -47,7 +47,7 @@ impl Store {
         self.latest.bytes()
     }
 
-    /// Applies a put. Returns `false`, without any change, if the put is a duplicate of one of the remembered puts.
+    /// Applies a put. If the same client request was applied recently, changes nothing and returns `false`.
     pub fn apply(&mut self, put: &Arc<Put>) -> bool {
         if !self.recent.add(hash(put.client.0, &put.mid)) {
             return false;
@@ -112,7 +112,7 @@ impl Restorable for Store {
 #[derive(Clone, Debug)]
 struct Recent {
     limit: usize,
-    /// The hashes, in the order in which the puts were applied.
+    /// The hashes of the recently applied puts, oldest first.
     order: VecDeque<u64>,
     known: Hashes,
 }
@@ -126,7 +126,7 @@ impl Recent {
         }
     }
 
-    /// Adds the hash of a client request. Returns `false` if the hash is already among the remembered ones.
+    /// Records a put's hash, and evicts the oldest hash if there are too many. Returns `false` for a duplicate.
     fn add(&mut self, attempt: u64) -> bool {
         if !self.known.insert(attempt) {
             return false;
@@ -163,7 +163,7 @@ mod tests {
         assert!(store.apply(&put("a", "1")) && store.apply(&put("b", "2")));
         assert!(!store.apply(&put("a", "1")));
         assert_eq!(store.get("k"), Some("2"));
-        // After `c`, only `b` and `c` are remembered, so `a` counts as new again.
+        // This store remembers only two puts. So `c` evicts `a`, which is then no longer detected as a duplicate.
         assert!(store.apply(&put("c", "3")) && store.apply(&put("a", "1")));
     }
 
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(copy.len(), 1_000);
         assert!(all.iter().all(|key| copy.get(key) == Some("\"one\"")));
         assert!(all.iter().all(|key| store.get(key) == Some("two")));
-        // The duplicate filter was copied too: put 999 is rejected as a repeat, while 996 is too old to be remembered.
+        // The copy also remembers the last three puts, 997 to 999. So it detects 999 as a duplicate, but not 996.
         assert!(!copy.apply(&put("999", "three")) && copy.apply(&put("996", "three")));
     }
 

@@ -49,7 +49,7 @@ const MAX_COMPARED: usize = 256;
 /// An operation on one key that took effect or may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RegisterOperation {
-    /// Whether the operation is a put. Otherwise it is a get, which must have returned.
+    /// `true` for a put, `false` for a get. The caller must leave out gets that never returned.
     pub(super) is_put: bool,
     /// The ID of the value that was written or read. IDs index an array, so keep them small.
     pub(super) value: u32,
@@ -76,18 +76,18 @@ pub(super) enum Decision {
 enum EventKind {
     Invoke,
     Return,
-    /// Takes the place of `Return` for a put that never returned. The search forgets such a put once all gets of its
-    /// value have returned.
+    /// The point at which the search stops tracking a put that never returned. This is when the last get of the put's
+    /// value returns.
     Forget,
 }
 
 /// Bookkeeping for one register value: the puts that write it and the gets that read it. All search states share it.
 #[derive(Default)]
 struct Value {
-    /// The in-flight puts that write this value, sorted by when they end. Each is (index of the end event, bit position
-    /// in a search state).
+    /// The in-flight puts of this value, earliest end first. Each pair holds the index of the event that ends the put,
+    /// and the put's position in the search's bitsets.
     puts: Vec<(usize, usize)>,
-    /// The in-flight gets that read this value, identified by their bit positions in a search state.
+    /// The in-flight gets of this value, as positions in the search's bitsets.
     gets: Vec<usize>,
     puts_to_come: usize,
     gets_to_come: usize,
@@ -122,9 +122,9 @@ pub(super) struct Search {
     next: Vec<u64>,
     seen: u64,
     max_seen: u64,
-    /// The maximum number of states followed at one time.
+    /// The maximum number of search states (candidate linearizations) to keep at once.
     max_width: usize,
-    /// Whether any states were dropped because of `max_width`.
+    /// Whether this pass has dropped search states to stay within its limit, and so may have missed a valid order.
     is_narrowed: bool,
 }
 
@@ -132,10 +132,8 @@ pub(super) struct Search {
 struct TooMany;
 
 impl Search {
-    /// Decides whether the operations are linearizable. Gives up after exploring more than `max_states` states, or if
-    /// the states in memory exceed [`MAX_WORDS`].
-    ///
-    /// Finding one valid order is enough, so a quick first pass tries only the most promising states.
+    /// Decides whether the operations are linearizable. Gives up after exploring more than `max_states` search states,
+    /// or at the memory limit, [`MAX_WORDS`].
     pub(super) fn decide(&mut self, operations: &[RegisterOperation], max_states: u64) -> Decision {
         self.seen = 0;
         self.max_seen = max_states;
@@ -183,8 +181,8 @@ impl Search {
         self.seen
     }
 
-    /// Sorts the events, gives each operation a bit position (slot) in the search states, and creates the initial
-    /// state.
+    /// Sets up a search: puts all start and end events in order, assigns each operation a position in the bitsets,
+    /// and creates the initial state.
     fn prepare(&mut self, operations: &[RegisterOperation]) {
         self.count_values(operations);
         self.events.clear();
@@ -290,7 +288,7 @@ impl Search {
         }
     }
 
-    /// Updates all search states when an operation ends, that is, at its `Return` or `Forget` event.
+    /// Updates all search states when an operation returns, or when a put that never returned stops being tracked.
     fn end(&mut self, value: usize, slot: usize, is_put: bool) -> Result<(), TooMany> {
         let states = std::mem::take(&mut self.states);
         self.next.clear();
@@ -326,8 +324,8 @@ impl Search {
         self.keep_the_best()
     }
 
-    /// Handles the end of an optional put: one that may have been overwritten immediately, or never applied. The search
-    /// skips the put, linearizes it now, or tries both. The choice depends on the values that the remaining gets need.
+    /// Handles the end of a *settled* put: one that the search may skip, because it may have had no visible effect.
+    /// Depending on what the remaining gets read, the search skips the put, linearizes it now, or tries both.
     fn end_settled_put(&mut self, state: &[u64], value: usize) -> Result<(), TooMany> {
         let current = state[0] as usize;
         if self.values[value].gets_to_come == 0 && !self.is_awaited(state, value) {
@@ -342,10 +340,8 @@ impl Search {
         Ok(())
     }
 
-    /// Linearizes an in-flight put of `value`, and adds the resulting search states to `self.next`. If there are
-    /// several such puts, uses the one that ends first.
-    ///
-    /// There can be several resulting states, because other in-flight puts and their gets may go first.
+    /// Linearizes an in-flight put of `value`, choosing the one that ends first. Other in-flight operations may be
+    /// ordered before that put, so there can be several resulting states. They are added to `self.next`.
     fn place(&mut self, state: &[u64], value: usize) -> Result<(), TooMany> {
         let words = self.words;
         let size = 1 + 2 * words;
@@ -406,7 +402,8 @@ impl Search {
         Ok(())
     }
 
-    /// Yields the in-flight puts of `value` that can still be linearized, as bit positions, sorted by end time.
+    /// The bit positions of the in-flight puts that can still write `value` in `state`. The put that ends earliest
+    /// comes first.
     fn open_puts(&self, state: &[u64], value: usize) -> impl Iterator<Item = usize> {
         let slots = self.values[value].puts.iter().map(|&(_, slot)| slot);
         slots.filter(|&slot| has(&state[1..], slot))
@@ -418,7 +415,8 @@ impl Search {
         gets.iter().any(|&slot| !has(&state[1..], slot))
     }
 
-    /// Whether another put can still write `value`, assuming that `used` in-flight puts of it are already taken.
+    /// Whether a put of `value` is still available, in flight or in the future. The first `used` in-flight ones do not
+    /// count.
     fn can_be_written_again(&self, state: &[u64], value: usize, used: usize) -> bool {
         self.values[value].puts_to_come > 0 || self.open_puts(state, value).nth(used).is_some()
     }
@@ -436,8 +434,8 @@ impl Search {
             return Ok(());
         }
         let mut order: Vec<&[u64]> = self.next.chunks_exact(size).collect();
-        // A state is redundant if another one has the same register value and a superset of its bits. Sort by value,
-        // then by descending bit count, so that supersets come first.
+        // Each set bit gives the search more freedom. So among states with the same register value, one whose bits are
+        // a subset of another's is redundant. Sort so that the supersets come first.
         let bits = |state: &[u64]| state[1..].iter().map(|word| word.count_ones()).sum::<u32>();
         order.sort_by_cached_key(|state| (state[0], std::cmp::Reverse(bits(state)), *state));
         order.dedup();
@@ -467,7 +465,7 @@ impl Search {
     }
 }
 
-/// Splits a search state into the register's value and two bitsets of length `words`.
+/// Splits a search state into the register's value and the two bitsets that are described at `Search`.
 fn parts(state: &mut [u64], words: usize) -> (&mut u64, &mut [u64], &mut [u64]) {
     let (current, bits) = state.split_at_mut(1);
     let (first, second) = bits.split_at_mut(words);

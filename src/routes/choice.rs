@@ -6,7 +6,8 @@ use super::delivery::Delivery;
 use crate::consensus::{Index, Progress, Time};
 use crate::id::Id;
 
-/// A sort key for followers: the lowest value is the follower most likely to respond.
+/// A sort key for choosing followers, best first: (seems unavailable, was just sent a message, last heard from, last
+/// sent to).
 type Rank = (bool, bool, Reverse<Time>, Time);
 
 /// Whether a follower seems to have failed: it has been silent for longer than message loss is likely to explain.
@@ -14,11 +15,11 @@ pub(super) fn seems_gone(progress: &Progress, delivery: Delivery) -> bool {
     progress.contact.missing || delivery.is_death(progress.contact.unanswered)
 }
 
-/// Chooses a route: a chain of `count` followers, each of which forwards the append to the next. If `end` is given,
-/// that follower comes last.
+/// Chooses a route for an append: a chain of `count` followers, each of which forwards it to the next. If `end` is
+/// given, that follower comes last.
 ///
-/// Live followers take turns, so that each is contacted every few entries. If too few seem to be alive, silent
-/// followers fill the route, starting with the one heard from most recently.
+/// A route need not include all followers, so the live ones take turns. If there are too few of those, silent followers
+/// fill the gap, most recently heard first.
 pub(super) fn route<'a>(
     followers: impl Iterator<Item = (Id, &'a Progress)>,
     count: usize,
@@ -40,13 +41,13 @@ fn rank(progress: &Progress, now: Time, delivery: Delivery) -> Rank {
     // A follower that is receiving a snapshot cannot store new entries yet, so it ranks like a failed follower.
     let gone = seems_gone(progress, delivery) || progress.transfer().is_some();
     let trusted = has_acknowledged(progress) && !gone;
-    // Prefer followers that were heard from recently. All healthy followers get `now`, so that they tie.
+    // Treat all healthy followers as just heard from, so that this criterion only ranks the doubtful ones.
     let heard_at = if trusted {
         now
     } else {
         progress.contact.heard_at
     };
-    // If several appends are sent at the same instant, spread them over different followers.
+    // Avoid a follower that was sent a message at this very instant, so that a burst of appends is spread out.
     let is_served = progress.contact.sent_at == now;
     (gone, is_served, Reverse(heard_at), progress.contact.sent_at)
 }
@@ -56,7 +57,7 @@ fn has_acknowledged(progress: &Progress) -> bool {
     progress.matched > Index::ZERO
 }
 
-/// The follower that has been sent nothing for the longest time. Followers that seem to have failed are chosen last.
+/// The least recently contacted follower. Followers that seem to have failed are a last resort.
 pub(super) fn next_in_turn<'a>(
     followers: impl Iterator<Item = (Id, &'a Progress)>,
     delivery: Delivery,
@@ -68,8 +69,8 @@ pub(super) fn next_in_turn<'a>(
     order.min().map(|(.., id)| id)
 }
 
-/// Returns the followers that have not yet acknowledged index `last`. The leader needs `count` acknowledgements. If it
-/// can get them without the followers that seem dead, those are left out.
+/// The followers that have not yet acknowledged index `last`. Omits followers that seem dead, unless they are needed to
+/// reach `count` acknowledgements.
 pub(super) fn lacking<'a>(
     followers: impl Iterator<Item = (Id, &'a Progress)> + Clone,
     last: Index,

@@ -29,9 +29,10 @@ pub const LOG_BYTES: usize = 16 << 20;
 pub struct Contents<C, S> {
     /// The replica's state; `None` if the directory holds no Raft state yet.
     pub memory: Option<Memory<C, S>>,
-    /// The caller's metadata, as stored with [`keep`](super::jobs::keep): the latest value for each key.
+    /// Application metadata that was stored with [`keep`](super::jobs::keep) under one-byte keys. Each key has its
+    /// latest value.
     pub kept: BTreeMap<u8, Vec<u8>>,
-    /// The unfinished end of the log that was cut off after a crash.
+    /// The half-written end of the log, if a crash left one. Recovery has discarded it.
     pub torn: Option<TornTail>,
     /// The size of the snapshot plus all later entries, in bytes. This much must be read at startup.
     pub bytes: usize,
@@ -44,20 +45,21 @@ pub struct Memory<C, S> {
     pub consensus: Restored<C>,
     /// The store, restored from the snapshot in `consensus`; empty if there is no snapshot.
     pub store: S,
-    /// The caller's own metadata from the last write, such as a commit index.
+    /// The latest value of the metadata that the application stores with each Raft write, such as a commit index.
     pub beside: Vec<u8>,
 }
 
 /// A state machine that recovery can rebuild from the snapshot and the log on disk.
 pub trait Rebuilt<C>: Restorable {
-    /// Whether a chunk of a snapshot ends at an item boundary. Earlier releases cut chunks off at [`CUT_PIECE_BYTES`],
-    /// even in the middle of an item. Recovery does not call this for shorter chunks.
+    /// Whether these snapshot bytes end with a complete item, such as a key and its value. Recovery asks this after a
+    /// chunk of exactly [`CUT_PIECE_BYTES`], because earlier releases split items at that size.
     fn are_whole(items: &[u8]) -> bool;
 
-    /// Decodes the commit index from `beside`, the metadata that the caller stores with each write. Recovery may apply
-    /// entries up to this index directly to the store.
+    /// Decodes the commit index from `beside`, the application's metadata in a stored write. Recovery may apply the
+    /// entries up to this index and drop them from memory.
     ///
-    /// Return `None` if applying entries has side effects outside the store. Recovery then leaves them all in the log.
+    /// Return `None` to keep recovery from applying any entries. That is necessary if applying has side effects, such
+    /// as answering clients.
     ///
     /// # Errors
     ///
@@ -73,7 +75,7 @@ pub trait Rebuilt<C>: Restorable {
 pub struct Starting<S> {
     /// The replica and the cluster that the directory must belong to.
     pub whose: DirectoryOwner,
-    /// The initial members, which apply until the log contains a configuration.
+    /// The cluster's initial members. A configuration in the log overrides them.
     pub members: Members,
     /// An empty store.
     pub store: S,
@@ -152,8 +154,8 @@ pub fn whose(id: Id, peers: &[Id]) -> DirectoryOwner {
 /// The state of an unfinished recovery.
 struct Reading<C, S> {
     starting: Starting<S>,
-    /// Snapshot bytes that end in the middle of an item, buffered until the rest is read. Only snapshots from earlier
-    /// releases need this.
+    /// Snapshot bytes that cannot be decoded until the next chunk is read. In files from earlier releases, a large
+    /// value can span several chunks.
     begun: Vec<u8>,
     /// The last entry that was applied to the store.
     applied: LogId,
@@ -161,7 +163,7 @@ struct Reading<C, S> {
     firsts: Vec<LogId>,
     /// The configuration in force at the last applied entry.
     configuration: Option<Configuration>,
-    /// The stored commit index. Recovery may apply entries up to it. With `None`, recovery applies nothing.
+    /// The commit index read from disk, up to which recovery may apply entries. `None` if none is known.
     commit: Option<Index>,
     /// The entries after the applied ones, each with its length in bytes.
     entries: VecDeque<(Entry<C>, usize)>,
@@ -202,8 +204,8 @@ impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
                 let gone = self.entries.drain(self.entries.len().min(kept as usize)..);
                 self.held_bytes -= gone.map(|(_, bytes)| bytes).sum::<usize>();
             }
-            // Earlier releases stored an empty record instead of the commit index. A sole voter can do without the
-            // index, because every entry that it has stored is committed.
+            // Files from earlier releases have an empty record in place of the commit index. If this replica is the
+            // only voter, all its stored entries are committed anyway.
             Found::Kept(BESIDE, []) if self.starting.members.votes_alone() => {
                 self.commit = Some(Index(u64::MAX));
             }
@@ -228,7 +230,8 @@ impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
             .take_in(&std::mem::take(&mut self.begun))
     }
 
-    /// Applies the oldest committed entries and drops them from the log, until the log fits into `held_bytes`.
+    /// Shrinks the in-memory log to the given size, as far as possible, by applying and dropping its oldest committed
+    /// entries.
     fn apply(&mut self, held_bytes: usize) -> Result<(), String> {
         while self.held_bytes > held_bytes
             && self.commit > Some(self.applied.index)

@@ -1,5 +1,5 @@
-//! Stable storage for a [`Replica`]. This module encodes the commands in the log. It also encodes the *settled index*:
-//! the log index up to which all puts are known to have been answered.
+//! Stores a [`Replica`] on disk. Besides the Raft state, this includes the log index up to which all puts have been
+//! answered, so that a restarted replica does not answer them again.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::kv::store::Store;
 use crate::kv::{Command, Put, TakeOver};
 use crate::replica::{Options, Replica, Restored, Write};
 
-/// A command as it is stored. New variants must be added at the end.
+/// The on-disk form of a command. Variants are encoded by position, so add new ones at the end.
 #[derive(Debug, Serialize, Deserialize)]
 enum Stored<'a> {
     Put {
@@ -78,12 +78,13 @@ impl Recorded for Command {
 
 impl Rebuilt<Command> for Store {
     fn are_whole(_: &[u8]) -> bool {
-        // Only very large items were ever split across snapshot chunks. This store has none: a put is under 64 KiB.
+        // A put is under 64 KiB, too small to be split across snapshot chunks.
         true
     }
 
     fn committed(_: &[u8]) -> Result<Option<Index>, String> {
-        // `None` makes recovery keep all entries in the log. The replica may still need them to answer clients.
+        // Keep recovery from applying entries. The replica must apply them itself, because their clients may still be
+        // waiting for an answer.
         Ok(None)
     }
 

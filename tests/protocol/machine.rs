@@ -21,7 +21,8 @@ pub(crate) trait Machine {
     type Options: Clone;
 
     fn new(id: Id, peers: &[Id], options: &Self::Options, seed: u64, now: Time) -> Self;
-    /// Restarts a node from its disk. `stored` is `(Raft state, index up to which all puts were answered)`.
+    /// Restarts a node from its disk. `stored` holds the Raft state, and the log index up to which all puts have been
+    /// answered.
     fn restore(
         id: Id,
         peers: &[Id],
@@ -31,17 +32,18 @@ pub(crate) trait Machine {
         now: Time,
     ) -> Self;
     fn receive(&mut self, now: Time, from: Id, letter: Self::Letter);
-    /// Returns the next data to store: `(Raft's write, index up to which all puts were answered)`.
+    /// Takes the pending changes to the Raft state, for writing to disk. They come with the log index up to which all
+    /// puts have been answered.
     fn writes(&mut self) -> Option<(Write<Self::Command>, Index)>;
-    /// A new snapshot that must be stored.
+    /// Takes the next snapshot to write to disk, if there is one.
     fn snapshot_to_store(&mut self) -> Option<Snapshot>;
     /// Reports that all writes through `number` are durable.
     fn durable(&mut self, now: Time, number: u64);
     fn advance(&mut self, now: Time) -> Outputs<Self>;
     fn deadline(&self) -> Time;
     fn consensus(&self) -> &Consensus<Self::Command>;
-    /// The time at which this leader begins to suspect that it has lost its quorum. `None` if the node is not the
-    /// leader, or has no reason for suspicion.
+    /// When this node, as leader, will suspect that it is cut off, unless a quorum responds first. `None` if it is not
+    /// the leader, or too few messages have gone unanswered.
     fn doubts_from(&self) -> Option<Time>;
     /// The name of a message's type.
     fn kind(letter: &Self::Letter) -> &'static str;

@@ -1,5 +1,6 @@
-//! Keys expire by a replicated clock: the *expiry clock*, also called the *log's time*. Each log entry carries a
-//! timestamp of this clock. Between entries, this module estimates the time from the machine's own clocks.
+//! Estimates the cluster-wide time that decides when keys expire.
+//!
+//! The leader puts a timestamp into each log entry. Between entries, a member extrapolates with its own clocks.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,8 @@ use leasekv::id::Id;
 
 /// The tolerance for comparing two clocks. Readings are whole milliseconds, so rounding alone can make them differ.
 const ROUNDING_MS: u64 = 1;
-/// If the leader's wall clock is adjusted by more than this, the leader logs the new time at once, provided that some
-/// key has a TTL. Otherwise the new time is logged with the next write.
+/// A wall-clock adjustment larger than this counts as a jump. If any key has a TTL, the leader replicates a jump at
+/// once, without waiting for the next write.
 const JUMP_MS: u64 = 1_000;
 
 /// A clock's reading, and the monotonic time at which it was taken.
@@ -22,7 +23,7 @@ struct Reading {
 }
 
 impl Reading {
-    /// The clock's reading at `now`, assuming that the clock runs at the rate of the monotonic clock.
+    /// Extrapolates this reading to `now`, by adding the time since it was taken.
     fn ms_at(self, now: Time) -> u64 {
         let passed = now.since(self.at).as_millis();
         self.ms
@@ -34,11 +35,10 @@ impl Reading {
 /// Between entries, the member adds the time that has passed locally.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogTime {
-    /// The cluster-wide clock for key expiry. It shows the timestamp of the last entry that was applied (on a follower)
-    /// or appended (on a leader).
+    /// The replicated clock for key expiry, as of the last applied entry. On a leader, as of the last appended entry.
     clock: Clock,
-    /// The latest reading of the cluster-wide clock for key expiry. `None` after startup, until this member applies a
-    /// newly received entry or becomes leader.
+    /// The starting point for estimating the cluster-wide time: usually the latest entry's timestamp and arrival time.
+    /// `None` on a follower that has applied no new entry since it started.
     log: Option<Reading>,
     /// This machine's wall-clock time.
     day: Reading,
@@ -46,10 +46,10 @@ pub(super) struct LogTime {
     term: Option<Term>,
     /// The last log entry that this member restored from disk at startup.
     restored: LogId,
-    /// For each peer, the leader's last log index when that peer disconnected, or when the leader was elected.
+    /// For each peer, the last log index that it may have reloaded from disk in a restart. The leader sets this to its
+    /// own last index when it is elected, and again when the peer disconnects.
     ///
-    /// The peer may have restarted and reloaded its log up to this index. It cannot tell how old those entries are, so
-    /// only a later entry's timestamp tells it the current time.
+    /// Reloaded entries are of unknown age. So the peer needs a later entry to learn the current time for key expiry.
     restored_by_peers: BTreeMap<Id, Index>,
 }
 
@@ -61,7 +61,8 @@ impl LogTime {
         }
     }
 
-    /// The log format version of the last entry that was applied (on a follower) or appended (on a leader).
+    /// The current version of the log format. A leader switches to a new version when it appends the upgrade entry, a
+    /// follower when it applies that entry.
     pub(super) fn version(&self) -> u32 {
         self.clock.version()
     }
@@ -76,20 +77,20 @@ impl LogTime {
         }
     }
 
-    /// Whether this machine's wall clock has jumped. If so, the new time should be logged soon, because commands such
-    /// as `EXPIREAT` take the wall-clock time from the log.
+    /// Whether this machine's wall clock has jumped. A leader should replicate the new time soon, because commands such
+    /// as `EXPIREAT` use the replicated wall-clock time.
     pub(super) fn has_day_jumped(&self, now: Time) -> bool {
         self.is_off(now, JUMP_MS)
     }
 
-    /// Whether this machine's wall clock is more than `tolerated_ms` away from the time derived from the log.
+    /// Whether the local wall clock and the replicated wall-clock time differ by more than `tolerated_ms`.
     fn is_off(&self, now: Time, tolerated_ms: u64) -> bool {
         let told = self.clock.since_1970(self.ms_at(now));
         self.version() > FIRST_VERSION && told.abs_diff(self.day.ms_at(now)) > tolerated_ms
     }
 
-    /// Synchronizes with the timestamp of a log entry. `clock` shows that timestamp, and `held_since` is the local time
-    /// at which the entry arrived.
+    /// Bases the estimate of the cluster-wide time on `entry`, which arrived at `held_since`. `clock` holds the entry's
+    /// timestamp.
     fn hear(&mut self, clock: Clock, entry: LogId, held_since: Time) {
         self.clock = clock;
         self.log = (entry > self.restored).then_some(Reading {
@@ -98,10 +99,10 @@ impl LogTime {
         });
     }
 
-    /// Builds a log entry from `writes` and a timestamp. Up to two control records precede the writes:
+    /// Builds a timestamped log entry from `writes`. If needed, the entry starts with records that:
     ///
-    /// - a log format upgrade, if `version` is newer than the current format;
-    /// - this machine's wall-clock time, if it disagrees with the wall-clock time derived from the log.
+    /// - upgrade the log format to `version`;
+    /// - correct the replicated wall-clock time to match this machine's.
     pub(super) fn stamp(&mut self, now: Time, version: u32, writes: &[u8]) -> Batch {
         let mut requests = Vec::new();
         if version > self.version() {
@@ -127,24 +128,24 @@ impl LogTime {
         batch
     }
 
-    /// Records that `peer` has disconnected and may be restarting. After a restart, it needs a new log entry, whose
-    /// timestamp tells it the current time for key expiry.
+    /// Records that `peer` has disconnected. If it restarts, it loses track of the cluster-wide time, and needs the
+    /// timestamp of a new log entry.
     pub(super) fn note_loss(&mut self, consensus: &Consensus<Batch>, peer: Id) {
         self.restored_by_peers
             .insert(peer, consensus.log().last_index());
     }
 
-    /// Whether some peer may have restarted, and has acknowledged no new entry since. That peer needs a new entry's
-    /// timestamp to expire keys on time. Always `false` unless this member leads.
+    /// Whether some follower may have lost track of the cluster-wide time in a restart, and still needs the timestamp
+    /// of a new log entry. Always `false` unless this member leads.
     pub(super) fn has_uninformed_peer(&self, consensus: &Consensus<Batch>) -> bool {
         let is_uninformed = |(peer, matched)| Some(&matched) <= self.restored_by_peers.get(&peer);
         self.version() > FIRST_VERSION && consensus.matched().any(is_uninformed)
     }
 
-    /// Records this machine's wall-clock time, `day_ms`. If this member has just been elected, it also reads the last
-    /// timestamp in its log, so that its own timestamps continue from there.
+    /// Records the local wall-clock time, `day_ms`. A newly elected leader also scans its
+    /// unapplied entries, so that its timestamps continue from the last one in the log.
     ///
-    /// `applied` is the index of the last applied entry, and `clock` shows that entry's timestamp.
+    /// `clock` is the replicated clock as of `applied`, the last applied index.
     pub(super) fn keep(
         &mut self,
         consensus: &Consensus<Batch>,
@@ -186,8 +187,8 @@ impl LogTime {
         }
     }
 
-    /// Sets a follower's clock for key expiry to the timestamp of the newly applied `entry`. Does nothing on a leader,
-    /// because the leader creates the timestamps.
+    /// Updates a follower's estimate of the cluster-wide time from the timestamp of `entry`, which was just applied.
+    /// Does nothing on a leader, which is the source of the timestamps.
     pub(super) fn note_applied(
         &mut self,
         consensus: &Consensus<Batch>,

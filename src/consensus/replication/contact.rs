@@ -17,7 +17,7 @@ pub(crate) struct Contact {
     pub missing: bool,
     /// The time at which anything was last sent to the follower.
     pub sent_at: Time,
-    /// The time of the oldest append without a response; `None` if no response is due.
+    /// The time at which the leader began to wait for the follower's response; `None` if it is not waiting.
     pub awaiting: Option<Time>,
     /// The number of unanswered appends since the follower's last message.
     pub unanswered: u32,
@@ -69,14 +69,13 @@ impl Contact {
             sent_at,
             awaiting,
             unanswered,
-            // Not hashed: the exact time is irrelevant. What matters is the order in which the followers were last
-            // heard from, and `Routes` hashes that order.
+            // This time is only used to rank the followers, and `Routes` adds that ranking to the hash.
             heard_at: _,
         } = self;
         (seeks_leader, missing, unanswered).hash(hasher);
         let interval = timing.heartbeat_interval;
-        // Hash how long ago each event happened. Cap that age: once all timeouts have expired, the exact age no longer
-        // matters.
+        // Hash ages instead of absolute times, so that the model checker can merge equivalent states. All ages beyond
+        // the relevant timeout count as equal.
         let longest = measure.horizon().max(4 * interval).max(timing.retry_max);
         let awaiting = awaiting.map(|at| measure.age(at, longest));
         (measure.age(*sent_at, interval), awaiting).hash(hasher);

@@ -22,7 +22,7 @@ pub(crate) struct Transfer {
     have: u64,
     /// When the leader sent the latest message of this transfer; `None` if the leader is not waiting for a response.
     sent_at: Option<Time>,
-    /// The number of messages sent for the current snapshot part, including those that only ask whether it has arrived.
+    /// The number of messages sent for the current snapshot part: the part itself, plus any follow-up queries.
     tries: u32,
 }
 
@@ -42,8 +42,8 @@ impl Transfer {
         self.snapshot.last
     }
 
-    /// The time at which the next message is due. A new part is due immediately. If the follower does not respond
-    /// within `patience`, the leader asks for its progress. The wait doubles after each query, up to `longest`.
+    /// When to send the next message. After a response, that is immediately. Without one, the leader waits for
+    /// `patience` and then queries the follower. The wait doubles after each query, up to `longest`.
     pub(crate) fn due(&self, patience: impl FnOnce() -> Duration, longest: Duration) -> Time {
         match self.sent_at {
             None => Time::ZERO,
@@ -97,15 +97,15 @@ impl Transfer {
         }
     }
 
-    /// Handles the follower's report of how many snapshot items it has. The transfer continues from that position.
+    /// Handles the follower's report of how many snapshot items it has, and continues the transfer from there.
     ///
-    /// A response to the latest message is accepted even without progress: the part may have been lost, or the follower
-    /// may have restarted. A response to an older message is accepted only if it shows progress.
+    /// A response to the latest message may move the transfer backwards, because the follower may have restarted.
+    /// Responses to older messages may only move it forwards.
     pub(crate) fn answered(&mut self, response: SnapshotResponse) {
         let is_latest = self.sent_at == Some(response.sent_at);
         let is_news = is_latest || response.have > self.have;
-        // A valid `have` is below the item count, because a follower that has all items sends an `AppendResponse`
-        // instead. `max(1)` allows `have == 0` for an empty snapshot.
+        // This response type is only for incomplete snapshots, so the follower must report fewer items than the total.
+        // As an exception, it may report 0 items of an empty snapshot.
         let is_possible = response.have < self.snapshot.state.items().max(1);
         if response.last == self.snapshot.last && is_news && is_possible {
             self.have = response.have;

@@ -65,8 +65,8 @@ fn take(
     directory.finish_snapshot(valid)
 }
 
-/// Cuts the power while a snapshot is written: at the first disk operation, then at the second, and so on. Each time,
-/// recovery must find either the old state or the new one.
+/// Tests a power loss at each disk operation needed to store a snapshot, with a fresh disk every time. Recovery must
+/// find either the old state or the new one.
 fn lose_power_everywhere(index: u64, valid: ValidLog) {
     let (mut before_found, mut after_found) = (0, 0);
     for stop_at in 1.. {
@@ -98,8 +98,7 @@ fn lose_power_everywhere(index: u64, valid: ValidLog) {
             assert_eq!(open(&disk).1, state, "after call {stop_at}, way {way}");
         }
         if !was_stopped {
-            // Check that enough disk operations were tested. Writing the snapshot takes at least seven, and removing
-            // old segments takes several more.
+            // Sanity check: writing the snapshot and removing old segments should take at least ten disk operations.
             assert!(stop_at > 10, "only {stop_at} calls");
             break;
         }

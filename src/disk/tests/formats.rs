@@ -1,5 +1,5 @@
-//! Tests of format upgrades. A directory must get a higher format version before it gets data that older releases
-//! cannot read.
+//! Tests of format upgrades. Data that older releases cannot read may be written only after the directory's format
+//! version has been raised.
 
 use super::model::{self, Change, State, batch};
 use crate::disk::directory::Directory;

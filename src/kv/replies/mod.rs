@@ -1,7 +1,7 @@
 //! Which replica answers a put, and when.
 //!
-//! A put in the log may be committed by this leader, by a later one, or never. Its client should get exactly one
-//! answer from the whole cluster, even if replicas fail. A client is redirected only when its put can no longer take
+//! Unlike in textbook Raft, followers answer clients too. Each put should get exactly one answer from the whole
+//! cluster, even if replicas fail or the leader changes. A client is redirected only when its put can no longer take
 //! effect.
 //!
 //! | file | content |

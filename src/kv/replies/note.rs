@@ -4,22 +4,22 @@ use std::fmt;
 
 use crate::consensus::Index;
 
-/// A report on which puts have been answered. It is needed because followers answer clients too. A replica attaches one
-/// to every message to its peers.
+/// A replica's progress in answering puts, attached to every message to its peers. Followers answer clients too, so
+/// replicas need this to know which clients are still waiting.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Note {
-    /// The sender's applied index. Replicas share the job of answering puts, and the sender has answered its share up
-    /// to this index.
+    /// The sender's applied index. Each put is assigned to one replica, which answers the client. Up to this index, the
+    /// sender has answered the puts assigned to it.
     pub applied: Index,
-    /// The sender knows that every put up to this index has been answered by some replica. Never above `applied`.
+    /// The index up to which the sender knows that every put has been answered, whether by a leader or a follower.
+    /// Never above `applied`.
     pub settled: Index,
-    /// After a restart, the sender does not know which puts in its log it has already answered. So it answers none up
-    /// to this index, where its log ended at the restart. Zero without a restart, or once this index is applied.
+    /// The index at which the sender's log ended when it restarted. The sender answers no puts up to here, because it
+    /// may have answered them before the restart. Zero if it has not restarted, or has applied this index since.
     pub forgotten: Index,
 }
 
 impl fmt::Debug for Note {
-    /// Omits `forgotten` if it is zero, as it usually is.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Note {
             applied,

@@ -20,13 +20,12 @@ impl<C: Command> Raft<C> {
         }
     }
 
-    /// Records that a replica's write has reached the disk. The replica itself may learn this only later.
+    /// Records that a write of replica `id` is durable, whether or not the disk has notified the replica yet.
     pub fn synced(&mut self, id: Id, write: &Write<C>) {
         self.disks.synced(id, write);
     }
 
-    /// Records that a snapshot taken by replica `id` has reached the disk. The replica itself may learn this only
-    /// later.
+    /// Records that a snapshot taken by replica `id` is durable, whether or not the disk has notified the replica yet.
     pub fn snapshot_synced(&mut self, id: Id, snapshot: &Snapshot) {
         self.disks.snapshot_synced(id, snapshot);
     }
@@ -44,7 +43,7 @@ impl<C: Command> Raft<C> {
             vote: restored.hard_state.voted_for,
             // The entries that the snapshot covers count as applied.
             applied: restored.base().index,
-            // State lost in an earlier restart stays lost.
+            // Keep track of whether the replica has ever lost its stored state.
             has_forgotten: known.has_forgotten,
             ..Known::default()
         };

@@ -11,7 +11,7 @@ use super::options::{TICK, coarse, leased, stable};
 use super::scenes::three::{just_leased, leased_by_one_that_restarted, led};
 use super::{check, check_widely};
 
-/// One of the three replicas crashes during an election, either before or after its vote is durable.
+/// A model check in which a replica crashes during an election, before or after its vote is durable.
 fn voting() -> Bounded {
     Bounded {
         must_happen: vec![Event::Elected, Event::LostUnsynced],
@@ -27,8 +27,8 @@ fn voting() -> Bounded {
     }
 }
 
-/// The leader's disk is slow, so the followers alone may form the quorum for a put. The leader crashes either before or
-/// after its own copy is durable.
+/// A model check in which the leader has a slow disk, so a put can be committed by the followers' copies alone. The
+/// leader crashes before or after its own copy is durable.
 fn leading() -> Bounded {
     Bounded {
         must_happen: vec![
@@ -51,7 +51,7 @@ fn leading() -> Bounded {
     }
 }
 
-/// A follower crashes after it has received a put, before or after the put is durable.
+/// A model check in which a follower receives a put and then crashes, with or without having synced it.
 fn following() -> Bounded {
     Bounded {
         must_happen: vec![Event::Elected, Event::Stored, Event::LostUnsynced],
@@ -63,8 +63,8 @@ fn following() -> Bounded {
     }
 }
 
-/// A leader is deposed while it holds a lease. The leader may restart, and so may the follower whose acknowledgement
-/// gave it the lease. All replicas share one clock.
+/// A model check in which a leader is deposed while it holds a lease. It covers restarts of the leader, and of the
+/// follower whose acknowledgement granted the lease. Clocks do not drift.
 fn leasing() -> Bounded {
     let options = stable(leased());
     Bounded {

@@ -1,7 +1,7 @@
 //! The handshake and status messages between members.
 //!
-//! A new release may append fields to these messages, because older releases ignore extra fields. One old release (Git
-//! commit 3f83848) does not send these messages at all.
+//! It is safe to add fields at the end of these messages, because older releases ignore extra fields. A peer that runs
+//! the old release 3f83848 sends no handshake or status at all.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,8 +19,8 @@ pub struct Introduction {
     pub state: State,
     /// The end of the sender's log.
     pub log: LogEnd,
-    /// The sender's address; `None` until the sender's log has a cluster configuration. Serde skips the address because
-    /// it is encoded separately, after the struct.
+    /// The sender's address; `None` until its log contains a cluster configuration. On the wire, the address follows
+    /// the serialized struct.
     #[serde(skip)]
     pub address: Option<String>,
 }
@@ -64,8 +64,8 @@ pub enum Refusal {
 /// A status update that a member sends to its peers after the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// The version stamp of the sender's data directory. If the sender later reconnects with an older stamp, its peers
-    /// know that it was restored from a backup. `None` while the sender does not take part in Raft.
+    /// A stamp that advances as the sender writes to its data directory. Peers remember it, so they notice if the
+    /// sender is later restored from an old backup. `None` while the sender does not take part in Raft.
     pub moment: Option<Moment>,
     /// The sender's present state.
     pub state: State,

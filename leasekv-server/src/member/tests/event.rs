@@ -8,7 +8,7 @@ use leasekv::consensus::Message;
 pub(super) type Request = Vec<Vec<u8>>;
 
 pub(super) enum Event {
-    /// A message arrives. It is lost if the connection has been replaced in the meantime.
+    /// A Raft message arrives. It is dropped if the two members have reconnected since it was sent.
     Message {
         from: usize,
         to: usize,
@@ -42,13 +42,13 @@ pub(super) enum Event {
         connected: u64,
         notice: Notice,
     },
-    /// A member notices that the connection from another one has broken.
+    /// Member `at` notices that its connection from `peer` has broken.
     Lost { at: usize, life: u64, peer: usize },
     /// A member's disk completes a sync, or the member restarts after a failure of its disk.
     Disk { at: usize },
     /// A member is notified that write `number` and all earlier writes are durable.
     Durable { at: usize, life: u64, number: u64 },
-    /// A member's timer fires. The event is ignored if the timer has been reset in the meantime.
+    /// A member's timer fires. Ignored unless `alarm` identifies the timer that the member set last.
     Due { at: usize, alarm: u64 },
     /// Requests arrive on a client's connection.
     Asked {

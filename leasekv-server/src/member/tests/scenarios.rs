@@ -58,10 +58,10 @@ fn an_old_copy_is_refused_even_if_all_have_lost_power() {
     }
 }
 
-/// Asserts that the cluster refuses a member restored from an outdated backup, even after a power loss:
-/// 1. A follower is stopped, backed up and restarted.
-/// 2. The cluster keeps running; `ran` says for how long.
-/// 3. All members lose power, and the follower restarts from the backup.
+/// Asserts that a member restored from an outdated backup is refused, even if all its peers have restarted too.
+///
+/// The test backs up a follower, runs the cluster for the duration `ran`, and then cuts the power to all members. The
+/// follower restarts from the backup.
 fn assert_refused_after_power_loss(seed: u64, ran: Duration) {
     let mut world = calm_world_of(seed, Plan::default());
     let old = (world.cluster.leader() + 1) % 3;
@@ -92,7 +92,7 @@ fn a_follower_that_restarts_before_its_receipt_arrives_delays_writes_only_for_a_
         world.cluster.crash((leader + 2) % 3);
         world.cluster.nodes[follower].disk.slow_down(SECOND / 2);
         world.run_for(SECOND * 3 / 4);
-        // Run until the follower has stored everything, but its acknowledgement has not reached the leader yet.
+        // Stop right after the follower's last disk sync, before its acknowledgement reaches the leader.
         while world.cluster.nodes[follower].disk.next_at() < Duration::MAX {
             world.run_for(SECOND / 100_000);
         }

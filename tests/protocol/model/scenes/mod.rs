@@ -49,7 +49,7 @@ impl State {
         self.step(&Action::Lose(post))
     }
 
-    /// Delivers the only message that is on its way to this replica.
+    /// Delivers the message in flight to replica `id`. Panics unless there is exactly one.
     pub(crate) fn deliver_to(self, id: u16) -> State {
         let letters = self.post().filter(|envelope| envelope.to == Id(id));
         let letters: Vec<_> = letters.cloned().collect();
@@ -74,7 +74,7 @@ impl State {
         self
     }
 
-    /// Delivers all messages, including those that result from them.
+    /// Keeps delivering messages until none is in flight.
     pub(crate) fn exchange(mut self) -> State {
         loop {
             let next = self.post().next().cloned();
