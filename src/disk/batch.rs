@@ -22,8 +22,8 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// The maximum size of a batch. A batch must fit into one frame (a checksummed record on disk). The limit leaves
-    /// some room, because a log segment's first frame also holds other data.
+    /// The maximum size of a batch, in bytes. A batch must fit into one checksummed record on disk, with room to spare
+    /// for the metadata that starts a log segment.
     pub const MAX_BYTES: usize = 62 << 20;
     /// The maximum length of a value stored with [`Batch::keep`], in bytes.
     pub const MAX_KEPT_BYTES: usize = 1 << 12;

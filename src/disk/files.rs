@@ -1,7 +1,7 @@
-//! The file system operations that the disk module needs. There are few, so that a simulated disk can implement them.
+//! A minimal file system interface, so that the storage code can run on either a real or a simulated disk.
 //!
-//! All files are in one directory, so a file is identified by its name alone. This module must never depend on the
-//! contents of the files.
+//! All files are in one directory, so a name is enough to identify a file. File contents must stay opaque to this
+//! module.
 
 use std::io;
 

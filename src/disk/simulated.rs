@@ -1,7 +1,7 @@
-//! A simulated disk. After a power loss, a random subset of the unsynced data survives, so writes can be torn. The disk
-//! can also fail, fill up, and flip bits. All randomness comes from a seed, so a run can be repeated.
+//! A simulated disk that can fail, fill up, flip bits and lose power. A power loss keeps a random subset of the
+//! unsynced data, so writes can be torn. All randomness comes from a seed, so runs are reproducible.
 //!
-//! This module must never depend on the contents of the files.
+//! File contents must stay opaque to this module.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -17,7 +17,7 @@ use super::frame::SECTOR_BYTES;
 #[derive(Clone, Debug)]
 pub struct SimulatedDisk(Arc<Mutex<Disk>>);
 
-/// The faults to inject. Once they are set, the calls that modify the disk are numbered 1, 2, 3 and so on.
+/// The faults to inject into a simulated disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
     /// `Some(n)` halts the machine partway through the nth call that modifies the disk. Later calls have no effect
@@ -26,7 +26,7 @@ pub struct Faults {
     /// `Some(n)` injects an I/O error partway through the nth call that modifies the disk. If that call is a sync, some
     /// data stays readable but is not durable. Later syncs report success without writing that data.
     pub fail_at: Option<u64>,
-    /// The disk's capacity in bytes: the limit for [`SimulatedDisk::used`].
+    /// The number of bytes that the files can occupy before the disk is full; `None` for no limit.
     pub capacity_bytes: Option<u64>,
 }
 
@@ -114,8 +114,8 @@ impl File {
         self.dirty.extend(changed);
     }
 
-    /// Simulates a sync that may lose sectors. For each dirty sector, `reaches()` decides whether it reaches the disk.
-    /// Afterwards all sectors count as clean, and the durable contents are `length` bytes long.
+    /// Resizes the file's durable copy to `length`, and writes the dirty sectors to it. A sector is skipped if
+    /// `reaches()` returns false, but is still marked clean.
     fn settle(&mut self, length: usize, mut reaches: impl FnMut() -> bool) {
         self.durable.resize(length, 0);
         for sector in std::mem::take(&mut self.dirty) {
@@ -158,7 +158,8 @@ impl SimulatedDisk {
         SimulatedDisk(Arc::new(Mutex::new(disk)))
     }
 
-    /// Sets the faults to inject. A fault hits the nth call that modifies the disk, counted from now.
+    /// Sets the faults to inject. Also restarts the count of disk-modifying calls, so `stop_at: Some(1)` hits the next
+    /// such call.
     pub fn set_faults(&self, faults: Faults) {
         let mut disk = self.disk();
         disk.faults = faults;
@@ -278,8 +279,8 @@ impl Disk {
         self.files.values().map(|file| file.written as u64).sum()
     }
 
-    /// Every operation that modifies the disk calls this first, to learn whether it must fail partway because of an
-    /// injected fault. Returns `Err` if a simulated crash has already halted the disk.
+    /// Counts one disk-modifying operation, and decides whether an injected fault interrupts it. Every such operation
+    /// must call this first. Returns `Err` if a simulated crash has already halted the disk.
     fn call(&mut self) -> io::Result<Carried> {
         if self.is_stopped {
             return Err(stands_still());
@@ -432,8 +433,8 @@ impl Files for SimulatedDisk {
             // A simulated crash interrupted the sync. The sectors stay dirty, so a power loss may keep or lose them.
             Carried::InPart(_) if *is_stopped => {}
             Carried::InPart(_) => {
-                // A failed sync writes random sectors, but does not extend the file. So a sector that straddles the old
-                // end of the file would be written only in part. Skip it, because sector writes must be atomic.
+                // A failed sync saves a random subset of the dirty sectors, but not the file's new length. Leave out
+                // the sector at the old end of the file: it would be cut short, and sector writes must be atomic.
                 it.dirty.remove(&(it.durable.len() / SECTOR_BYTES));
                 it.settle(it.durable.len(), || chance.random());
             }

@@ -37,7 +37,7 @@ pub struct Answer {
     pub client: Id,
     /// The message ID of the request that is answered.
     pub mid: String,
-    /// The replica that the client should send its next requests to; [`Id::UNKNOWN`] if any will do.
+    /// The leader, as a hint for the client's next request; [`Id::UNKNOWN`] if the answer gives no hint.
     pub leader: Id,
     /// The result of the request.
     pub outcome: Outcome,
@@ -50,7 +50,7 @@ pub enum Outcome {
     Stored,
     /// The value of the key; empty if the key was never set.
     Value(String),
-    /// The request had no effect. The client should repeat it at the answer's `leader`.
+    /// The request had no effect. The client should resend it to the leader named in the answer.
     Redirect,
     /// The request had no effect, because this replica has no capacity for it at present.
     Fail,

@@ -8,10 +8,11 @@ pub(super) type Hashes = HashSet<u64, BuildHasherDefault<AsItIs>>;
 /// A map whose keys are already hashes.
 pub(super) type ByHash<T> = HashMap<u64, T, BuildHasherDefault<AsItIs>>;
 
-/// Hashes `text` together with the client ID `whose`; pass 0 if the client does not matter. Among a thousand strings,
-/// the probability of a collision is below 10^-13.
+/// Hashes `text` with the seed `whose`, which is a client's ID or 0. The chance of any collision among a thousand
+/// strings is below 10^-13.
 ///
-/// Each round consumes eight bytes. The multiplication mixes low bits into high bits, and the shift does the reverse.
+/// Each round mixes eight bytes into the hash: a multiplication spreads low bits upwards, and a shift spreads high bits
+/// downwards.
 pub(super) fn hash(whose: u16, text: &str) -> u64 {
     /// 2^64 divided by the golden ratio: an odd number without a regular bit pattern.
     const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;

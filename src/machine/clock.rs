@@ -17,7 +17,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// The time that the clock shows at `now`, a time since the beginning of the run.
+    /// Reads the clock. `now` is the simulated time since the start of the run.
     pub fn shows(&self, now: Duration) -> Time {
         Time::from_epoch(self.start + shown_after(now, self.rate_ppb))
     }
@@ -40,7 +40,7 @@ impl TimeOfDay {
     /// The true time of day when a run begins, in milliseconds since 1970.
     pub const START_MS: u64 = 1_800_000_000_000;
 
-    /// The time of day that the clock shows at `now`, in milliseconds since 1970.
+    /// Reads the clock, in milliseconds since 1970. `now` is the simulated time since the start of the run.
     pub fn shows(&self, now: Duration) -> u64 {
         (TimeOfDay::START_MS + now.as_millis() as u64).saturating_add_signed(self.ahead_ms)
     }

@@ -34,10 +34,10 @@ const STUCK_SYNC: Millis = 1_000.0..=4_000.0;
 /// The delay before a replica is restarted after a fatal disk fault, in milliseconds. It simulates a process
 /// supervisor.
 const STARTS_AGAIN: Millis = 100.0..=500.0;
-/// The range of log segment sizes, in bytes. Small segments ensure that a run creates and removes many of them.
+/// The range of log segment sizes, in bytes. The sizes are small, so that even a short run rotates segments often.
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 2_000..=60_000;
-/// Recovery keeps at most this many bytes of committed entries in the log, and compacts the rest. The limit is small,
-/// so that runs exercise this compaction.
+/// How many bytes of committed entries a restarted replica keeps in its log. Older entries are compacted during
+/// recovery. The value is small, so that simulations exercise this compaction.
 const LOG_BYTES: usize = 500;
 /// The probability that a replica crashes again during recovery.
 const INTERRUPTED: f64 = 0.1;
@@ -49,7 +49,7 @@ pub struct DiskFaults {
     pub slow: f64,
     /// The share of syncs that take 1 to 4 s.
     pub stuck: f64,
-    /// The share of syncs that hit an I/O error, while writing or syncing. The replica then exits.
+    /// The share of syncs that fail with an I/O error. The replica then exits.
     pub fail: f64,
     /// The share of syncs that find the disk full. The replica then exits.
     pub full: f64,
@@ -60,9 +60,9 @@ pub struct DiskFaults {
 /// A queued disk operation.
 #[derive(Clone, Debug)]
 pub enum Work<C> {
-    /// Changes to the replica's Raft state, plus opaque bytes to store with them.
+    /// A write of Raft state, with the caller's own metadata (such as an encoded commit index).
     Write(Write<C>, Vec<u8>),
-    /// A snapshot that the replica took itself, rather than received from a leader. The log entries after it are kept.
+    /// A write of a snapshot that the replica took of its own state. Log entries at higher indexes are kept.
     Copy(Snapshot),
     /// Caller-defined metadata to store in the directory, as key-value pairs.
     Keep(BTreeMap<u8, Vec<u8>>),
@@ -86,7 +86,7 @@ pub struct Disk<C> {
     /// The sync in progress: when it will finish, and the writes that it makes durable.
     under_way: Option<(Duration, Vec<Work<C>>)>,
     waiting: Vec<Work<C>>,
-    /// The format version to which the directory was last raised.
+    /// The highest on-disk format version that the replica has requested since it started.
     format: u32,
     /// The data that is certainly durable.
     sure: Image<C>,
@@ -94,7 +94,7 @@ pub struct Disk<C> {
     perhaps: Vec<Work<C>>,
 }
 
-/// An earlier state of the directory, which can be restored later.
+/// A backup of a replica's data directory, used to simulate a restore of outdated data.
 #[derive(Clone, Debug)]
 pub struct OldCopy<C> {
     files: SimulatedDisk,
@@ -105,7 +105,7 @@ pub struct OldCopy<C> {
 /// The result of reading the directory when a replica starts.
 #[derive(Debug)]
 pub enum Found<C, S> {
-    /// Recovery succeeded. The fields are the replica's stored state, if any, and the stored key-value metadata.
+    /// `Memory(state, metadata)`: recovery succeeded. `state` is `None` if the replica had stored no Raft state.
     Memory(Option<Box<Memory<C, S>>>, BTreeMap<u8, Vec<u8>>),
     /// Opening the directory failed with this error message. The replica cannot start this time.
     Refused(String),
@@ -173,7 +173,8 @@ impl<C: Recorded> Disk<C> {
         self.sync_ms = ms * 0.8..=ms * 1.2;
     }
 
-    /// Queues `write` for the next sync. If no snapshot is pending, also asks the callback `snapshot` for one to queue.
+    /// Queues `write` and the result of `snapshot()` for the next sync. `snapshot` is not called while an earlier
+    /// snapshot is still being saved.
     pub fn take(
         &mut self,
         now: Duration,
@@ -225,7 +226,7 @@ impl<C: Recorded> Disk<C> {
         ends_at.or(self.starts_at).unwrap_or(Duration::MAX)
     }
 
-    /// Whether the replica is to be restarted.
+    /// Whether the replica has exited because of a disk fault, and is waiting for its automatic restart.
     pub fn is_to_start(&self) -> bool {
         self.starts_at.is_some()
     }
@@ -298,7 +299,7 @@ impl<C: Recorded> Disk<C> {
         write_all(directory, &mut batches)
     }
 
-    /// Simulates a clean shutdown: makes all pending writes durable, and returns them.
+    /// Simulates a clean shutdown of the replica. Returns the writes that were still pending, which are now durable.
     pub fn end_all(&mut self) -> Vec<Work<C>> {
         let (_, mut works) = self.under_way.take().unwrap_or_default();
         works.append(&mut self.waiting);
@@ -312,7 +313,8 @@ impl<C: Recorded> Disk<C> {
         works
     }
 
-    /// Crashes the replica or the whole machine. Any prefix of the pending writes may survive.
+    /// Simulates a crash: at random, either the process is killed or the power fails. Any prefix of the pending writes
+    /// may survive.
     pub fn crash(&mut self, rng: &mut impl Rng) {
         self.starts_at = None;
         let (_, mut works) = self.under_way.take().unwrap_or_default();
@@ -330,7 +332,7 @@ impl<C: Recorded> Disk<C> {
         self.leave(rng);
     }
 
-    /// Closes the replica's directory, and randomly simulates either a process exit or a power loss.
+    /// Closes the directory abruptly. Half of the time this also simulates a power loss, which may lose unsynced data.
     fn leave(&mut self, rng: &mut impl Rng) {
         self.directory = None;
         match rng.random() {
@@ -364,8 +366,8 @@ impl<C: Recorded> Disk<C> {
         } = copy;
     }
 
-    /// Starts the replica from its directory. Simulated crashes may interrupt the recovery, which is then repeated.
-    /// `store` must be empty.
+    /// Recovers the replica's state from its data directory, and rebuilds the state machine in `store`, which must be
+    /// empty. Sometimes simulates a crash during recovery, and then recovers again.
     pub fn start<S: Rebuilt<C>>(
         &mut self,
         now: Duration,
@@ -468,8 +470,7 @@ fn copy(
     directory.finish_snapshot(valid)
 }
 
-/// Whether the recovered state `found` matches the expected state `image`. They still match if recovery has compacted
-/// some entries into the snapshot.
+/// Whether the recovered state `found` equals the expected state `image`, ignoring any log compaction done by recovery.
 fn is_same<C: Recorded>(image: &Image<C>, found: Option<&Restored<C>>) -> bool {
     let mut image = image.clone();
     if let Some(snapshot) = found.and_then(|found| found.snapshot.as_ref())

@@ -1,13 +1,12 @@
-//! The guarantees of a cluster, checked across all replicas after each step of any of them.
+//! An invariant checker for a whole cluster. It runs each time a replica takes a step.
 //!
-//! Simulations in virtual time, tests with random steps and the model checker all use these checks. The checks only
-//! read the replicas' state and never influence a run. They are incremental, so their cost depends only on what a
-//! step changes.
+//! The simulator, the randomized tests and the model checker all use it. It only reads the replicas' state, so it never
+//! influences a run. It is incremental: a check's cost depends only on what the step changed.
 //!
 //! | file | content |
 //! | --- | --- |
 //! | [`raft`] | guarantees of any cluster, whatever it replicates: votes, leaders, commits, leases, stable storage |
-//! | `mod.rs` | all guarantees of the course's replicas together |
+//! | `mod.rs` | the checker for the get/put store, which combines the checks of the other files |
 //! | `answers` | answers to clients |
 //! | `snapshots` | the content of installed snapshots |
 
@@ -44,7 +43,7 @@ pub struct Step<'a> {
 /// The facts needed to check whether a replica was allowed to answer a get during a step.
 #[derive(Clone, Copy, Debug)]
 struct Before {
-    /// The term that the replica led before the step; `None` if it did not lead.
+    /// The replica's term before the step, if it was the leader then.
     led: Option<Term>,
     commit: Index,
     time: Duration,
@@ -58,13 +57,13 @@ struct Before {
 pub struct Promises {
     raft: Raft<Command>,
     answers: Answers,
-    /// The highest index that each replica has ever applied, even before a restart. The checks assume that the replica
-    /// has finished answering the puts up to this index.
+    /// For each replica, the highest index that it has ever applied, across restarts. Replicas answer puts as they
+    /// apply them, so a replica owes no answers up to this index.
     answered: Vec<Index>,
 }
 
 impl Promises {
-    /// The checks for a new cluster of `replicas` replicas, whose IDs are counted from `0000`.
+    /// Creates an invariant checker for a new cluster with the replica IDs `0..replicas`.
     ///
     /// # Panics
     ///
@@ -73,11 +72,11 @@ impl Promises {
         Promises::of(Raft::new(replicas), replicas)
     }
 
-    /// Creates the checks for a new cluster whose replicas start with empty disks.
+    /// Creates an invariant checker for a new cluster whose replicas have disks. The disks start empty.
     ///
     /// # Panics
     ///
-    /// For the same reasons as [`new`](Self::new).
+    /// If there are more than 64 replicas.
     pub fn with_disks(replicas: usize) -> Promises {
         Promises::of(Raft::with_disks(replicas), replicas)
     }
@@ -149,7 +148,7 @@ impl Promises {
         Ok(())
     }
 
-    /// Records the entries that replica `id` has just committed. Entries up to index `before` are already recorded.
+    /// Records the entries that replica `id` has just committed. `before` is the cluster's previous commit index.
     fn follow_commits(&mut self, id: Id, before: Index) -> Checked {
         for index in (before.next().0..=self.committed().0).map(Index) {
             let entry = self.raft.committed_entry(index);
@@ -162,8 +161,8 @@ impl Promises {
         Ok(())
     }
 
-    /// Checks that a replica was allowed to answer a get. It must have been the leader. If it relied on its lease, the
-    /// lease must still be valid, and no newer leader may have committed an entry.
+    /// Checks that a replica was allowed to answer a get. Only a leader may do so. A read under a lease also requires
+    /// that the lease has not expired, and that no newer leader has committed an entry.
     fn check_get(&self, view: &View<'_>, mid: &str, before: Before) -> Checked {
         let id = view.id();
         if view.role() != RoleName::Leader && before.led.is_none() {
@@ -177,8 +176,8 @@ impl Promises {
             return broken("lease", what);
         }
         let term = before.led.unwrap_or(view.term());
-        // A leader answers a get either under its lease, or when a new commit confirms its leadership. If this step
-        // committed nothing, the leader must have relied on its lease.
+        // The leader has answered a get. Without a lease, it may do so only in a step that commits an entry, which
+        // proves that it still leads. So treat an answer in any other step as a read under a lease.
         let is_leased = view.lease_left().is_some() || view.commit() == before.commit;
         match is_leased && term < self.raft.committing_term() {
             true => broken(
@@ -215,8 +214,8 @@ impl Promises {
         }
     }
 
-    /// Records that a replica has lost its stored state. It no longer knows which requests it has answered, so the
-    /// checks allow it to answer them again.
+    /// Records that replica `id` has lost its stored state, including its record of answered requests. Answering one of
+    /// those requests again is then no violation.
     pub fn forget(&mut self, id: Id) {
         self.raft.forget(id);
         self.answers.forget(id);

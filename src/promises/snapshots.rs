@@ -1,5 +1,5 @@
-//! Checks each snapshot that a replica installs. The snapshot must equal the result of applying the committed entries.
-//! And it must not cover a put whose client is still waiting for this replica's answer.
+//! Checks each snapshot that a replica installs. The snapshot must equal the result of applying the committed entries,
+//! and installing it must not leave any client without an answer.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -11,8 +11,8 @@ use crate::kv::{Command, TakeOver};
 use crate::replica::View;
 
 impl Promises {
-    /// Checks a replica after it has installed a snapshot. Its store must match the committed log. And the snapshot
-    /// must not cover a put whose client is still waiting for this replica's answer.
+    /// Checks a replica that has just installed a snapshot: its store must match the committed log, and it must not
+    /// have skipped an answer that it owes to a client.
     pub(super) fn check_installed(&mut self, view: &View<'_>) -> Checked {
         let (id, base) = (view.id(), view.log().base());
         // Build the expected store from the committed puts. Go up to the applied index, because the replica may already

@@ -5,14 +5,15 @@
 //! loss, a replica counts as failed after two missing responses. If a third of all messages is lost, even ten missing
 //! responses are not enough.
 
-/// The threshold for presuming a silent replica dead: the chance of such a long silence from message loss alone must be
-/// below this value. The value is the assumed probability that a replica is down or disconnected.
+/// The assumed probability that a replica is down or disconnected. A silent replica is presumed dead once the chance of
+/// losing that many messages in a row is below this value.
 pub(crate) const DEATH: f64 = 0.003;
 
-/// The threshold for giving up on a silent follower: the chance of such a long silence from message loss alone must be
-/// below this value. It is very low for two reasons:
-/// - Followers answer some clients, and the leader takes over that job. If the follower is alive, both may answer.
-/// - Followers forward messages to each other, so a different follower may be to blame for the silence.
+/// The leader gives up on a silent follower once the chance of losing that many messages in a row is below this value.
+///
+/// The value is very low because of two departures from standard Raft:
+/// - Followers answer some clients. After giving up, the leader answers instead, so a mistake can cause two answers.
+/// - Followers relay appends to each other, so a healthy follower can be silent because another one has failed.
 const NO_CHANCE: f64 = 1e-5;
 
 /// The leader's estimate of how often replication succeeds without a retry. It starts as a plain average, and becomes
@@ -29,8 +30,8 @@ const ALWAYS: u32 = 1 << 16;
 const GUESS: u32 = ALWAYS / 4 * 3;
 
 impl Delivery {
-    /// Creates an estimate without any measurements. `remembered` is the window size of the moving average. A size of 0
-    /// turns estimation off: replication is then assumed to always succeed.
+    /// Creates the initial estimate of replication's success rate. `remembered` is the number of results to average
+    /// over. Pass 0 to turn estimation off and assume that replication always succeeds.
     pub(crate) fn unknown(remembered: u32) -> Delivery {
         let rate = match remembered {
             0 => ALWAYS,
@@ -39,8 +40,8 @@ impl Delivery {
         Delivery { rate, attempts: 1 }
     }
 
-    /// Records whether an append was acknowledged without a retry. The moving average covers about the last
-    /// `remembered` results.
+    /// Updates the estimated success rate with one result: whether an append was acknowledged without a retry. The
+    /// estimate averages over roughly the last `remembered` results.
     pub(crate) fn note(&mut self, success: bool, remembered: u32) {
         if remembered == 0 {
             return;
@@ -58,8 +59,7 @@ impl Delivery {
         (f64::from(self.rate) / f64::from(ALWAYS)).clamp(0.1, 0.985)
     }
 
-    /// Whether more than 3% of the replication attempts have failed. Only real measurements count, not the initial
-    /// guess with which the average starts.
+    /// Whether more than 3% of the measured replication attempts have failed.
     pub(crate) fn loses_much(self) -> bool {
         let seen = f64::from(self.attempts - 1);
         let succeeded = f64::from(self.rate) * f64::from(self.attempts) - f64::from(GUESS);
@@ -68,8 +68,8 @@ impl Delivery {
 
     /// The probability that message loss alone makes replication fail `attempts` times in a row.
     ///
-    /// Callers also use this as an estimate for a single follower. An append to one follower is usually relayed by
-    /// others, so it is about as likely to fail as a whole replication attempt.
+    /// Unlike in standard Raft, an append usually travels along a chain of followers, so one lost message can silence
+    /// them all. The result is therefore about right for any single follower too.
     pub(crate) fn chance_of_silence(self, attempts: u32) -> f64 {
         power(1.0 - self.success(), attempts)
     }
@@ -84,8 +84,8 @@ impl Delivery {
         self.chance_of_silence(attempts) < NO_CHANCE
     }
 
-    /// The probability `p` that a single message arrives. A replication attempt needs `hops` messages to arrive, so
-    /// this solves `p ^ hops = success rate`.
+    /// Estimates the probability `p` that a single message arrives, assuming that replication succeeds only if `hops`
+    /// messages all arrive. It solves `p ^ hops = success rate`.
     pub(crate) fn arrival(self, hops: u32) -> f64 {
         let success = self.success();
         // Bisection instead of `powf`, because the last bits of `powf` may differ between machines.
@@ -101,8 +101,8 @@ impl Delivery {
     }
 }
 
-/// The probability `chance` to the power of `times`. The loop stops early below 1e-9, because for all callers that is
-/// as good as zero.
+/// Raises the probability `chance` to the power of `times`. Results below 1e-9 are not exact, and should be treated as
+/// zero.
 pub(crate) fn power(chance: f64, times: u32) -> f64 {
     const NEVER: f64 = 1e-9;
     let mut all = 1.0;

@@ -9,7 +9,7 @@ use leasekv::consensus::image::Image;
 use leasekv::consensus::snapshot::Snapshot;
 use leasekv::consensus::{Command, Index, Restored, Write};
 
-/// The duration of a write, unless the script sets another one.
+/// The default duration of a write.
 const SYNC: Duration = Duration::from_millis(1);
 
 /// A machine's disk.
@@ -37,7 +37,8 @@ impl<C: Command> Default for Disk<C> {
 }
 
 impl<C: Command> Disk<C> {
-    /// Begins a write, and returns the time until it is durable.
+    /// Starts a write, and returns how long it will take to become durable. The `Index` is saved along with the Raft
+    /// state: all puts up to that index have been answered.
     pub(crate) fn hand(&mut self, now: Duration, write: (Write<C>, Index)) -> Duration {
         self.under_way.push_back(write);
         self.done_at = self.done_at.max(now) + self.takes;
@@ -109,7 +110,8 @@ impl<C: Command> Disk<C> {
         self.done_at = Duration::ZERO;
     }
 
-    /// Returns the stored Raft state, and the index up to which all puts were answered; `None` if the disk is empty.
+    /// Returns what a restarting replica reads from this disk: its Raft state, and the log index up to which it knew
+    /// all puts to be answered. `None` if the disk is empty.
     pub(crate) fn restored(&self) -> Option<(Restored<C>, Index)> {
         Some((self.image.restored()?, self.settled))
     }

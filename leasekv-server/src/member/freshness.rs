@@ -5,10 +5,11 @@ use std::time::Duration;
 use super::batch::Batch;
 use leasekv::consensus::{Consensus, Time};
 
-/// The maximum staleness of data served on `READONLY` connections. It is long enough for reads to continue during an
-/// election, even with slow disks.
+/// How stale a member's data may be before the member stops serving `READONLY` clients, which accept stale reads. An
+/// election takes less time than this, even on slow disks, so it does not interrupt those reads.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(5);
-/// How often an idle leader renews its lease, to check that it still leads. Each renewal costs a log entry and a sync.
+/// How long an idle leader goes without a lease before it gets a new one, just to check that it still leads. Each check
+/// costs a log entry and a disk sync.
 const IDLE_RENEWAL: Duration = Duration::from_secs(5);
 
 /// Tracks how far, in time, this member's data may lag behind the leader's.
@@ -19,8 +20,8 @@ pub(super) struct Freshness {
 }
 
 impl Freshness {
-    /// Updates the time at which this member's data was last known to be current. Call it after each step. `is_behind`
-    /// means that some committed entries are not applied yet.
+    /// Records when this member's data was last known to be up to date. Call this each time Raft has processed its
+    /// inputs. Set `is_behind` if some committed entries are not applied yet.
     pub(super) fn note(&mut self, consensus: &Consensus<Batch>, is_behind: bool) {
         let is_alone = consensus.members().votes_alone();
         let heard_ago = match consensus.leads() {
@@ -38,10 +39,10 @@ impl Freshness {
             .is_some_and(|at| now.since(at) >= IDLE_RENEWAL)
     }
 
-    /// How stale this member's data may be; `None` if this member has not caught up since it started.
+    /// How stale this member's data may be; `None` if the member has not caught up since it started.
     ///
-    /// An idle leader renews its lease only every few seconds. Between renewals the result is zero, unless the leader
-    /// suspects that it has lost its quorum.
+    /// An idle leader confirms its leadership only every few seconds. In between, it assumes that its data is current,
+    /// unless it suspects that it has lost its quorum.
     pub(super) fn age(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
         let age = self.fresh_at.map(|at| now.since(at))?;
         let has_no_doubt = consensus.leads() && !consensus.doubts_quorum();

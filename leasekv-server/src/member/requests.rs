@@ -1,16 +1,16 @@
-//! Tracks unanswered client requests, and buffers replies until the event loop takes them.
+//! Tracks unanswered client requests, and buffers replies until the event loop sends them.
 //!
-//! A request is in one of four states:
+//! The leader batches many requests into one log entry. An unanswered request is in one of four states:
 //!
-//! - *gathered*: it waits for the next log entry.
-//! - *proposed*: it waits for a log entry to be applied.
+//! - *gathered*: its batch has not been proposed yet.
+//! - *proposed*: its batch is in the log, but has not been applied yet.
 //! - *held*: it waits until a leader is available.
 //! - *blocked*: it is a blocking request, such as `BLPOP`, that waits for data (`blocked.rs`).
 //!
 //! A request that is not in the log has had no effect, so it can be retried or redirected to another member.
 //!
-//! If a leader is deposed, the writes in its log may or may not commit. Neither success nor an error would be a safe
-//! reply, so their connections are closed. Requests on those connections that are not in the log yet are dropped.
+//! A deposed leader cannot know whether its proposed writes will commit, so it can report neither success nor failure.
+//! It disconnects the clients that sent those writes, and drops their gathered and held requests.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::hash::BuildHasherDefault;
@@ -35,10 +35,10 @@ pub struct Request {
     pub protocol: Protocol,
     /// Whether the client has sent `READONLY`, and so accepts stale reads from a follower.
     pub is_readonly: bool,
-    /// The description of the request's command. Only commands that read or write keys occur here.
+    /// The requested command, which is always one that reads or writes keys.
     pub spec: &'static Spec,
-    /// The request's arrival time, used to check the lease. Read the clock only after the request has arrived. An
-    /// earlier time could make an expired lease look valid.
+    /// When the request arrived. This must never be earlier than the true arrival, or a lease that had already expired
+    /// could look valid for this request.
     pub arrived_at: Time,
 }
 
@@ -56,11 +56,11 @@ pub(super) struct Group {
     pub writes: Vec<u8>,
     /// The arguments of all read requests, encoded one after the other.
     reads: Vec<u8>,
-    /// The bytes of padding that this group's SETRANGE commands may add to values: see [`gap_bytes`].
+    /// The most padding, in bytes, that this group's `SETRANGE` commands can add by writing past the end of a value.
     gap_bytes: usize,
-    /// Whether to propose a log entry even if there are no writes. An empty entry is needed:
-    /// - to expire a key that a read has found to be overdue. Keys expire only when an entry is applied.
-    /// - to find out, for a membership change, which followers are alive. Live followers acknowledge the entry.
+    /// Whether to propose a log entry even if the group has no writes. This is set in two cases:
+    /// - A read has found an expired key, and only applying an entry can remove the key.
+    /// - A membership change must know which followers are alive, and a new entry makes them respond.
     pub needs_entry: bool,
 }
 
@@ -79,7 +79,8 @@ impl Group {
         self.requests.push(request);
     }
 
-    /// Returns each request with its arguments, in order. The arguments of write requests are decoded from `writes`.
+    /// Returns each request with its arguments, in order. Pass the encoded write requests as `writes`: take them from
+    /// the log entry if the group has been proposed, and from `self.writes` otherwise.
     pub(super) fn each<'g>(
         &'g self,
         mut writes: &'g [u8],
@@ -121,7 +122,7 @@ fn packed(request: Request, args: &[&[u8]]) -> Packed {
 /// All requests that wait for a reply, and the replies that the event loop has not taken yet.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
-    /// Requests for the next log entry.
+    /// The batch of requests that is being collected for the next log entry.
     pub gathered: Group,
     /// The unapplied entries that this member has proposed in the current term, each with its waiting requests.
     proposed: VecDeque<(LogId, Group)>,
@@ -140,15 +141,15 @@ impl Requests {
         self.waiting.contains_key(&connection)
     }
 
-    /// The memory usage in bytes. Counts the buffered replies and the requests queued for the next log entry.
+    /// The bytes of memory needed for the unsent replies and for the requests queued for the next log entry.
     pub(super) fn bytes(&self) -> usize {
         let gathered = &self.gathered;
         let requests = gathered.writes.len() + gathered.reads.len() + gathered.gap_bytes;
         requests + self.replies.bytes()
     }
 
-    /// Returns how many bytes of padding the queued and proposed writes may add. (SETRANGE pads a value with zeros if
-    /// the offset is past the value's end.)
+    /// The most padding, in bytes, that pending `SETRANGE` commands can add by writing past the end of a value. These
+    /// bytes count towards the memory limit.
     pub(super) fn gap_bytes(&self) -> usize {
         let proposed = self.proposed.iter().map(|(_, group)| group.gap_bytes);
         proposed.sum::<usize>() + self.gathered.gap_bytes
@@ -170,22 +171,22 @@ impl Requests {
         self.proposed.iter().map(|(entry, _)| *entry)
     }
 
-    /// Queues a request for the next log entry. A write becomes a part of that entry; a read is answered when the entry
-    /// is applied.
+    /// Adds a request to the batch for the next log entry. Only writes are stored in the entry; reads just wait for it
+    /// to be applied.
     pub(super) fn gather(&mut self, request: Request, args: &[&[u8]]) {
         *self.waiting.entry(request.connection).or_default() += 1;
         self.gathered.add(request, args);
     }
 
-    /// Removes and returns the requests queued for the next log entry. The caller dispatches them again.
+    /// Removes and returns the requests queued for the next log entry.
     pub(super) fn take_gathered(&mut self) -> Group {
         let group = take(&mut self.gathered);
         self.forget(&group.requests);
         group
     }
 
-    /// Parks a blocking request, such as `BLPOP`, if it has found no data. In that case, also removes the request's
-    /// null reply from the reply buffer. `start` is the offset of that reply.
+    /// If a blocking request such as `BLPOP` has just run and replied null, withdraws that reply and lets the request
+    /// wait for data. `start` is the reply's offset in the reply buffer.
     pub(super) fn block_if_empty(
         &mut self,
         request: &Request,
@@ -214,11 +215,11 @@ impl Requests {
             });
     }
 
-    /// Makes queued writes fail if they need a newer log format than `version`.
+    /// Makes each queued write fail if it needs a newer log format than `version`.
     ///
-    /// An older release would reject a whole log entry that contains an unknown command. So each such write is wrapped
-    /// in `ONCE`, this server's command for running a write at most once. All releases accept `ONCE` in the log. If the
-    /// wrapped write is too new, `ONCE` just replies with an error.
+    /// Such a write cannot enter the log as it is: a member on an older release would reject the whole entry. So the
+    /// write is wrapped in `ONCE`, leasekv's command for running another command at most once. Every release accepts
+    /// `ONCE` in the log, and replies with an error if the wrapped command is too new.
     pub(super) fn refuse_later_writes(&mut self, version: u32) {
         let is_later = |request: &Request, args: &[&[u8]]| {
             request.writes() && request.spec.version_for(args) > version
@@ -238,7 +239,7 @@ impl Requests {
             let mut request = *request;
             match is_later(&request, &args) {
                 true => {
-                    // This transaction will be refused, so its commands never run. Keep them out of the log entry.
+                    // A transaction that is too new for the log format never runs, so leave out its commands.
                     let args = match request.spec.command {
                         Command::Exec => &args[..1],
                         _ => &args,
@@ -251,10 +252,10 @@ impl Requests {
         }
     }
 
-    /// Records that the queued writes were proposed as `entry`. All queued requests now wait for it to be applied.
+    /// Records that the current batch of requests was proposed as the log entry `entry`, and starts a new batch.
     pub(super) fn note_proposed(&mut self, entry: LogId) {
         let mut group = take(&mut self.gathered);
-        // The buffer is used again for the next requests.
+        // The writes have been copied into the log entry, so the next batch can reuse their buffer.
         group.writes.clear();
         self.gathered.writes = take(&mut group.writes);
         self.proposed.push_back((entry, group));
@@ -280,10 +281,10 @@ impl Requests {
         }
     }
 
-    /// After a leader change, removes and returns all requests that can safely be retried, in order.
+    /// After a leader change, removes and returns all requests that are safe to retry, in order.
     ///
-    /// If this member has lost the leadership (`is_deposed`), its pending entries may or may not commit. Retrying their
-    /// writes could apply them twice, so those clients are disconnected instead. Reads are safe to retry.
+    /// Set `is_deposed` if this member was the old leader. A write that it has proposed may still commit, so a retry
+    /// could apply the write twice. Clients with such a write are disconnected instead.
     pub(super) fn take_all(&mut self, is_deposed: bool) -> Vec<Packed> {
         let mut all = Vec::new();
         if is_deposed {
@@ -311,10 +312,10 @@ impl Requests {
         self.waiting.remove(&connection);
     }
 
-    /// Times out requests that have waited too long.
+    /// Times out the requests that have waited too long for data, for a commit, or for a leader.
     ///
-    /// If a request times out waiting for a commit, its connection is closed. Later requests on that connection must
-    /// get no reply, so those that wait for a leader are checked last.
+    /// An uncommitted request gets no reply; its connection is closed. This is done before refusing the requests that
+    /// wait for a leader, so that a client cannot mistake a refusal for the missing reply.
     pub(super) fn give_up(&mut self, now: Time, options: &Options) {
         while let Some(request) = self.blocked.take_late(now) {
             self.time_out(request);
@@ -324,7 +325,7 @@ impl Requests {
             let first = group.requests.first();
             if first.is_some_and(|first| first.arrived_at + options.commit_patience <= now) {
                 lost.extend(group.requests.iter().map(|request| request.connection));
-                // The entry stays in the log, but nobody waits for its replies any more.
+                // Drop the timed-out requests. Their entry stays in the log, and may still commit.
                 *group = Group::default();
             }
         }
@@ -372,7 +373,7 @@ impl Requests {
             });
     }
 
-    /// Closes the connections, and drops their requests. Requests that are already in the log are kept.
+    /// Closes the connections, and drops those of their requests that have not been proposed yet.
     fn close(&mut self, connections: &BTreeSet<Connection>) {
         for connection in connections {
             // If the connection is not in `waiting`, its client has already disconnected.

@@ -1,8 +1,7 @@
-//! The roles of a replica. Each role is a type that contains the state which only this role has. The state is created
-//! when the role begins and dropped when it ends, so it cannot be outdated.
+//! The roles of a replica. Each role is a type with its own state, which is dropped when the role ends. The state that
+//! all roles share is in [`Core`](super::core::Core).
 //!
-//! A role is passed the [`Core`](super::core::Core) and an input. To change to another role, it returns a
-//! [`Transition`](transition::Transition); only `node.rs` carries that out.
+//! A role requests a change of role by returning a [`Transition`](transition::Transition), which `node.rs` carries out.
 //!
 //! | file | content |
 //! | --- | --- |

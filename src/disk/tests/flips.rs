@@ -195,7 +195,7 @@ fn a_missing_file_is_damage() {
         let mut bad = disk.copy(0);
         bad.remove(&name).expect("it is there");
         let result = reopen(&bad);
-        // A missing last segment cannot be noticed: nothing else refers to it.
+        // Recovery detects any missing file except the newest log segment, because no other file refers to that one.
         assert_eq!(result.is_ok(), name == last, "{name}: {result:?}");
     }
 }

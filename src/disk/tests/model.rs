@@ -13,7 +13,7 @@ use crate::disk::settings::Settings;
 use crate::disk::simulated::SimulatedDisk;
 use crate::id::Id;
 
-/// The owner of the directories in these tests.
+/// The cluster and replica that the test directories belong to.
 pub(super) const WHOSE: DirectoryOwner = DirectoryOwner {
     seed: None,
     cluster: 0xC1,
@@ -40,7 +40,7 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Adds an item that was recovered.
+    /// Updates this state with one item that recovery has read from disk, such as a log entry.
     fn take(&mut self, found: Found<'_>) {
         match found {
             Found::Snapshot(about) => self.snapshot = Some((about.clone(), Vec::new())),

@@ -25,17 +25,17 @@ pub(crate) enum Kind {
 pub(crate) enum Action {
     /// A message arrives.
     Deliver(Arc<Envelope>),
-    /// A message arrives, and will arrive again.
+    /// A message arrives, and a copy of it stays in flight.
     Duplicate(Arc<Envelope>),
     /// Messages are lost.
     Lose(Vec<Arc<Envelope>>),
-    /// A client sends a request.
+    /// A client sends a put or a get to this replica.
     Ask(Kind, Id),
-    /// A replica's next timer fires. If the replica has its own clock, that clock jumps to the timer's deadline.
+    /// A replica's next timer fires. In models with one clock per replica, the replica's clock jumps to that time.
     Wake(Id),
     /// A replica wakes up after a pause that is longer than all its timeouts.
     Oversleep(Id),
-    /// The common clock advances to the next deadline of any replica.
+    /// Time advances to the next deadline of any replica. Only for models in which all replicas share one clock.
     Elapse,
     /// `Elect(candidate, voters)`: the candidate wins an election with exactly these voters. The model checker treats
     /// the whole exchange of messages as one step.

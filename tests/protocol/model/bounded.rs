@@ -31,7 +31,7 @@ pub(crate) struct Bounded {
     pub(crate) timeouts: usize,
     /// The replicas whose timers can fire and that can receive client requests.
     pub(crate) active: Vec<Id>,
-    /// Whether only leaders get timer events and client requests. They must still be listed in `active`.
+    /// Whether a replica must be a leader, as well as listed in `active`, to get timer events and client requests.
     pub(crate) only_leaders_act: bool,
     /// Whether only leaders receive requests. Otherwise followers receive them as well, and redirect the clients.
     pub(crate) ask_leaders: bool,
@@ -41,9 +41,10 @@ pub(crate) struct Bounded {
     pub(crate) time: Duration,
     /// How many times the model checker may take a shortcut, and run a whole election as a single step.
     pub(crate) elections: usize,
-    /// The replicas that the model checker may elect in a single step.
+    /// The possible winners of a shortcut election, which the model checker runs as one step instead of message by
+    /// message.
     pub(crate) candidates: Vec<Id>,
-    /// The sets of voters that the model checker tries when it runs an election as a single step.
+    /// The possible sets of voters in a shortcut election, which the model checker runs as one step.
     pub(crate) electorates: Vec<Vec<Id>>,
     /// The replicas that can be cut off, once each.
     pub(crate) leave: Vec<Id>,
@@ -60,7 +61,8 @@ pub(crate) struct Bounded {
 }
 
 impl Bounded {
-    /// Limits that allow nothing except the delivery and loss of messages.
+    /// Creates a model with the initial states `scenes`. By default, the only possible actions are delivering and
+    /// losing messages.
     pub(crate) fn from(scenes: Vec<State>) -> Bounded {
         Bounded {
             scenes,
@@ -118,8 +120,8 @@ impl Bounded {
             if state.is_due(id) {
                 actions.push(Action::Wake(id));
             }
-            // `Wake` fires a replica's next timer. `Oversleep` pauses the replica until all its timers have expired.
-            // The difference matters only for leaders.
+            // For a leader, also try a long pause, after which all its timers are due at once. For other roles, that
+            // would be no different from firing the next timer.
             let leads = state.view(id).role() == RoleName::Leader;
             if leads && !state.has_common_clock() && !self.only_leaders_act {
                 actions.push(Action::Oversleep(id));

@@ -1,12 +1,11 @@
-//! Model checks with three replicas, one of which is wiped: it restarts without any state. They show that election
-//! safety, leader completeness and state machine safety still hold. They do not show that each put is answered only
-//! once.
+//! Model checks with three replicas, one of which is wiped: it restarts without any state. The checks cover election
+//! safety, leader completeness and state machine safety. They allow a put to be answered twice.
 //!
 //! Each check starts with a leader that all replicas have heard from. The very first election is not covered: all logs
 //! are empty then, so a wiped replica looks like a new one and may vote twice.
 //!
-//! There are two known safety violations. Both involve a peer that cannot detect the wipe, because it has never heard
-//! from the wiped replica. Two tests expect these violations, and will fail once they are fixed.
+//! A peer can detect a wipe only if it has heard from the replica before. If it has not, there are two known ways to
+//! violate safety. Each has a test that expects the violation, and that will fail once the violation is fixed.
 
 use leasekv::id::Id;
 
@@ -27,8 +26,8 @@ fn forgotten() -> Bounded {
     }
 }
 
-/// A scenario in which any replica may time out or lose all its state. All replicas have exchanged messages before.
-/// That lets them detect a peer that has lost its state, and ignore it.
+/// A scenario in which any replica may time out or be wiped. All replicas have heard from each other before, so they
+/// can recognize a wiped peer and ignore its messages.
 fn introduced() -> Bounded {
     Bounded {
         scenes: vec![stored(&coarse(), true)],
@@ -39,8 +38,8 @@ fn introduced() -> Bounded {
     }
 }
 
-/// A scenario in which replica 1 loses all its state and never campaigns. Replica 2 cannot detect the loss, because it
-/// has never heard from replica 1. Safety then depends on replica 1 itself: it must not vote until it has caught up.
+/// A scenario in which replica 1 is wiped and never campaigns. Replica 2 had not heard from replica 1 before, and so
+/// cannot notice the wipe. Safety depends on replica 1 refusing to vote until it has caught up.
 fn not_introduced() -> Bounded {
     Bounded {
         scenes: vec![stored(&coarse(), false)],
@@ -73,8 +72,8 @@ fn a_wiped_replica_that_has_stood_for_election_votes() {
     find("forgotten, stood", bounded, "leader completeness");
 }
 
-/// A known safety violation. A replica loses all its state, and then receives an old append with commit index 0. It
-/// wrongly concludes that it has all committed entries, and may vote again.
+/// A known safety violation. A wiped replica must not vote until it has caught up with the leader's commit index. But a
+/// delayed append with commit index 0 makes it look caught up, so it votes too early.
 #[test]
 fn a_wiped_replica_believes_an_old_letter() {
     let mut old = beginning(&coarse()).elect(0, &[1, 2]);

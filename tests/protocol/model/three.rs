@@ -1,4 +1,4 @@
-//! Model checks with three replicas. The checker explores elections message by message.
+//! Model checks with three replicas. That is few enough to explore every message of an election as a separate step.
 
 use leasekv::id::Id;
 

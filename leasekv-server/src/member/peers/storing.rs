@@ -11,24 +11,26 @@ use std::time::Duration;
 
 use leasekv::consensus::Time;
 
-/// The minimum interval between increments of the write counter. This counter lets peers detect that a member was
-/// restored from an old backup. A backup from the last interval may have the same counter, and go undetected.
+/// The minimum interval between increments of the member's write counter. Peers detect a restore from backup by seeing
+/// this counter go down, so they may miss a restore that loses less than one interval of writes.
 const COUNTING_INTERVAL: Duration = Duration::from_millis(100);
-/// Limits saves of the counter to one tenth of the disk's time. For example, if a save takes 50 ms, saves are at least
-/// 500 ms apart.
+/// Saving the member's write counter may use at most one tenth of the disk's time. For example, if a save takes 50 ms,
+/// saves start at least 500 ms apart.
 const COUNTING_SHARE: u32 = 10;
 
-/// The schedule for saving the version stamps of data directories: this member's own stamp, and those of its peers.
+/// The schedule for saving write counters: this member's own, and those that its peers report. A counter that goes down
+/// reveals that a data directory was restored from an old backup.
 #[derive(Debug)]
 pub(super) struct Storing {
-    /// Whether the member's list of startups (`History`) must be saved. Set at startup, and when the member first
-    /// learns that a peer has data.
+    /// Whether the member's list of startups must be saved. Also set when `Peers::is_founded` changes, because that
+    /// flag is stored in the same record.
     pub(super) has_new_history: bool,
-    /// Whether the member has written to its directory since the last increment of `count`.
+    /// Whether the member has written to disk since it last incremented its write counter.
     pub(super) has_written: bool,
-    /// The deadline for saving the version stamps of the peers' directories; `None` if no stamp has changed.
+    /// The deadline for saving the write counters that peers have reported; `None` if there is nothing new to save.
     moments_at: Option<Time>,
-    /// A counter that grows as this member writes to disk. The latest increment may not be durable yet.
+    /// This member's write counter, which lets peers detect a restore from backup. Its latest value may not be durable
+    /// yet.
     count: u64,
     /// The earliest time at which `count` may be incremented again.
     counts_at: Time,
@@ -36,7 +38,7 @@ pub(super) struct Storing {
     under_way_since: Option<Time>,
 }
 
-/// The parts of the member's state that are due to be saved.
+/// What to save now: the member's list of startups, its own write counter, or its peers' write counters (`moments`).
 #[derive(Debug)]
 pub(super) struct Due {
     pub(super) history: bool,
@@ -57,12 +59,13 @@ impl Storing {
         }
     }
 
-    /// Makes sure that the version stamps of the peers' directories are saved by the given time.
+    /// Schedules a save of the peers' write counters for `at`, unless an earlier save is already scheduled.
     pub(super) fn store_moments_at(&mut self, at: Time) {
         self.moments_at = Some(self.moments_at.map_or(at, |before| before.min(at)));
     }
 
-    /// Decides which state to save now. Returns `None` if nothing is due, or if a save is still in progress.
+    /// Returns what the caller must now save to disk; `None` if nothing is due, or if the previous save has not
+    /// finished.
     pub(super) fn due(&mut self, now: Time) -> Option<Due> {
         if self.under_way_since.is_some() {
             return None;
@@ -83,7 +86,7 @@ impl Storing {
         is_any.then_some(due)
     }
 
-    /// Records that the pending save has finished. Returns `self.count`, which is now durable.
+    /// Records that the save in progress has finished. Returns this member's write counter, which is now durable.
     pub(super) fn note_durable(&mut self, now: Time) -> u64 {
         if let Some(since) = self.under_way_since.take() {
             let pause = COUNTING_SHARE * now.since(since);

@@ -53,8 +53,8 @@ pub(super) struct Lock {
     asked_at: Duration,
     /// The fencing number, and the time at which the client received it. `None` until the lock is granted.
     number: Option<(u64, Duration)>,
-    /// Since when keys have expired on time. Set when the lock is granted; `None` if expiry then depended on a
-    /// possibly wrong wall clock.
+    /// When the cluster's clock last became reliable, as of this lock's grant; `None` if the clock was unreliable.
+    /// Locks requested before that time may have expired early.
     trusted_since: Option<Duration>,
     /// The time at which the client first asked to release the lock.
     released_at: Option<Duration>,
@@ -63,8 +63,7 @@ pub(super) struct Lock {
 /// The locking state of one simulated client.
 #[derive(Default)]
 pub(super) struct Locker {
-    /// The lock that the client wants to take, or has taken and not released. It may have expired without the client's
-    /// knowledge.
+    /// The lock that the client is acquiring, or believes that it holds.
     lock: Option<Lock>,
     /// Whether a request that takes or releases the lock has no reply yet.
     pub(super) is_waiting: bool,
@@ -145,8 +144,8 @@ pub(super) fn next_request(client: &mut Client, cluster: &mut Cluster) -> Option
             taken.released_at.get_or_insert(now);
             (Act::Release, request)
         }
-        // Sometimes resend the acquire request although the lock is already held, as a client would after a lost
-        // connection.
+        // Acquire the lock. A client that already holds it sometimes gets here too, to simulate a retry. `ONCE` makes
+        // the server repeat its first reply instead of running the script again.
         _ => {
             let lives = lock.lives.as_millis().to_string();
             let mut request = vec![b"ONCE".to_vec(), lock.token.clone().into_bytes()];
@@ -165,7 +164,7 @@ pub(super) fn is_guarded(list: &str) -> bool {
 }
 
 impl Lock {
-    /// Whether this lock was certainly still held when `next` was granted, which violates mutual exclusion.
+    /// Whether two grants of the same lock certainly overlapped: `self` was still held when `next` was granted.
     fn lasts_until(&self, next: &Lock) -> bool {
         let Some((_, taken_at)) = next.number else {
             return false;
@@ -202,7 +201,8 @@ pub(super) fn locks_are_exclusive(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that the fencing numbers in a list's elements never decrease. Skips lists that no lock protects.
+/// Checks that no former lock holder appended to `list` after a newer holder did. Each element ends with its writer's
+/// fencing number, so these numbers must never decrease. Lists that need no lock always pass.
 pub(super) fn holders_are_in_order<'e>(
     list: &str,
     elements: impl Iterator<Item = &'e str>,
@@ -231,7 +231,7 @@ fn no_two_holders_of_a_lock_have_the_same_number() {
     assert_eq!(find(0..40, 3, &plan()), []);
 }
 
-/// Runs 10,000 seeds, or the range given in the environment variable `SEEDS=A..B`.
+/// Runs the lock simulation with 10,000 seeds. Set the environment variable `SEEDS=A..B` to choose other seeds.
 #[test]
 #[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
 fn thousands_of_seeds() {

@@ -8,11 +8,11 @@ use super::event::Event;
 use super::world::{Plan, World};
 use leasekv::linearizability::Kind;
 
-/// The longest allowed outage, as a multiple of the time for one disk sync. It is the sum of:
+/// The longest allowed outage, measured in disk syncs.
 ///
-/// - 4 syncs for a failover: the candidate's vote, the other votes, the leader's first entry, a client's write;
-/// - 4 more, because each of these may have to wait for a sync in progress;
-/// - 4 more, to allow for one failed election.
+/// A failover syncs four times in a row: to save the candidate's vote, the other votes, the new leader's first entry,
+/// and a client's write. Each of these may first wait for a sync in progress, which makes eight. Four more allow for
+/// one failed election.
 const LONGEST_OUTAGE: u32 = 12;
 
 /// Creates a cluster without faults. `syncs` has the duration of a sync for each member, in milliseconds.
@@ -44,7 +44,7 @@ pub(super) fn await_write(world: &mut World) {
             .filter(|it| it.fate == Fate::Done);
         values.count() + elements.count() + things.count()
     };
-    // Replies from the previous leader may still be in flight. Let them arrive before counting.
+    // Let replies that are already in flight arrive, so that a reply from the previous leader does not end the wait.
     world.run_until(world.cluster.now + Duration::from_millis(1));
     let before = acknowledged(world);
     while acknowledged(world) == before {
@@ -54,10 +54,11 @@ pub(super) fn await_write(world: &mut World) {
     }
 }
 
-/// Asserts that the cluster soon acknowledges a write. The slice lists the running members' fsync latencies in
+/// Asserts that the cluster soon acknowledges a write. `present` holds each running member's sync time, in
 /// milliseconds.
 ///
-/// The time limit depends on the fastest quorum. For example, with five members it depends on the third fastest disk.
+/// A write needs only a majority, so the slowest disks do not count. With five members, for example, the third fastest
+/// disk determines the time limit.
 fn assert_short_outage(world: &mut World, present: &[u64], what: &str) {
     let mut syncs = present.to_vec();
     syncs.sort_unstable();
