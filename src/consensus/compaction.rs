@@ -27,8 +27,8 @@ const FOR_FOLLOWERS: usize = 3;
 /// Takes, installs and frees the snapshots of a store of type `S`.
 #[derive(Clone, Debug)]
 pub struct Compactor<S> {
-    /// The copies of the store that have not been freed yet. Once a copy is unused, it is freed a little at a time,
-    /// because dropping a million keys at once would stall the replica.
+    /// The copy-on-write clones of the store, such as snapshots. Holding a reference here lets `compact` free an unused
+    /// clone gradually. Dropping a million keys at once would stall the replica.
     copies: Vec<Arc<dyn State>>,
     /// The partly built store, while a snapshot is arriving from the leader.
     received: Option<S>,
@@ -53,19 +53,20 @@ impl<S: Restorable> Compactor<S> {
             && covered.saturating_mul(2) <= log.last_index().0 - base.0
     }
 
-    /// Returns an immutable copy of the store, which [`compact`](Self::compact) frees once it is unused.
+    /// Returns an immutable copy of the store, for use as a snapshot. When the copy is no longer in use,
+    /// [`compact`](Self::compact) frees it gradually.
     pub fn copy(&mut self, store: &S) -> Arc<dyn State> {
         let state = store.state();
         self.copies.push(Arc::clone(&state));
         state
     }
 
-    /// Sets the replica's snapshot to `state`, which is a [`copy`](Self::copy) of the store. `last` is the last entry
-    /// applied to `state`.
+    /// Makes `state` the replica's current snapshot, covering the log through index `last`. Get `state` from
+    /// [`copy`](Self::copy).
     ///
     /// # Panics
     ///
-    /// If that entry is not committed, or the previous snapshot already covers it.
+    /// If `last` is not committed, or the previous snapshot already covers it.
     pub fn keep<C: Command>(
         &self,
         consensus: &mut Consensus<C>,
@@ -88,10 +89,10 @@ impl<S: Restorable> Compactor<S> {
         consensus.core.is_snapshot_new = log.is_stored();
     }
 
-    /// Does a bounded amount of cleanup:
-    /// - Frees part of each unused copy of the store.
-    /// - Removes old entries if the log exceeds `limit` bytes, but only entries that the snapshot covers. An entry that
-    ///   a live follower still needs is kept until the log exceeds three times the limit.
+    /// Frees a bounded amount of memory from unused snapshots and old log entries.
+    ///
+    /// An entry is removed only if the current snapshot covers it and the log exceeds `limit` bytes. For entries that a
+    /// live follower still needs, the limit is three times as high.
     pub fn compact<C: Command>(&mut self, consensus: &mut Consensus<C>, limit: usize) {
         self.copies
             .retain_mut(|copy| Arc::get_mut(copy).is_none_or(State::dismantle));
@@ -121,8 +122,10 @@ impl<S: Restorable> Compactor<S> {
         }
     }
 
-    /// Decodes newly received parts of the leader's snapshot. Once the snapshot is complete, it replaces the log and
-    /// `store`, and the old store is returned. A snapshot that is no longer needed is discarded.
+    /// Decodes the parts of the leader's snapshot that have arrived since the last call. After the final part, replaces
+    /// the log and `store` with the snapshot, and returns the old store.
+    ///
+    /// Discards the snapshot if this replica has caught up without it.
     pub fn install<C: Command>(
         &mut self,
         consensus: &mut Consensus<C>,
@@ -157,8 +160,8 @@ impl<S: Restorable> Compactor<S> {
         Some(std::mem::replace(store, new))
     }
 
-    /// Call this before dropping `store`, because freeing all its keys at once would stall the replica. This keeps the
-    /// keys alive in a shared copy, which `compact` later frees a little at a time.
+    /// Keeps a reference to the data of `store`, so that dropping `store` is fast. `compact` later frees the data a
+    /// little at a time.
     fn free_gradually(&mut self, store: &S) {
         self.copy(store);
     }

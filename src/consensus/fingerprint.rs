@@ -20,8 +20,7 @@ pub struct Measure {
 }
 
 impl Measure {
-    /// Measures times relative to `now`, in ticks of length `step`. `horizon` is the caller's longest timeout. Once a
-    /// timestamp is older than that, its exact age no longer matters.
+    /// Creates a measure that counts ticks of length `step` from `now`. `horizon` is the longest timeout in use.
     pub fn new(now: Time, step: Duration, horizon: Duration) -> Measure {
         let step_ns = u64::try_from(step.as_nanos()).unwrap_or(u64::MAX).max(1);
         Measure {
@@ -31,7 +30,7 @@ impl Measure {
         }
     }
 
-    /// The age at which a timestamp is older than every timeout. Beyond it, the exact age does not matter.
+    /// The longest timeout in use. All timestamps older than this have the same effect, so they can share a hash.
     pub fn horizon(&self) -> Duration {
         self.horizon
     }
@@ -41,7 +40,7 @@ impl Measure {
         self.steps(at.since(self.now))
     }
 
-    /// The time since `at`, capped at `limit`, in ticks.
+    /// The time since `at`, capped at `limit` and rounded up to whole ticks of the model checker's clock.
     pub fn age(&self, at: Time, limit: Duration) -> u64 {
         self.steps(self.now.since(at).min(limit))
     }
@@ -52,7 +51,8 @@ impl Measure {
     }
 }
 
-/// Hashes only the order of the times and which of them are equal, not the times themselves.
+/// Hashes how peers rank by a timestamp, including ties. Each item is `(timestamp, peer number)`. The timestamps
+/// themselves are not hashed.
 pub(crate) fn hash_order<T: Copy + Ord>(
     times: impl Iterator<Item = (T, usize)>,
     hasher: &mut impl Hasher,

@@ -3,24 +3,26 @@
 //! A leader with a lease serves reads without asking other replicas. It gets the lease by committing an entry of its
 //! own term. The lease lasts for a time Δ, counted from the *creation* of that entry.
 //!
-//! A new leader replicates immediately, but waits for a time W before it commits. W is Δ plus a margin for clock drift.
-//! It is counted from when this replica received its last entry of an earlier term.
+//! A new leader replicates immediately, but commits nothing until it has held its last entry of an earlier term for a
+//! time W. W is Δ plus a margin for clock drift.
 //!
-//! Why no read can be stale, even on a deposed leader:
-//! 1. The deposed leader's lease rests on a committed entry e, created at time c. The lease ends at c + Δ.
-//! 2. Any later leader has e in its log (leader completeness), and received e at some time r ≥ c.
-//! 3. The later leader commits nothing before r + W.
-//! 4. W on the new leader's clock is longer than Δ on the old leader's clock, so the lease has ended by then.
+//! Why the old leader's lease ends before a new leader commits, so that no read is stale:
+//! 1. The old leader's lease rests on a committed entry e, created at time c. The lease ends at c + Δ.
+//! 2. The new leader has e in its log (leader completeness), and received e at some time r ≥ c.
+//! 3. The new leader commits nothing before r + W.
+//! 4. W on the new leader's clock is longer than Δ on the old leader's clock, so r + W is after c + Δ.
 //!
 //! The clocks need not agree on the time, only on its rate.
 //!
 //! Δ is part of the cluster configuration, so a configuration entry can change it. A shorter Δ applies as soon as the
 //! leader appends the entry. A longer Δ applies only once the entry is committed.
 //!
-//! A new leader computes W from K, the latest configuration entry in its log. That is safe in all three cases:
-//! - If K is at or before e, K was the deposed leader's committed configuration, so that leader used at most K's Δ.
-//! - If the deposed leader appended K after e, it has used at most K's Δ since then.
-//! - If a later leader appended K, that leader had already committed an entry, so the old lease had already ended.
+//! A new leader takes Δ from the latest configuration entry in its log. Call that entry K. The wait is long enough
+//! wherever K is in the log:
+//! - K is at or before e. Then K was the old leader's committed configuration, so the old lease lasts at most K's Δ.
+//! - The old leader appended K after e. Appending K limited the old lease to K's Δ.
+//! - A later leader appended K. A leader must commit an entry before it may change the configuration, so the old lease
+//!   had already ended.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -77,8 +79,8 @@ impl Lease {
     }
 }
 
-/// The lease duration that a leader may use now. A log entry can change the duration. Until that entry is committed,
-/// the shorter of the old and new values applies.
+/// The lease duration that a leader may use now. The duration is part of the cluster configuration. While a
+/// configuration change is uncommitted, the shorter of the old and new durations applies.
 pub(super) fn duration<C: Command>(core: &Core<C>) -> Duration {
     let committed = duration_at(core, core.log.commit());
     let latest = duration_at(core, core.log.last_index());
@@ -99,13 +101,13 @@ fn duration_at<C: Command>(core: &Core<C>, index: Index) -> Duration {
 
 /// The earliest time at which a new leader may commit: when the leases of all earlier leaders have expired.
 ///
-/// The wait is counted from when this replica received its last entry. Every old lease started before then: it started
-/// with the creation of a committed entry, and a new leader has all committed entries.
+/// A lease runs from the creation of a committed entry, and a new leader has all committed entries. So no lease started
+/// after this replica received its last entry, and the wait is counted from that moment.
 ///
 /// After a leadership transfer to this replica there is no wait, because no lease is left:
 /// - The previous leader has given up its own lease.
 /// - That leader had already waited for all older leases to expire.
-/// - No other leader has gained a lease since. It would have committed an entry, which would be in this log.
+/// - No other leader has gained a lease since. Otherwise this log would contain an entry of a later term.
 ///
 /// # Panics
 ///

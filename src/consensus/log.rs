@@ -34,7 +34,8 @@ pub struct Log<C> {
     commit: Index,
     /// All cluster configurations with their log indices: first the snapshot's, if any, then those in the entries.
     configurations: Vec<(Index, Configuration)>,
-    /// The lowest index to which the log was truncated since the last call of [`Log::take_truncation`].
+    /// The last index that survived all truncations since [`Log::take_truncation`] was last called; `None` if there was
+    /// no truncation.
     truncated_after: Option<Index>,
     /// The part of the log that is on stable storage; `None` if the log is only kept in memory.
     extent: Option<Extent>,
@@ -52,10 +53,10 @@ struct Held<C> {
 /// The last compacted entry. The log in memory begins right after it.
 #[derive(Clone, Debug, Default)]
 struct Base {
-    /// The log ID of the last compacted entry; zero before the first compaction.
+    /// The term and index of the last compacted entry. Both are 0 before the first compaction.
     id: LogId,
-    /// The time at which this replica created or received the last compacted entry. A new leader uses it to compute
-    /// when the previous leader's lease expires.
+    /// The time at which this replica created or received the last compacted entry. This time is kept because a new
+    /// leader uses the age of its last entry to tell when the old leader's lease expires.
     held_since: Time,
     /// The terms of the compacted entries.
     spans: Spans,
@@ -99,7 +100,7 @@ impl<C> Log<C> {
         extent.is_some_and(|it| it.is_behind(self.last_index()))
     }
 
-    /// The log ID of the last entry; the zero log ID if there is none.
+    /// The term and index of the last entry. Both are 0 if there is no entry yet.
     pub fn last(&self) -> LogId {
         let last = self.entries.last();
         last.map_or(self.base.id, |held| LogId {
@@ -113,7 +114,7 @@ impl<C> Log<C> {
         Index(self.base.id.index.0 + self.entries.len() as u64)
     }
 
-    /// The log ID of the last compacted entry; zero before the first compaction.
+    /// The term and index of the last compacted entry. Both are 0 before the first compaction.
     pub fn base(&self) -> LogId {
         self.base.id
     }
@@ -123,7 +124,8 @@ impl<C> Log<C> {
         self.bytes
     }
 
-    /// Returns the first index of each recent term. Entries after `last` are ignored.
+    /// Returns the index at which each term begins, for the log up to `last`. If there are too many terms, the oldest
+    /// are left out.
     pub(super) fn spans_through(&self, last: Index) -> Spans {
         let mut spans = self.base.spans.clone();
         let mut place = 0;
@@ -191,8 +193,8 @@ impl<C> Log<C> {
         self.held(index).map(|held| &held.entry)
     }
 
-    /// The log ID at `index`; zero for index 0. Returns `None` if `index` is past the end, or was compacted so long ago
-    /// that its term is no longer known.
+    /// The term and index of the entry at `index`. Index 0 has term 0. Returns `None` if `index` is past the end of the
+    /// log, or if the entry was compacted so long ago that its term is forgotten.
     pub fn id_at(&self, index: Index) -> Option<LogId> {
         if index == Index::ZERO {
             return Some(LogId::default());
@@ -214,8 +216,8 @@ impl<C> Log<C> {
         self.id_at(id.index) == Some(id)
     }
 
-    /// The time at which this replica created or received the entry at `index`; `None` if there is no such entry. For a
-    /// compacted entry, this is an upper bound: the time of the last compacted entry.
+    /// The time at which this replica created or received the entry at `index`; `None` if there is no such entry. All
+    /// compacted entries share the time of the newest one, so they may appear younger than they are.
     pub fn held_since(&self, index: Index) -> Option<Time> {
         if index > Index::ZERO && index <= self.base.id.index {
             return Some(self.base.held_since);
@@ -249,10 +251,11 @@ impl<C> Log<C> {
         entries.map(move |(place, held)| (Index(first + place as u64), &held.entry))
     }
 
-    /// After this follower has rejected an append, finds the entry at which the leader should retry (Raft §5.3).
+    /// Finds the entry from which the leader should retry after this follower has rejected an append (Raft §5.3).
+    /// `previous` is that append's `prevLogTerm` and `prevLogIndex`.
     ///
-    /// Searches backwards from `previous`. Entries with a term above `previous.term` cannot match the leader's log, so
-    /// they are all skipped at once. This saves round trips.
+    /// The search goes backwards from `previous.index`. It skips entries with a term above `previous.term`, because
+    /// they cannot match the leader's log.
     pub fn conflict_hint(&self, previous: LogId) -> LogId {
         let start = previous.index.min(self.last_index()).0;
         (self.base.id.index.0..=start)
@@ -346,7 +349,7 @@ impl<C: Command> Log<C> {
         }
     }
 
-    /// Removes the oldest entry from memory, once a snapshot covers it. The log remembers its ID and arrival time.
+    /// Removes the oldest entry from memory. The caller must ensure that a snapshot covers the entry.
     ///
     /// # Panics
     ///
@@ -377,12 +380,12 @@ impl<C: Command> Log<C> {
         self.base.held_since = held.held_since;
     }
 
-    /// Discards the whole log and starts it again after a snapshot. The snapshot's entries count as committed, and as
-    /// received at `now`.
+    /// Replaces the log with an empty one that starts right after the snapshot's last entry. The entries that the
+    /// snapshot covers count as committed, and as received at `now`.
     ///
     /// # Panics
     ///
-    /// If the snapshot is not ahead of the log: the log already contains `snapshot.last`, or has committed that index.
+    /// If the log already contains the snapshot's last entry, or is committed through that entry's index.
     pub fn restart_behind(&mut self, now: Time, snapshot: &Snapshot) {
         let base = snapshot.last;
         assert!(
@@ -393,8 +396,8 @@ impl<C: Command> Log<C> {
         self.restart(now, snapshot);
     }
 
-    /// Discards the whole log and starts it again after `snapshot`, even if the snapshot is older than the log.
-    /// [`restart_behind`](Self::restart_behind) is the checked version.
+    /// Replaces the log with an empty one that starts right after the snapshot's last entry. Does not check that the
+    /// snapshot is newer than the log.
     ///
     /// If the log is on disk, the next disk write must store the snapshot first.
     pub(super) fn restart(&mut self, now: Time, snapshot: &Snapshot) {
@@ -439,8 +442,8 @@ impl<C: Command> Log<C> {
         }
     }
 
-    /// Forgets the arrival time of the last compacted entry. This is a deliberate bug,
-    /// [`HeldSinceLost`](super::mistakes::Mistake::HeldSinceLost). Only tests enable it, to show that it is detected.
+    /// A deliberate bug that the tests must detect: forgets when the last compacted entry arrived. A new leader needs
+    /// that time to wait out the old leader's lease.
     pub(super) fn forget_base_time(&mut self) {
         self.base.held_since = Time::ZERO;
     }
@@ -499,8 +502,8 @@ impl<C: Hash> Log<C> {
             extent.fingerprint(hasher);
         }
         let timing = &options.timing;
-        // An entry's age matters only for three timeouts: lease expiry, loss of quorum, and retry. All ages beyond the
-        // longest timeout behave alike, so cap them at `limit` to give them the same hash.
+        // An entry's age is only ever compared with timeouts. Cap each age at the longest of these timeouts, so that
+        // states which behave alike get the same hash.
         let lease = configurations
             .iter()
             .map(|(_, it)| it.lease)

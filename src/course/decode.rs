@@ -73,8 +73,7 @@ fn shortened(text: &str) -> String {
     text.chars().take(40).collect()
 }
 
-/// The JSON fields of all message types that a replica receives. Unknown fields are ignored, because other simulators
-/// may add some.
+/// The JSON fields of all message types that a replica receives. Unknown fields are ignored.
 #[derive(Deserialize)]
 struct Datagram<'a> {
     src: Id,

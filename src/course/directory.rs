@@ -1,4 +1,4 @@
-//! Stable storage in a directory.
+//! Keeps a replica's persistent Raft state in a directory on disk.
 
 use std::io;
 use std::path::Path;

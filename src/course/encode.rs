@@ -1,7 +1,7 @@
-//! Encodes a replica's outputs as datagrams.
+//! Encodes a replica's outgoing messages as JSON datagrams.
 //!
-//! The JSON is written by hand, because a general serializer takes four times as long. The keys are in the order that
-//! `quick.rs` expects.
+//! The encoder is hand-written, because a general serializer takes four times as long. Do not reorder the keys: the
+//! decoder's fast path (`quick.rs`) relies on their order.
 
 use super::wire::write_time;
 use crate::consensus::message::{AppendOutcome, Receipt};

@@ -17,10 +17,9 @@ const MAX_UNSENT_BYTES: usize = 16 << 20;
 /// The replica exits once the simulator's port has been closed for this long.
 const GONE_AFTER: Duration = Duration::from_secs(1);
 
-/// The longest gap between two "connection refused" errors that still counts as one outage of the simulator. After a
-/// longer gap, the [`GONE_AFTER`] timer restarts.
+/// Two "connection refused" errors count as the same outage of the simulator if they are at most this far apart.
 ///
-/// Keep this well above six seconds. The errors occur only after a send, and sends can be six seconds apart.
+/// Keep this well above 6 s: only a send can cause the error, and a replica can go 6 s without sending.
 const GONE_WITHIN: Duration = Duration::from_secs(60);
 
 /// A socket connected to the simulator's port. It exchanges datagrams only with the simulator.
@@ -65,7 +64,7 @@ impl Mailbox {
         })
     }
 
-    /// Whether the simulator's port has been closed for so long that the replica should end.
+    /// Whether the simulator process seems to have exited, because its UDP port keeps refusing datagrams.
     pub(super) fn is_abandoned(&self) -> bool {
         self.gone
     }
@@ -107,7 +106,7 @@ impl Mailbox {
         None
     }
 
-    /// Sends a datagram. If the buffer is full, the datagram is treated as `care` says.
+    /// Sends a datagram. If the socket's buffer is full, `care` decides whether the datagram is queued or dropped.
     pub(super) fn send(&mut self, datagram: &[u8], care: Care, registry: &Registry) {
         if !self.unsent.is_empty() && care == Care::Keep {
             return self.keep(datagram);
@@ -143,8 +142,8 @@ impl Mailbox {
         self.unsent.push_back(datagram.to_vec());
     }
 
-    /// Tries to send a datagram. Returns `false` if the buffer is full, and `true` in all other cases, even if
-    /// sending failed.
+    /// Tries to send a datagram. Returns `false` if the socket's buffer is full, so the caller may retry later. On any
+    /// other failure, drops the datagram and returns `true`.
     fn try_send(&mut self, datagram: &[u8]) -> bool {
         // Try twice: `send` can report "connection refused" for an earlier datagram, and then does not send this one.
         for _ in 0..2 {

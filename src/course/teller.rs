@@ -1,5 +1,5 @@
-//! Reports changes of the replica's state on stderr, one line for each, for programs that visualise a run. The
-//! environment variable `LEASEKV_STATE` switches this on.
+//! Prints a line to stderr whenever the replica's state changes, so that other programs can visualise a run. Set the
+//! environment variable `LEASEKV_STATE=1` to enable the output.
 
 use std::io::Write;
 

@@ -31,7 +31,7 @@ pub(super) enum Item<'a> {
         segment: u64,
         /// The length of the previous segment, in bytes.
         previous_bytes: u64,
-        /// The log's last index when this segment was created, or an overestimate of it.
+        /// An upper bound for the log's last index at the time when this segment was created.
         last_index: u64,
     },
     /// The new hard state, which replaces the previous one.
@@ -53,7 +53,7 @@ pub(super) enum Item<'a> {
         index: u64,
         /// The term of the last entry that the snapshot covers.
         term: u64,
-        /// The caller's data that is stored with the snapshot.
+        /// The application's metadata for the snapshot, as opaque bytes.
         extra: &'a [u8],
     },
     /// A part of a snapshot.
@@ -62,13 +62,13 @@ pub(super) enum Item<'a> {
     End {
         /// The total length of the snapshot's pieces, in bytes.
         bytes: u64,
-        /// The log is written in numbered blocks, called frames. Recovery ignores the entries before this frame,
-        /// because the snapshot replaces them.
+        /// The sequence number of the first log frame (checksummed block) from which recovery reads entries. The
+        /// snapshot replaces the entries in all earlier frames.
         log_from: u64,
     },
-    /// An extra key-value pair that the caller stores. It overwrites any earlier value for its key.
+    /// A piece of metadata, stored in a numbered slot. It replaces the slot's previous value.
     Kept {
-        /// The key of the value, chosen by the caller.
+        /// The slot's number.
         number: u8,
         /// The value.
         bytes: &'a [u8],

@@ -123,8 +123,8 @@ pub(super) struct Read {
     pub(super) about: About,
     /// The size of the snapshot's data without framing, in bytes.
     pub(super) bytes: u64,
-    /// The position in the log, as a frame number, from which recovery reads entries. The snapshot replaces all earlier
-    /// entries.
+    /// The sequence number of the first log frame (checksummed block) from which recovery reads entries. The snapshot
+    /// replaces the entries in all earlier frames.
     pub(super) log_from: u64,
 }
 

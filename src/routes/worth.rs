@@ -3,30 +3,31 @@
 //! Messages have a price. For example, a price of 50 ms means that a message must save 50 ms of latency to be worth
 //! sending. The leader retransmits as soon as:
 //!
-//! > (probability that it is needed) × (probability that it helps) × (expected further waiting time)
+//! > P(the original was lost) × P(the retransmission arrives) × (expected wait without a retransmission)
 //! > ≥ (number of messages) × (price of a message)
 //!
-//! Waiting counts more for requests that only the leader knows about: reads and unreplicated entries. If the leader
-//! fails, these never get an answer.
+//! Delays to reads and unreplicated entries are weighted more heavily. Only the leader knows about these requests, so
+//! they are lost if it fails.
 //!
-//! The further waiting time is estimated as follows:
+//! The expected wait is estimated as follows:
 //!
-//! - Usually it is the time until the next entry, because that entry's append also carries the missing entries.
-//! - If a replica may have failed, the estimate moves towards the maximum interval between transmissions.
-//! - It is at least the time waited so far: after 1 s, a request is expected to wait for another 1 s.
+//! - Usually the wait ends with the next new entry, whose append also carries the missing entries.
+//! - The more likely a follower has failed, the closer the estimate is to the maximum retransmission interval.
+//! - The estimate is at least the time waited so far: after 1 s, a request is expected to wait for another 1 s.
 
 use std::time::Duration;
 
 use super::delivery::{DEATH, Delivery, power};
 
-/// The cost of keeping an entry only on the leader for one second, expressed in seconds of latency.
+/// The penalty for the risk of losing an entry that only the leader holds. Each second at risk counts as this many
+/// seconds of latency.
 ///
-/// Assume that the leader fails with probability 0.1 in that second, and that a lost request is as bad as a wait of
-/// 180 s. The cost is then 0.1 × 180 = 18.
+/// The value assumes that the leader fails with probability 0.1 per second, and that losing a request is as bad as
+/// delaying it by 180 s.
 const SINGLE_COPY_COST: f64 = 18.0;
 
-/// The cost of delaying a read, where delaying a write costs 1. It is higher because only the leader knows about a
-/// waiting read: if the leader fails, the read is lost.
+/// How many times worse it is to delay a read than a write. Reads are not replicated, so a waiting read is lost if the
+/// leader fails.
 const READ: f64 = 1.0 + SINGLE_COPY_COST;
 
 /// The inputs for deciding whether to resend entries that have not been acknowledged.
@@ -36,11 +37,12 @@ pub(crate) struct Unanswered {
     pub delivery: Delivery,
     /// The probability that a single message arrives.
     pub arrival: f64,
-    /// An append is relayed along a chain of this many followers. Together with the leader, they form a quorum.
+    /// The number of followers that the leader needs for a quorum. Unlike in standard Raft, the leader sends an append
+    /// to just one of them, and each relays it to the next.
     pub route: u32,
-    /// The number of times that the leader has sent the pending entries without getting them acknowledged.
+    /// The number of times that the leader has sent the entries and received no acknowledgement.
     pub failures: u32,
-    /// The number of extra followers that were sent the unacknowledged entries, in case the leader fails.
+    /// The number of followers that were sent a backup copy of the entries, as insurance against a leader crash.
     pub copies: u32,
     /// The number of uncommitted entries, but at least 1.
     pub entries: u32,
@@ -52,14 +54,15 @@ pub(crate) struct Unanswered {
     pub longest: Duration,
 }
 
-/// One way in which the leader could resend its pending entries. It costs messages, and may shorten the clients' wait.
+/// The cost and benefit of one way to resend unacknowledged entries.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Offer {
     /// The expected number of messages, responses included.
     pub messages: f64,
-    /// The expected benefit of this transmission to each uncommitted entry. 0.5 is as good as halving the entry's wait.
+    /// The expected latency saved for each uncommitted entry, as a multiple of the entry's remaining wait.
     pub for_entry: f64,
-    /// The expected benefit of this transmission to each waiting read: `READ` × the probability of unblocking the read.
+    /// The benefit to each waiting read: the probability that resending unblocks the read, times the weight of a read
+    /// relative to a write.
     pub for_read: f64,
 }
 
@@ -69,8 +72,7 @@ impl Unanswered {
         self.delivery.is_death(self.failures)
     }
 
-    /// The probability that unacknowledged entries have not reached a quorum. The alternative is that they arrived, and
-    /// only the response was lost.
+    /// The probability that the entries have not reached a quorum, given that no acknowledgement has arrived.
     fn chance_unserved(&self) -> f64 {
         let arrival = self.arrival;
         let reached = power(arrival, self.route);
@@ -86,7 +88,8 @@ impl Unanswered {
             * power(1.0 - arrival, self.copies)
     }
 
-    /// The cost and benefit of resending the entries as one append that is relayed from follower to follower.
+    /// The cost and benefit of resending the entries along a chain: the leader sends one append, each follower relays
+    /// it to the next, and the last follower acknowledges it.
     pub(crate) fn route(&self) -> Offer {
         let arrival = self.arrival;
         let messages = (0..=self.route).map(|hop| power(arrival, hop)).sum();
@@ -97,7 +100,7 @@ impl Unanswered {
         }
     }
 
-    /// The cost and benefit of resending the unacknowledged entries directly to each follower.
+    /// The cost and benefit of resending the entries as in standard Raft, with a separate append to each follower.
     pub(crate) fn directly(&self, followers: usize) -> Offer {
         let arrival = self.arrival;
         Offer {
@@ -116,8 +119,8 @@ impl Unanswered {
         }
     }
 
-    /// Returns the break-even point for the retransmission `offer`: it is worth sending if requests would otherwise
-    /// wait longer than the result. `price` is the cost of one message, expressed as latency.
+    /// Returns how long the requests' expected wait must be to justify the retransmission `offer`. `price` is the
+    /// latency that one message must save to be worth sending.
     pub(crate) fn pays_from(&self, offer: Offer, price: Duration) -> Duration {
         let saves =
             f64::from(self.entries) * offer.for_entry + f64::from(self.reads) * offer.for_read;
@@ -125,7 +128,7 @@ impl Unanswered {
         Duration::from_secs_f64(seconds.min(1e6))
     }
 
-    /// Estimates how much longer requests will wait without a retransmission. `waited` is their wait so far.
+    /// Estimates how much longer the requests will wait if nothing is resent. `waited` is how long they have waited.
     pub(crate) fn wait(&self, waited: Duration) -> Duration {
         let chance = self.delivery.chance_of_silence(self.failures);
         let dead = DEATH / (DEATH + (1.0 - DEATH) * chance);

@@ -35,8 +35,8 @@ impl Member {
                     "member {old} runs an older release, or with --hold-version: upgrade it first"
                 )));
             }
-            // Membership changes need a newer log format, so upgrade now. Normally an upgrade waits for every member to
-            // confirm support. Skip that wait, or a dead member could never be replaced.
+            // The log format is too old for membership changes, so upgrade it. Do not wait for all members to confirm
+            // that they support the new format: a dead member would block its own replacement.
             self.required_version = CONFIGURED_VERSION;
             return waiting("the cluster switches to the present data format");
         };
@@ -53,15 +53,15 @@ impl Member {
                 waiting("a majority has to store the last change")
             }
             Err(unreached) => {
-                // The membership change may be blocked until the leader knows which followers are alive. Unlike in
-                // standard Raft, followers do not acknowledge heartbeats. So append an entry to make them respond.
+                // Append an entry to find out which followers are alive, since the membership change may depend on
+                // that. A heartbeat would not do: unlike in standard Raft, followers normally do not answer heartbeats.
                 self.requests.gathered.needs_entry = true;
                 Err(unreached)
             }
         }
     }
 
-    /// The longest time that a healthy follower is expected to need to store an entry.
+    /// How long a follower may take to acknowledge an entry and still count as healthy.
     fn patience(&self) -> Duration {
         self.consensus.options().timing.quorum_doubt + 4 * self.pace.commit_time
     }
@@ -89,16 +89,16 @@ impl Member {
         }
     }
 
-    /// Appends a configuration entry if the log has none yet, or if the lease duration should change to suit the commit
-    /// latency. Does nothing while the log format is too old for such entries.
+    /// Appends the cluster's first configuration entry if there is none yet. After that, keeps the configured lease
+    /// duration in line with the commit latency. Does nothing if the log format predates configuration entries.
     pub(super) fn tend_configuration(&mut self) {
         if self.version() < CONFIGURED_VERSION || !self.may_configure() {
             return;
         }
         let (present, longest) = (self.consensus.lease(), self.options.consensus.timing.lease);
         let lease = match self.consensus.members().votes_alone() {
-            // A short lease speeds up failover, but a single voter cannot fail over. So use the longest lease, which
-            // needs the fewest renewals. Each renewal costs a disk sync.
+            // With a single voter there is no failover that a long lease could delay. Use the longest lease, because
+            // each renewal costs a disk sync.
             true => longest,
             false => self
                 .pace
@@ -114,8 +114,8 @@ impl Member {
         }
     }
 
-    /// Records the address that each peer has announced. If a peer has moved and its new address works, the leader also
-    /// updates the cluster's configuration.
+    /// Records the addresses that the members report for themselves. If a member is reachable at a new address, the
+    /// leader writes that address into the cluster's configuration.
     pub(super) fn follow_addresses(&mut self, peers: &Peers) {
         for (id, address, works) in peers.announced() {
             self.addresses

@@ -10,15 +10,14 @@ use leasekv::consensus::{self, Storage};
 pub struct Options {
     /// Raft's settings, such as timeouts and size limits.
     pub consensus: consensus::Options,
-    /// The minimum lease duration, about twice as long as an election. Shorter leases would be renewed more often, and
-    /// each renewal costs a disk sync. The maximum is `consensus.timing.lease`.
+    /// The shortest lease duration that the leader may choose. A shorter lease speeds up failover, but needs more
+    /// renewals, and each renewal costs a disk sync.
     pub shortest_lease: Duration,
     /// The maximum time that a request waits for a leader. Most clients time out after 5 seconds; they should get an
     /// error before that.
     pub leader_patience: Duration,
-    /// The maximum time that a request in the log waits to be committed. This timeout is generous for two reasons:
-    /// - A commit may take several syncs on a slow disk.
-    /// - After a timeout, the client cannot tell whether its write took effect.
+    /// The maximum time that a request in the log waits to be committed. Keep it long enough for several syncs on a
+    /// slow disk, because a timeout leaves the client unsure whether its write took effect.
     pub commit_patience: Duration,
     /// The maximum number of log entries that are proposed but not yet applied. At the limit, new requests wait and are
     /// then batched into one entry. This batching saves disk syncs.
@@ -60,16 +59,16 @@ fn consensus_options() -> consensus::Options {
         members_change: true,
         timing: Timing {
             heartbeat_interval: Duration::from_millis(100),
-            // If the leader hangs, its connections stay open, and only this timeout detects the failure. With 600 ms,
-            // failover takes less than a second. Do not go lower: the old release 3f83848 sends only five heartbeats
-            // per second, and the timeout should span three of them.
+            // This timeout detects a leader that hangs with its connections still open. 600 ms keeps failover under a
+            // second. Do not go lower: the timeout should span three heartbeats, and during an upgrade the leader may
+            // run an old release (commit 3f83848) that sends one only every 200 ms.
             election_timeout: Duration::from_millis(600),
             first_election_timeout: Duration::from_millis(300),
             leaderless_patience: Duration::from_millis(100),
             leader_stickiness: Duration::from_millis(500),
             suspected_stickiness: Duration::from_millis(20),
             suspicion_patience: Duration::from_millis(20),
-            // Resend unanswered vote requests soon. A voter drops such requests while it is writing its vote to disk.
+            // Retry soon, because a voter ignores vote requests while it is writing its vote to disk.
             campaign_retry_max: Duration::from_millis(250),
             // An append is resent if it gets no response within this time. Most disks sync faster than that.
             retry_min: Duration::from_millis(200),

@@ -2,7 +2,7 @@
 
 use crate::redis::{Protocol, Reply};
 
-/// The number of a client's connection. The process never uses a number twice.
+/// The ID of a client connection. IDs are never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Connection(pub u64);
 
@@ -37,8 +37,8 @@ impl Replies {
         self.ends.push((to, Some(self.bytes.len())));
     }
 
-    /// Passes the last reply to `is_withheld`, and discards the reply if the callback returns `true`. `start` is the
-    /// reply's offset in the buffer.
+    /// Takes back the most recent reply if `is_withheld` returns `true` for it. This lets a blocking command such as
+    /// `BLPOP` wait instead of replying nil. `start` is the reply's offset in the buffer.
     pub(super) fn withhold(&mut self, start: usize, is_withheld: impl FnOnce(&[u8]) -> bool) {
         if is_withheld(&self.bytes[start..]) {
             self.bytes.truncate(start);
@@ -54,7 +54,7 @@ impl Replies {
         self.ends.is_empty()
     }
 
-    /// Adds the outcome [`Answer::Close`] for a connection.
+    /// Queues an instruction to close `connection` without a reply.
     pub(super) fn close(&mut self, connection: Connection) {
         self.ends.push((connection, None));
     }

@@ -1,7 +1,6 @@
 //! The member's state machine: applies log entries to the keyspace, and takes snapshots to compact the log.
 //!
-//! A snapshot is cheap, because it shares memory with the keyspace. So snapshots are taken often, which keeps the
-//! in-memory log short. The caller decides when to write a snapshot to disk.
+//! A snapshot is a copy-on-write clone of the keyspace, held in memory. This module does not write it to disk.
 
 use std::sync::Arc;
 
@@ -17,10 +16,10 @@ use leasekv::consensus::{Compactor, Consensus, Index};
 use leasekv::stored::codec;
 use leasekv::stored::opening::Rebuilt;
 
-/// Compaction waits until the in-memory log exceeds 1/16 of the keyspace's size. This keeps snapshots of a large
-/// keyspace rare, because they are expensive: later writes must copy the memory that the snapshot shares.
+/// The in-memory log may always grow to 1/16 of the keyspace's size, so that snapshots of a large keyspace are rare.
+/// Snapshots are copy-on-write, so each one slows down the writes that follow it.
 const SHARE_OF_KEYS: usize = 16;
-/// Deleted collections are freed gradually. Each call of `compact` frees this many of their tree nodes.
+/// Large collections are stored as trees. After one is deleted, each call of `compact` frees this many tree nodes.
 const FREED_AT_ONCE: usize = 16;
 /// The number of requests whose keys are prefetched together.
 const FETCHED_AT_ONCE: usize = 16;
@@ -44,11 +43,10 @@ impl Store {
         }
     }
 
-    /// Applies a batch and answers the clients that are waiting for it.
+    /// Applies `batch`, the writes of one log entry, and adds the clients' replies to `all`.
     ///
-    /// - `group` lists the clients' requests in execution order: the batch's writes, and any reads between them.
-    /// - `now_ms` is the current time, used to compute remaining TTLs.
-    /// - `all` receives the replies.
+    /// `group` lists the requests in execution order: the batch's writes, and any reads between them. `now_ms` is the
+    /// current time, from which reads compute remaining TTLs.
     pub(super) fn run(&mut self, batch: &Batch, group: &Group, now_ms: u64, all: &mut Requests) {
         set_clock(&mut self.keyspace, batch);
         let requests = group.each(batch.writes());
@@ -109,8 +107,7 @@ pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
     });
 }
 
-/// Advances the keyspace's clock to the batch's timestamp. The batch may also set the wall-clock time and the log
-/// format version.
+/// Advances the keyspace's clock to the batch's timestamp.
 fn set_clock(keyspace: &mut Keyspace, batch: &Batch) {
     let mut clock = keyspace.clock();
     batch.set(&mut clock);
@@ -185,7 +182,7 @@ impl Rebuilt<Batch> for Keyspace {
     }
 
     fn committed(beside: &[u8]) -> Result<Option<Index>, String> {
-        // Older releases do not store the commit index, so no entry is known to be committed.
+        // The bytes are empty if they come from an older release, which did not store the commit index.
         match beside.is_empty() {
             true => Ok(Some(Index::ZERO)),
             false => codec::read_index(beside).map(Some),

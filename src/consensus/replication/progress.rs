@@ -1,4 +1,4 @@
-//! One follower's state from the leader's point of view, and the times at which the leader sends something to it.
+//! The leader's state for one follower: replication progress, and the schedule for sending messages.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(crate) enum State {
 /// One follower's state from the leader's point of view.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
-    /// The mode in which entries are sent.
+    /// The phase of replication: searching for a matching entry, streaming entries, or sending a snapshot.
     pub state: State,
     /// Raft's `matchIndex`: the last index at which the follower's log is known to match the leader's.
     pub matched: Index,
@@ -37,7 +37,7 @@ pub(crate) struct Progress {
     pub next: Index,
     /// The last index that has been sent in this term.
     pub sent_through: Index,
-    /// The highest commit index sent to the follower. Appends that request no response do not update it.
+    /// The highest commit index sent to the follower, counting only appends that asked for a response.
     pub told: Index,
     /// Whether the follower needs more entries than fitted into the last append.
     pub backlog: bool,
@@ -79,7 +79,7 @@ impl Progress {
             State::Probe { .. } => self.contact.awaiting.is_none(),
             State::Replicate if self.backlog => self.contact.awaiting.is_none(),
             State::Replicate => self.next <= last && !self.contact.is_silent(now, patience),
-            // `heartbeat_at` determines when the next part of the snapshot is sent.
+            // A follower gets no entries while it is receiving a snapshot.
             State::Snapshot(_) => false,
         }
     }
@@ -89,8 +89,8 @@ impl Progress {
     ///
     /// - A snapshot transfer has its own schedule.
     /// - A follower that has started an election gets a message at once.
-    /// - If `resends` is set or the follower is far behind, unacknowledged entries are resent with exponential backoff.
-    ///   The first wait is `2 * patience`, where `patience` is the response timeout.
+    /// - Unacknowledged entries are resent early if the follower is far behind, or if the caller asks for it with
+    ///   `resends`. The wait starts at twice the response timeout (`patience`), and doubles with each attempt.
     pub(crate) fn heartbeat_at(
         &self,
         interval: Duration,
@@ -111,7 +111,8 @@ impl Progress {
         self.contact.sent_at + interval
     }
 
-    /// Whether the next message to the follower should require a response, even if it is a heartbeat.
+    /// Whether the next heartbeat must ask the follower for a response. Unlike in standard Raft, followers do not
+    /// answer heartbeats unless asked.
     pub(crate) fn owes_response(&self) -> bool {
         self.contact.awaiting.is_some()
             || self.backlog
@@ -122,13 +123,13 @@ impl Progress {
     /// The index of the first entry that the follower should be sent now.
     pub(crate) fn start(&mut self, now: Time, patience: Duration) -> Index {
         if self.contact.is_silent(now, patience) && self.replicates() {
-            // Entries that were sent and not acknowledged are regarded as lost.
+            // The follower has not responded in time, so resend all entries that it has not acknowledged.
             self.next = self.matched.next();
         }
         self.next
     }
 
-    /// Records that an append was sent. `behind` is the index of the append's last entry. `log` is the leader's
+    /// Records that the follower was sent an append that ends at index `behind`. `log` is the leader's
     /// `(last index, commit index)`.
     pub(crate) fn note_sent(
         &mut self,
@@ -184,7 +185,8 @@ impl Progress {
             return;
         }
         let start = hint.index.min(previous.previous()).0;
-        // Stop the search at the last compacted entry. A follower that is further behind needs a snapshot anyway.
+        // Search backwards for an entry that may match the follower's log. Stop at the last compacted entry, because a
+        // follower that is further behind needs a snapshot anyway.
         let lowest = self.matched.max(log.base().index).0;
         let fits = (lowest..=start)
             .rev()

@@ -1,10 +1,10 @@
 //! The leader role: committing entries (Raft §5.3, §5.4.2), the lease, membership changes, and leadership transfer.
 //!
 //! There are two departures from Raft:
-//! - The leader holds a lease, which each commit renews (`lease.rs`). A new leader commits nothing until the old
-//!   leader's lease has expired. The age of the last log entry tells it how long to wait.
-//! - A leader that cannot reach a quorum does not step down (no check-quorum, thesis §6.2). Instead it sets the flag
-//!   `in_doubt` in its appends. The flag allows the followers to elect another leader.
+//! - Each commit renews a lease, during which the leader serves reads on its own (`lease.rs`). A new leader commits
+//!   nothing until the old leader's lease has expired.
+//! - A leader that cannot reach a quorum does not step down (no check-quorum, thesis §6.2). Instead it sets a flag in
+//!   its appends, `in_doubt`, which allows the followers to elect another leader.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -68,7 +68,8 @@ impl Leader {
         own
     }
 
-    /// Commits the entries that were held back while a previous leader's lease might still be valid.
+    /// Advances the commit index if possible. A new leader may not commit until the old leader's lease has expired, so
+    /// entries can become committable just because time has passed.
     pub(crate) fn advance<C: Command>(&mut self, core: &mut Core<C>) {
         core.timers.take_end(Timer::Commit, core.now);
         self.commit(core, Index::ZERO);
@@ -85,13 +86,11 @@ impl Leader {
         self.commit(core, told);
     }
 
-    /// Commits the entries that are durable on a quorum.
+    /// Advances the commit index to the last entry that is durable on a quorum, and renews the lease. Does nothing if
+    /// that entry is from an earlier term (Raft §5.4.2), or while a previous leader's lease might still be valid.
     ///
-    /// Unlike in plain Raft, followers forward appends to each other, so a follower may see a quorum first. `told` is
-    /// the commit index that a follower reported, or zero if none did. Entries up to `told` are committed too.
-    ///
-    /// Does nothing if all these entries are from earlier terms (Raft §5.4.2), or while a previous leader's lease might
-    /// still be valid.
+    /// `told` is a commit index reported by a follower, or zero. Unlike in standard Raft, followers relay appends to
+    /// each other, so a follower can be the first to know that a quorum has an entry.
     fn commit<C: Command>(&mut self, core: &mut Core<C>, told: Index) {
         let held = self.replicator.durable_on_quorum(core).max(told);
         let may_count = core.is_of_this_term(held) || core.options.makes(Mistake::CommitOlderTerms);

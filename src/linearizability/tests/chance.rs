@@ -89,8 +89,8 @@ fn likely_history() -> impl Strategy<Value = Vec<Operation>> {
     })
 }
 
-/// Checks that `check` and brute force agree. Also checks that any counterexample is real and minimal: it is not
-/// linearizable, but removing any one get makes it linearizable.
+/// Asserts that the linearizability checker agrees with brute force. If the checker reports a counterexample, brute
+/// force must reject that counterexample, but accept it once any single get is removed.
 fn agrees_with_brute_force(operations: &[Operation]) -> Result<(), TestCaseError> {
     match check(operations) {
         Outcome::Linearizable { .. } => prop_assert!(brute_force(operations)),

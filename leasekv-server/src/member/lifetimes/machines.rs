@@ -61,7 +61,7 @@ impl Machines {
         1_800_000_000_000 + self.now.as_millis() as u64
     }
 
-    /// The reading of a machine's monotonic clock. It differs between the machines.
+    /// Reads a machine's monotonic clock. Each machine's clock has a different epoch.
     fn clock(&self, place: usize) -> Time {
         Time::from_epoch(self.now + (place as u32 + 1) * HOUR)
     }
@@ -184,7 +184,8 @@ impl Machines {
         is_busy
     }
 
-    /// Sends a request to a member on a new `READONLY` connection, and returns the reply.
+    /// Sends a request to a member, and returns the reply. The request is sent in Redis's `READONLY` mode, so a
+    /// follower may serve a read instead of redirecting it.
     pub(super) fn ask_at(&mut self, place: usize, line: &str) -> String {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         self.asked += 1;
@@ -216,7 +217,7 @@ impl Machines {
         self.ask_at(leader, line)
     }
 
-    /// Waits until there is a leader that is up to date, and returns its index.
+    /// Runs the cluster until a leader has committed an entry in its term. Returns the leader's position in `members`.
     pub(super) fn leader(&mut self) -> usize {
         for _ in 0..100_000 {
             let leads = |machine: &Machine| {

@@ -59,15 +59,15 @@ pub(super) enum Act {
         list: String,
         element: String,
     },
-    /// Creates a key that is written only once. The field is the key's index in `Clients::things`.
+    /// Creates a new key that is never overwritten. Holds the key's position in the list of all such keys.
     Make(usize),
     Look(Look),
-    /// The first step of the `WATCH` test: watches the list [`COUNTED`].
+    /// Sends `WATCH` for a list, in preparation for a transaction on that list.
     Watch,
-    /// The second step of the `WATCH` test: reads the list's length. The field saves the `WATCH` request for the
-    /// `EXEC`.
+    /// Reads the length of the watched list. Holds the `WATCH` request, because the member expects a copy of it with
+    /// the later `EXEC`.
     Count(Request),
-    /// The last step of the `WATCH` test: appends the list's length to the list, in a transaction.
+    /// Runs a transaction that appends a number to the watched list: the list's length, as the client last read it.
     PushCount,
     /// Takes a lock.
     Take,
@@ -100,10 +100,10 @@ impl Pushed {
 pub(super) struct Client {
     id: Id,
     connection: Connection,
-    /// Whether the client only reads, on `READONLY` connections that followers may answer.
+    /// Whether the client sends only reads. Such a client uses Redis's `READONLY` mode, in which followers serve reads.
     pub(super) is_readonly: bool,
     waiting: VecDeque<Act>,
-    /// The state of the `WATCH` test until the `EXEC` is sent: the list length that was read, and the `WATCH` request.
+    /// The inputs for the client's next transaction: the length of the list that it watches, and its `WATCH` request.
     counted: Option<(String, Request)>,
     made: u32,
     /// The time of the last successful reply.
@@ -197,7 +197,7 @@ pub(super) struct Clients {
     pub(super) things: Vec<Thing>,
     /// Whether the clients have stopped sending requests.
     pub(super) is_idle: bool,
-    /// Whether clients write values of several megabytes.
+    /// Whether the workload includes values of several megabytes.
     has_large: bool,
     judges_followers: bool,
     has_locks: bool,
@@ -275,9 +275,11 @@ impl Clients {
         cluster.after(delay, asked);
     }
 
-    /// Returns the next requests for testing `WATCH`, or none in a run without faults. Alternates between two steps:
+    /// Returns the client's next requests for testing `WATCH`. Calls alternate between two steps:
     /// 1. Watch a list, and read its length.
     /// 2. Append that length to the list, in a transaction.
+    ///
+    /// Returns no requests if this run or this client does not test `WATCH`.
     fn count(&mut self, cluster: &mut Cluster, client: usize) -> Vec<Request> {
         let is_readonly = self.all[client].is_readonly;
         if !cluster.has_faults || is_readonly || !has_second_version(cluster, client) {
@@ -444,8 +446,8 @@ impl Clients {
             Act::Release => it.locker.note_release(),
             Act::Push { .. } | Act::Watch | Act::PushCount => {}
         }
-        // In lock tests, clients append through a script. A reply of 0 means that the lock was lost, so nothing was
-        // appended.
+        // Lock tests use a script that appends to a list only if the client still holds its lock. The script returns 0
+        // if it did not append.
         let fate = match reply == b":0\r\n" {
             true => Fate::NotDone,
             false => Fate::Done,

@@ -35,7 +35,7 @@ pub(super) fn break_something(cluster: &mut Cluster, operators: &mut Operators) 
             let cut = cluster.cut;
             cluster.sides.fill(true);
             cluster.sides[at] = false;
-            // Also cut off some of the members that joined after the cluster was created.
+            // Each member that joined after the cluster's creation has a 30 % chance of being cut off along with `at`.
             for new in cluster.founders..cluster.nodes.len() {
                 cluster.sides[new] &= cluster.rng.random_bool(0.7);
             }
@@ -46,8 +46,8 @@ pub(super) fn break_something(cluster: &mut Cluster, operators: &mut Operators) 
         }
         4 => {
             cluster.tell(|| format!("{at} stands still for {for_a_while:?}"));
-            // If the member is already paused, never shorten the pause. Its pending events are scheduled for the end of
-            // that pause. If it woke earlier, it would handle newer events before them.
+            // Never shorten an ongoing pause. Events have already been postponed to its end, and newer events would
+            // overtake them.
             let node = &mut cluster.nodes[at];
             node.paused_until = node.paused_until.max(cluster.now + for_a_while);
         }
@@ -114,8 +114,8 @@ fn replace_directory(
     let members = cluster.members();
     let others = cluster.nodes.iter().enumerate();
     let others = others.filter(|(other, node)| *other != at && node.has_forgotten);
-    // Only a minority of the voters may lose their data. During a membership change, members can disagree on the number
-    // of voters, so use the lowest number.
+    // The cluster cannot recover unless a majority of the voters keep their data. During a membership change, members
+    // can disagree on the number of voters, so use the lowest number.
     let voters = members.voters().iter().map(|id| cluster.node(*id).voters);
     let voters = voters.fold(members.voters().len(), usize::min);
     if 2 * (others.count() + 1) >= voters || !members.is_voter(id(at)) {
@@ -123,13 +123,13 @@ fn replace_directory(
     }
     operators.cancel_goals();
     cluster.crash_for(at, for_a_while);
-    // Restore the backup only if all other members will reject it as stale. They may not recognize a very recent backup
-    // as stale, because they record this member's progress with a delay.
+    // Restore the backup only if every peer can tell that it is stale. A very recent backup may pass as current,
+    // because the peers' records of this member's progress lag behind.
     let copy = cluster.nodes[at].copy.take();
     let mut others = members.peers().iter().filter(|other| **other != id(at));
     let copy = copy.filter(|(_, kept)| others.all(|it| cluster.node(*it).refuses(id(at), kept)));
-    // Do not restore the backup if this member was ever the only voter. The backup might still list it as the only
-    // voter. It would then elect itself and serve clients, whatever the others do.
+    // Do not restore the backup if this member was ever the only voter. With a backup from that time, the member would
+    // elect itself and serve stale data, and no peer could stop it.
     let copy = copy.filter(|_| !cluster.nodes[at].was_alone);
     let is_empty = copy.is_none();
     cluster.tell(|| format!("{at}'s directory is replaced; by an empty one: {is_empty}"));
@@ -137,8 +137,8 @@ fn replace_directory(
     nodes[at].has_forgotten = true;
     match copy {
         Some((copy, _)) => nodes[at].disk.put_back(copy),
-        // This member was started with `--join`. After losing its data, a real server would rejoin under a new ID. Its
-        // old ID would be gone for good, so simulate that by switching the member off.
+        // A server that was started with `--join` takes a new ID after losing its data. The old ID never returns, so
+        // switch this member off for good.
         None if at >= cluster.founders || cluster.founders == 1 => cluster.switch_off(at),
         None => nodes[at].disk.wipe(rng),
     }

@@ -53,7 +53,7 @@ fn most_advanced(world: &World) -> Result<&Member, String> {
     member.ok_or_else(|| "nobody is there".to_owned())
 }
 
-/// Reads back the keys that the clients wrote only once, and checks that no acknowledged write is lost.
+/// Reads back every write-once key, and checks that no acknowledged write is lost.
 fn things_are_there(world: &World) -> Result<(), String> {
     let keyspace = most_advanced(world)?.keyspace();
     for (number, thing) in world.clients.things.iter().enumerate() {
@@ -67,7 +67,7 @@ fn things_are_there(world: &World) -> Result<(), String> {
             asked_at: world.cluster.now,
             is_readonly: false,
         };
-        // `None` skips the check of expiry times. The clients have checked those during the run.
+        // Pass `None` to skip checking that the key expires on time. The clients checked expiry during the run.
         thing.clone().check(look, &reply, world.cluster.now, None)?;
     }
     Ok(())
@@ -99,7 +99,7 @@ fn members_agree(world: &World) -> Result<(), String> {
         if *states.entry(through).or_insert_with(|| state.clone()) != state {
             return Err(format!("different keyspaces through {through}"));
         }
-        // A member that has lost its data directory is allowed to lag: its peers may refuse to replicate to it.
+        // A member that has lost data may lag, because peers that detect the loss stop replicating to it.
         if !node.has_forgotten {
             applied.push(through.0);
         }
@@ -162,8 +162,8 @@ fn lists_are_right(world: &World) -> Result<(), String> {
         match (fate, place) {
             (Fate::Done, None) => return Err(format!("{element} was acknowledged and is gone")),
             (Fate::NotDone, Some(_)) => return Err(format!("{element} was refused and is there")),
-            // A push to this list is refused unless the client holds a lock. That may be why the element is missing, so
-            // do not count the push as lost.
+            // A push to this list does nothing unless the client holds a lock. So a missing element does not prove that
+            // the server skipped the request.
             (Fate::Unknown, None) if locks::is_guarded(list) => {}
             (Fate::Unknown, None) => {
                 ended.entry(*connection).or_insert(element);
