@@ -1,4 +1,4 @@
-//! The replica for the university course. Its code is in the library, in [`leasekv::course`].
+//! The `leasekv` binary: a replica that exchanges JSON messages over UDP. The code is in [`leasekv::course`].
 
 fn main() -> std::process::ExitCode {
     leasekv::course::program::main()

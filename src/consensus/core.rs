@@ -39,15 +39,16 @@ pub struct Envelope<C> {
 struct Peer {
     /// The time of the last message from the peer.
     heard_at: Option<Time>,
-    /// The random ID that the peer chose when it started with empty storage. If a message carries a different ID than
-    /// the peer's first one did, the peer has lost its data, and the message is ignored.
+    /// The random ID of the peer's storage, as first seen by this replica. A peer that loses its data comes back with a
+    /// new ID, and its messages are then ignored.
     incarnation: Option<Incarnation>,
 }
 
 /// State that a replica has in every role.
 #[derive(Clone, Debug)]
 pub(super) struct Core<C> {
-    /// The current cluster members, from the latest configuration in the log. If there is none, the initial members.
+    /// The current cluster members: those of the latest configuration entry, or the initial members if there is no such
+    /// entry.
     pub members: Members,
     /// The members with which this replica was started.
     founders: Members,
@@ -69,11 +70,11 @@ pub(super) struct Core<C> {
     /// The latest commit index received from a leader, with the time at which it was sent (on the leader's clock).
     leader_commit: (Time, Index),
     incarnation: Incarnation,
-    /// The state kept for each peer. If membership changes are enabled, this may include senders that are not in
-    /// `members`.
+    /// The state for each peer. A peer can be here before it is in `members`, because a new member may send messages
+    /// before this replica learns that it has joined.
     peers: BTreeMap<Id, Peer>,
-    /// The number of peers whose incarnation (the random ID of their storage) is known. When this number grows, there
-    /// is a new ID to write to disk.
+    /// The number of peers whose random storage ID (incarnation) is known. A change of this count triggers a disk
+    /// write, so that the IDs survive a restart.
     identified: usize,
     /// Whether this replica started with empty storage and has not caught up yet. Such a replica may have lost earlier
     /// votes and entries, so it must not vote. As an exception, it may vote for a candidate with an empty log, so that
@@ -86,7 +87,8 @@ pub(super) struct Core<C> {
     pub snapshot: Option<Snapshot>,
     /// Whether `snapshot` has yet to be handed to the caller, which writes it to disk.
     pub is_snapshot_new: bool,
-    /// The term of the last leader that transferred leadership to this replica. That leader has given up its lease.
+    /// The term of the last leader that transferred leadership to this replica. A transfer ends the old leader's lease,
+    /// so this replica need not wait for that lease to expire.
     pub released: Option<Term>,
     /// A snapshot that is being received.
     pub incoming: Option<Incoming>,
@@ -107,8 +109,8 @@ impl<C: Command> Core<C> {
             .iter()
             .map(|id| (*id, Peer::default()))
             .collect();
-        // A voter with empty storage may have lost its disk, and could vote twice in one term. So restrict its voting
-        // until it catches up. A non-voter is safe: it joins under a new ID, which has never voted.
+        // A voter that starts empty may have lost its disk, and with it the record of its vote. Flag it, so that it
+        // does not vote twice in one term. A non-voter needs no flag: it joins under a new ID, so it has never voted.
         let is_newcomer = members.is_voter(members.own());
         let log = match options.storage {
             Storage::Memory => Log::default(),
@@ -183,7 +185,7 @@ impl<C: Command> Core<C> {
         core
     }
 
-    /// Updates `members` after a change of the log.
+    /// Adopts the latest cluster configuration in the log. Call this after changing the log.
     pub(super) fn follow_configuration(&mut self) {
         if !self.options.members_change {
             return;
@@ -200,8 +202,8 @@ impl<C: Command> Core<C> {
         }
     }
 
-    /// Whether to accept messages from `id`. If membership changes are enabled, an unknown sender may be a new member
-    /// that this replica has not learned of yet. So a limited number of unknown senders is accepted too.
+    /// Whether to accept messages from `id`. Known peers are always accepted. If membership changes are enabled, a
+    /// limited number of unknown senders are accepted too, because they may have just joined.
     pub(super) fn listens_to(&self, id: Id) -> bool {
         let may_be_member = || id != self.own() && !id.is_unknown() && !self.log.has_removed(id);
         let has_room = || self.peers.contains_key(&id) || self.peers.len() < 4 * MAX_MEMBERS;
@@ -256,14 +258,14 @@ impl<C: Command> Core<C> {
         }
     }
 
-    /// Whether this replica's vote is still being written to disk. Meanwhile the replica starts no election and grants
-    /// no pre-vote, because the current election may still succeed once the vote is sent.
+    /// Whether this replica has cast a vote that is not durable yet. The election may still succeed after the sync, so
+    /// until then the replica starts no new election and grants no pre-vote.
     pub(super) fn is_storing_vote(&self) -> bool {
         self.vote_write.is_some()
     }
 
-    /// Extends the wait `time` by the two disk syncs that an election needs: first the candidate's, then the voters'.
-    /// The duration of a sync is estimated from the local disk.
+    /// Adds the duration of two disk syncs to a timeout. An election needs two in a row: the candidate syncs its vote,
+    /// and then the voters sync theirs. All disks are assumed to be as fast as the local one.
     pub(super) fn election_patience(&self, time: Duration) -> Duration {
         time + 2 * self.port.sync_time()
     }
@@ -281,7 +283,7 @@ impl<C: Command> Core<C> {
         self.leads() || self.leader_commit.0 > Time::ZERO
     }
 
-    /// Whether this replica has committed everything that a leader last reported as committed. Always true on the
+    /// Whether this replica's commit index has caught up with the last one received from a leader. Always true on the
     /// leader.
     pub(super) fn is_current(&self) -> bool {
         self.leads() || self.log.commit() >= self.leader_commit.1
@@ -313,8 +315,7 @@ impl<C: Command> Core<C> {
             body,
         };
         let envelope = Envelope { to, message };
-        // Hold back vote requests and vote responses until this replica's vote is durable. Append responses must wait
-        // for the disk too, but `receipts.rs` handles them.
+        // Vote requests and vote responses must wait until this replica's term and vote are durable.
         let is_promise = matches!(envelope.message.body, Body::Vote(_) | Body::VoteResponse(_))
             && !self.options.makes(Mistake::VoteBeforeSync);
         let awaited = match is_promise || !self.port.has_identity() {
@@ -324,8 +325,8 @@ impl<C: Command> Core<C> {
         match awaited {
             None => self.outbox.push(envelope),
             Some(number) if is_promise => self.waiting.push_back((number, envelope)),
-            // A new replica must not send anything until its random ID (incarnation) is on disk. The message would be
-            // stale by then, so drop it. Raft tolerates message loss.
+            // This replica is new, and its random storage ID is not durable yet. Peers must not see an ID that a crash
+            // could still change, so drop the message. Raft tolerates message loss.
             Some(_) => {}
         }
     }
@@ -341,7 +342,8 @@ impl<C: Command> Core<C> {
         }
     }
 
-    /// Returns the next disk write, with all changes to the persistent state since the previous one.
+    /// Collects all unwritten changes to the persistent state into one disk write. Returns `None` if there is nothing
+    /// to write.
     pub(super) fn take_write(&mut self) -> Option<Write<C>> {
         let present = self.changeable();
         let is_news = self.port.is_news(present);
@@ -366,8 +368,8 @@ impl<C: Command> Core<C> {
         })
     }
 
-    /// Records that all writes through `number` are durable, and releases the messages that waited for them. Returns
-    /// whether this made the replica's own vote durable.
+    /// Records that the disk writes with sequence numbers up to `number` are durable, and sends the messages that
+    /// waited for them. Returns `true` if this replica's vote has just become durable.
     pub(super) fn note_durable(&mut self, number: u64) -> bool {
         self.port.note_durable(self.now, number);
         if let Some(extent) = self.log.extent_mut() {
@@ -444,12 +446,12 @@ impl<C: Command> Core<C> {
     /// Hashes the role-independent state for the model checker.
     pub(super) fn fingerprint(&self, measure: Measure, hasher: &mut impl Hasher) {
         let Core {
-            // Not hashed: the members are derived from the log.
+            // The model checker can ignore the members, because they are derived from the log.
             members: _,
-            // Not hashed: the initial members never change.
+            // The model checker can ignore the initial members, because they never change.
             founders: _,
             options,
-            // Not hashed: the model checker reseeds this random number generator before each step.
+            // The model checker can ignore the random number generator, which it reseeds before each step.
             chance: _,
             now: _,
             timers,
@@ -473,7 +475,7 @@ impl<C: Command> Core<C> {
             waiting,
             vote_write,
         } = self;
-        // `suspicions` is capped at 1, because behaviour depends only on whether it is zero.
+        // The model checker needs to know only whether this replica has suspected the leader, not how many times.
         (term, voted_for, leader, suspicions.min(&1)).hash(hasher);
         (incarnation, identified, is_newcomer, may_found, outbox).hash(hasher);
         timers.fingerprint(measure, hasher);
@@ -484,8 +486,8 @@ impl<C: Command> Core<C> {
         vote_write.map(|write| port.distance(write)).hash(hasher);
         (snapshot, is_snapshot_new, incoming).hash(hasher);
         (*released == Some(log.last().term)).hash(hasher);
-        // Hash the leader's commit index only while it is ahead of this replica's. Otherwise it cannot affect
-        // behaviour.
+        // The leader's commit index has no effect once this replica has caught up with it, so the model checker then
+        // ignores it.
         let news = Some(leader_commit).filter(|(_, index)| *index > log.commit());
         news.hash(hasher);
         log.fingerprint(measure, options, hasher);
@@ -497,18 +499,19 @@ impl<C: Command> Core<C> {
             },
         ) in peers
         {
-            // A peer counts as unreachable once its last message is older than `campaign_timeout`. How much older makes
-            // no difference, so the age is capped before hashing.
+            // All peers that have been silent for longer than `campaign_timeout` are treated alike. Cap the age there,
+            // so that the model checker has fewer states to explore.
             let lately = options.timing.campaign_timeout;
             let age = heard_at.map(|at| measure.age(at, lately));
             (id, age, incarnation).hash(hasher);
         }
-        // Also hash which peers were heard from most recently. If this replica is elected, it ranks its followers that
-        // way.
+        // The order in which the peers were last heard from affects which followers a new leader sends to first. So the
+        // model checker must not ignore it.
         hash_order(peers.values().map(|peer| peer.heard_at).zip(0..), hasher);
     }
 
-    /// Reseeds the random number generator; see [`Consensus::reseed`](super::Consensus::reseed).
+    /// Reseeds the random number generator, so that a step of the model checker does not depend on earlier random
+    /// draws.
     pub(super) fn reseed(&mut self, seed: u64) {
         self.chance = Xoshiro256PlusPlus::seed_from_u64(seed);
     }

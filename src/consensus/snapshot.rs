@@ -1,8 +1,8 @@
 //! Snapshots (Raft §7). A snapshot holds the state machine's state at some log index, and replaces the entries up to
 //! that index.
 //!
-//! To consensus, the state is a numbered sequence of opaque items. Reading can start at any item, so a snapshot can be
-//! sent in parts. Replicas that have applied the same entries produce the same items.
+//! The state is a sequence of *items*, such as key-value pairs, which this module does not interpret. A snapshot is
+//! sent in *parts*, each with a range of items. Replicas that have applied the same entries produce the same items.
 
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
@@ -20,16 +20,16 @@ pub trait State: Debug + Send + Sync {
     /// The number of items (such as key-value pairs) that make up the state.
     fn items(&self) -> u64;
 
-    /// Encodes as many items as fit into `max_bytes`, starting at the zero-based item `start`. At least one item is
-    /// encoded if any is left. Returns the bytes and the number of the next item.
+    /// Encodes as many items as fit into `max_bytes`, but at least one if any is left. `start` is the zero-based
+    /// position of the first item. Returns the bytes and the position at which to continue.
     fn part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64);
 
-    /// Frees a little of this state's memory, and returns whether more is left to free. After the first call, the state
-    /// must not be read.
+    /// Frees a little of this state's memory, because dropping a large state at once would stall the replica. Returns
+    /// whether more is left. After the first call, the state must not be read.
     fn dismantle(&mut self) -> bool;
 }
 
-/// A store that can be copied for a snapshot, and restored from the items of one.
+/// A store that can be saved to a snapshot and restored from one.
 pub trait Restorable {
     /// An immutable copy of the store. Copying is cheap for any number of keys.
     fn state(&self) -> Arc<dyn State>;
@@ -37,7 +37,7 @@ pub trait Restorable {
     /// An empty store with the same settings.
     fn empty(&self) -> Self;
 
-    /// Loads the next chunk of a snapshot into the store. Start with an empty store, and pass the chunks in order.
+    /// Loads one part of a snapshot into the store. Start with an empty store, and pass the parts in order.
     ///
     /// # Errors
     ///
@@ -69,7 +69,7 @@ impl Eq for Snapshot {}
 
 impl Hash for Snapshot {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        // Hashing `last` is enough: snapshots that end at the same committed entry have equal states.
+        // Snapshots that end at the same entry are equal, so the other fields need no hashing.
         self.last.hash(hasher);
     }
 }
@@ -88,13 +88,13 @@ pub(super) struct Incoming {
     pub configuration: Option<Configuration>,
     /// The time on the leader's clock at which it sent the latest part.
     sent_at: Time,
-    /// Received items that `take_parts` has not returned yet.
+    /// The snapshot data that has arrived, but has not been handed to the state machine yet.
     fresh: Vec<Vec<u8>>,
-    /// Whether `take_parts` has returned any items of this snapshot.
+    /// Whether any of this snapshot's data has been handed to the state machine.
     is_begun: bool,
 }
 
-/// The items of a snapshot received since the last call of [`Incoming::take_parts`].
+/// Newly received snapshot data, for the state machine to load.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Parts {
     /// The last log entry that the snapshot covers.
@@ -142,14 +142,13 @@ impl Incoming {
         self.whole.as_ref()
     }
 
-    /// Whether to abandon this partly received snapshot for a new one, which ends at `last` and was sent in `term`. The
-    /// new one wins if it covers more entries. It also wins if it comes from a later leader, unless it is the same
-    /// snapshot.
+    /// Whether to abandon this partly received snapshot for one that ends at `last`, sent by the leader of `term`. A
+    /// different snapshot takes priority if it covers more entries or comes from a later leader.
     pub(super) fn gives_way_to(&self, term: Term, last: LogId) -> bool {
         last.index > self.last.index || term > self.term && last != self.last
     }
 
-    /// Adds a part if it starts where the received items end. Any other part is ignored.
+    /// Adds the next part of the snapshot. Duplicate and out-of-order parts are ignored.
     ///
     /// # Errors
     ///
@@ -176,7 +175,7 @@ impl Incoming {
         Ok(())
     }
 
-    /// The items received since the last call, if there are any.
+    /// Removes and returns the snapshot data that has arrived since the last call, if any.
     pub(super) fn take_parts(&mut self) -> Option<Parts> {
         if self.fresh.is_empty() {
             return None;

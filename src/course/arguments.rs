@@ -7,12 +7,10 @@ use crate::id::Id;
 use crate::options;
 use crate::replica::Options;
 
-/// The environment variable for the protocol's options. The university course defines the command line, which has no
-/// room for them.
+/// The environment variable that sets protocol options, for example `lease=250ms,heartbeat_interval=1s`.
 pub const OPTIONS_VARIABLE: &str = "LEASEKV_OPTIONS";
 
-/// The environment variable for the path of the replica's directory. Without it, the replica keeps its state only in
-/// memory.
+/// The environment variable that names the replica's data directory. If it is unset, nothing is stored on disk.
 pub const DIRECTORY_VARIABLE: &str = "REPLICA_DIRECTORY";
 
 /// The maximum number of a replica's peers.
@@ -57,7 +55,7 @@ pub enum Command {
 /// The arguments for running a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arguments {
-    /// The port on which the simulator listens for this replica.
+    /// The local UDP port of the network simulator, which relays all of this replica's messages.
     pub port: u16,
     /// The replica's own ID.
     pub id: Id,
@@ -135,8 +133,8 @@ pub fn parse_options(value: Option<OsString>) -> Result<Options, String> {
     Options::from_text(text).map_err(|error| format!("{OPTIONS_VARIABLE}: {error}"))
 }
 
-/// Returns a warning for each obsolete option name. `value` is the content of [`OPTIONS_VARIABLE`], and must already
-/// have been validated.
+/// Returns a warning for each option in `value` that has been renamed or no longer has an effect. `value` must be a
+/// valid setting of [`OPTIONS_VARIABLE`].
 pub fn option_warnings(value: Option<OsString>) -> Vec<String> {
     let value = value.unwrap_or_default();
     let warnings = options::warnings(value.to_str().unwrap_or_default());

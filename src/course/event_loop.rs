@@ -18,11 +18,12 @@ use crate::replica::{Input, Options, Output, Replica, Restored};
 
 /// The maximum number of datagrams read per iteration of the event loop. The limit keeps a flood from starving timers.
 ///
-/// A Linux socket buffer holds fewer datagrams than this. So after a pause, a replica reads its whole backlog before it
-/// answers any client.
+/// The limit is larger than a Linux socket buffer's capacity. So a replica that was paused catches up on all waiting
+/// messages before it answers a client.
 const MAX_RECEIVED_AT_ONCE: usize = 512;
 
-/// Runs a replica until the simulator has ended. `open` opens the replica's storage, and returns the state found there.
+/// Runs a replica until the network simulator, which relays its messages, exits. The callback `open` returns the
+/// replica's storage and any state saved there.
 ///
 /// # Errors
 ///
@@ -85,8 +86,8 @@ pub fn serve<M: Memory>(
             debug!("-> {}", String::from_utf8_lossy(&datagram));
             mailbox.send(&datagram, care, poll.registry());
         }
-        // Send first and write afterwards, so that the other replicas can start sooner. This is safe: the replica holds
-        // back any message that depends on the write.
+        // Write to disk only after sending the messages, so that the peers need not wait for this write. That is safe,
+        // because the replica holds back any message that depends on the write.
         memory.store(&mut replica);
         // Print the replica's state to stderr. This comes last, so that it delays nothing else.
         if let Some(teller) = &mut teller {

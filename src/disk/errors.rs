@@ -30,7 +30,7 @@ impl fmt::Display for Damage {
 pub struct TornTail {
     /// The file and offset where the torn write begins, and what was found there.
     pub at: Damage,
-    /// The number of bytes that are cut off, not counting trailing zeros.
+    /// The length of the partial write in bytes, not counting trailing zeros.
     pub bytes: u64,
 }
 

@@ -21,8 +21,8 @@ pub const LATEST_FORMAT: u32 = 4;
 const SEEDED_FORMAT: u32 = 4;
 
 const TITLE: &str = "leasekv directory, format ";
-/// Returns the sequence number for the header file's checksummed record. The number depends on the format version. So
-/// if the plain-text version in the file's first line is corrupted, the two no longer match.
+/// The sequence number of the header file's checksummed record. It is derived from the format version in order to
+/// detect corruption of that version, which is stored as plain text outside the record.
 fn frame_number(format: u32) -> u64 {
     u64::from(format - 1)
 }
@@ -34,8 +34,8 @@ pub struct DirectoryOwner {
     pub cluster: u128,
     /// The replica's ID in the cluster.
     pub replica: Id,
-    /// The seed with which a server hashes its keys. It is in the header because it is needed before the log is read.
-    /// Only format 4 and later store it.
+    /// The seed for hashing the server's keys. The header stores it (from format 4 on), because it is needed before the
+    /// log is read.
     pub seed: Option<u64>,
 }
 
@@ -91,8 +91,8 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32)
     let known = (FIRST_FORMAT..=LATEST_FORMAT).map(|format| (format, format!("{TITLE}{format}\n")));
     let found = { known }.find(|(_, title)| bytes.starts_with(title.as_bytes()));
     let (format, title) = found.ok_or_else(|| no_title(place.clone(), &bytes))?;
-    // If the rest of the file looks invalid, the real cause may be a corrupted version number (see `frame_number`). So
-    // all errors point at the version number.
+    // Report every error at the offset of the format version. The rest of the file is validated against that version,
+    // so a corrupted version makes the rest look damaged too.
     let damage = |found: String| {
         OpenError::Damaged(Damage {
             place: place.clone(),

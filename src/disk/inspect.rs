@@ -27,11 +27,11 @@ pub struct Contents {
     pub whose: Option<DirectoryOwner>,
     /// The directory's format, if the header can be read.
     pub format: Option<u32>,
-    /// The last hard state, if there is one.
+    /// The most recently stored term and vote, if any.
     pub hard_state: Option<HardState>,
     /// A summary of the valid log entries after the newest snapshot.
     pub entries: Option<EntriesFound>,
-    /// The segments of the log, as far as they can be read.
+    /// The log's segment files that could be read.
     pub segments: Vec<SegmentFound>,
     /// The intact snapshots, in ascending order.
     pub snapshots: Vec<SnapshotFound>,
@@ -65,7 +65,7 @@ pub struct SegmentFound {
     pub bytes: u64,
     /// The sequence number of the segment's first frame (checksummed record).
     pub first_frame: u64,
-    /// The sequence number that the next frame (checksummed record) after this segment would have.
+    /// One past the sequence number of the segment's last frame (checksummed record).
     pub next_frame: u64,
 }
 

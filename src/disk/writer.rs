@@ -1,11 +1,11 @@
-//! A thread that writes to the directory, so that the thread that serves clients need not wait for the disk.
+//! A background thread that writes the log and snapshots, so that clients can be served while the disk is busy.
 //!
-//! Jobs are submitted with a sequence number. All batches that arrive while the disk is busy are written together and
-//! synced once (group commit). The thread then calls a callback, and [`Writer::progress`] reports the highest durable
-//! sequence number.
+//! The caller submits numbered jobs. Most jobs write a *batch*: a list of changes to the Raft state. Batches that queue
+//! up are written together and synced once (group commit). The thread then wakes the caller, and [`Writer::progress`]
+//! tells which jobs are durable.
 //!
-//! The thread also encodes and writes snapshots, a little at a time between writes to the log. The first failed write
-//! or sync ends the thread.
+//! Snapshots are encoded and written a little at a time, between writes to the log. The first failed write or sync ends
+//! the thread.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -24,11 +24,10 @@ use super::found::About;
 pub const MAX_WAITING_BYTES: usize = 256 << 20;
 /// The size limit for one group commit, in bytes. A batch that exceeds the limit is written on its own.
 const MAX_TOGETHER_BYTES: usize = 16 << 20;
-/// The number of snapshot bytes that are written between two syncs of the log. Writing them takes about as long as a
-/// sync.
+/// How many bytes of a snapshot to write before returning to the log. This amount takes about as long as one sync.
 const SHARE_BYTES: usize = 512 << 10;
-/// The minimum number of snapshot bytes to write for each byte written to the log. With 3, the log grows by at most
-/// 100 MB while a snapshot of 300 MB is written.
+/// The minimum ratio of snapshot bytes to log bytes written during a compaction. It keeps the log from growing faster
+/// than it can be compacted.
 const SHARE_OF_LOG: usize = 3;
 
 /// The pieces of a snapshot. Each one is produced only when it is written.
@@ -41,7 +40,7 @@ impl<T: Iterator<Item = Vec<u8>> + Debug + Send> Pieces for T {}
 pub struct Writer {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
-    /// The last sequence number that `newly_durable` has reported as durable.
+    /// The highest job sequence number that has been reported to the caller as durable.
     reported: u64,
 }
 
@@ -52,7 +51,7 @@ pub struct Progress {
     pub durable: u64,
     /// The log index of the last snapshot that this writer has made durable, or `None` if there is none.
     pub snapshot: Option<u64>,
-    /// Whether a snapshot passed to `Writer::copy` is still queued or being written.
+    /// Whether a snapshot for log compaction is queued or being written.
     pub is_copying: bool,
     /// The failure that has ended the writer.
     pub failure: Option<Failure>,
@@ -82,7 +81,7 @@ struct State {
     progress: Progress,
 }
 
-/// A job for the writing thread. Jobs are done in the order in which they were handed over.
+/// A job for the writing thread. Jobs run in the order of submission.
 #[derive(Debug)]
 pub enum Job {
     /// Make a batch durable.
@@ -151,8 +150,10 @@ impl Writer {
         }
     }
 
-    /// Queues jobs under the sequence number `number`. When all of them are done, `Progress::durable` reaches that
-    /// number. Blocks while the queue holds [`MAX_WAITING_BYTES`]. If the writer has failed, the jobs are dropped.
+    /// Queues jobs for the writing thread. `number` is their sequence number: `Progress::durable` reaches it once they
+    /// are all done.
+    ///
+    /// Blocks while the queue is full ([`MAX_WAITING_BYTES`]). Does nothing if the writer has failed.
     ///
     /// # Panics
     ///
@@ -187,8 +188,8 @@ impl Writer {
         self.shared.tell_news(state);
     }
 
-    /// Queues a snapshot for log compaction. The thread writes it a few pieces at a time, between writes to the log. If
-    /// the previous snapshot is still unfinished, it is abandoned.
+    /// Queues a snapshot for log compaction, cancelling any earlier one that is unfinished. The snapshot is written a
+    /// few pieces at a time, between writes to the log.
     pub fn copy(&self, about: About, pieces: Box<dyn Pieces>) {
         let mut state = self.shared.state();
         state.progress.is_copying = true;
@@ -204,7 +205,7 @@ impl Writer {
     ///
     /// # Errors
     ///
-    /// If a failure has ended the thread. Jobs that were not reported as durable before may then be lost.
+    /// If the writer has failed. Any job not yet reported as durable may be lost.
     pub fn newly_durable(&mut self) -> Result<Option<u64>, Failure> {
         let progress = self.progress();
         let is_new = std::mem::replace(&mut self.reported, progress.durable) < progress.durable;
@@ -218,8 +219,8 @@ impl Writer {
         self.shared.state().progress.clone()
     }
 
-    /// Stops the writer, after waiting until all batches are durable or a write has failed. A snapshot passed to `copy`
-    /// is discarded if it is unfinished.
+    /// Waits until all submitted jobs are durable or a write fails, and stops the thread. An unfinished snapshot for
+    /// log compaction is discarded.
     pub fn close(mut self) -> Progress {
         self.end();
         self.progress()
@@ -229,7 +230,7 @@ impl Writer {
         self.shared.state().is_to_end = true;
         self.shared.news.notify_one();
         if let Some(thread) = self.thread.take() {
-            // The result can be ignored: if the thread has panicked, the progress already reports it.
+            // `join` fails only if the thread panicked, and a panic has already been recorded as the writer's failure.
             let _ = thread.join();
         }
     }
@@ -285,7 +286,7 @@ impl Turn {
 }
 
 impl State {
-    /// Dequeues as many jobs as the writing thread can handle in one iteration of its loop.
+    /// Dequeues the jobs for the next group commit.
     fn next(&mut self) -> Turn {
         let mut turn = Turn::default();
         while let Some((number, job)) = self.jobs.pop_front_if(|(_, job)| turn.has_room_for(job)) {
@@ -298,8 +299,8 @@ impl State {
             }
         }
         self.bytes -= turn.bytes;
-        // Do not start the compaction snapshot (`self.copy`) while a `Replace` job is queued. That job would cancel it,
-        // even if the compaction snapshot is newer.
+        // Installing a snapshot from the leader (`Job::Replace`) cancels any log compaction in progress, even a newer
+        // one. So start a compaction only when no such job is queued.
         let is_replace = |(_, job): &(u64, Job)| matches!(job, Job::Replace(..));
         turn.copy = self.copy.take_if(|_| !self.jobs.iter().any(is_replace));
         turn
@@ -313,8 +314,8 @@ impl State {
 impl<W: Fn()> End<W> {
     fn work<F: Files>(&self, mut directory: Directory<F>) {
         let mut copy = None;
-        // The loop also deletes obsolete files, but only one per iteration, because a deletion takes about as long as
-        // writing a batch. `is_tidy` is false while more such files may be left.
+        // Whether all obsolete files have been deleted. Deleting a file takes about as long as a write to the log, so
+        // each iteration deletes at most one.
         let mut is_tidy = true;
         while let Some(turn) = self.wait(copy.is_some() || !is_tidy) {
             let bytes = turn.bytes;
@@ -327,8 +328,9 @@ impl<W: Fn()> End<W> {
         }
     }
 
-    /// Returns the next jobs. Blocks until there are some, unless `is_busy` says that the thread has other work.
-    /// Returns `None` once the thread has been asked to stop and the queue is empty.
+    /// Waits for the next jobs. Returns `None` once the thread has been asked to stop and the queue is empty.
+    ///
+    /// With `is_busy`, returns at once even without jobs, so that the thread can continue a snapshot or delete files.
     fn wait(&self, is_busy: bool) -> Option<Turn> {
         let mut state = self.shared.state();
         loop {
@@ -378,8 +380,8 @@ impl<W: Fn()> End<W> {
         Ok(())
     }
 
-    /// Writes the next few pieces of the snapshot in `copy`. `log_bytes` is the size of the latest write to the log.
-    /// After a large write, more pieces are written, so that compaction keeps up.
+    /// Continues writing the snapshot for log compaction, if there is one. The amount grows with `log_bytes`, the size
+    /// of the latest log write, so that compaction keeps up.
     fn copy_on<F: Files>(
         &self,
         log_bytes: usize,

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use super::command::Put;
 use super::hash::hash;
 
-/// The maximum number of keys in a chunk, and of chunks in a group. At this size, copying a chunk takes a few
-/// microseconds, and a million keys need only a few hundred groups.
+/// The tree's fan-out: the maximum number of keys in a chunk (leaf), and of chunks in a group (inner node). At this
+/// size, copy-on-write takes a few microseconds per chunk, and a million keys need only a few hundred groups.
 const MOST: usize = 128;
 /// The size of a chunk or group after a split or a bulk load. It leaves room to grow.
 const HALF: usize = MOST / 2;
@@ -19,10 +19,10 @@ const HALF: usize = MOST / 2;
 /// The number of chunks that one call of `dismantle` frees. It is small to avoid long pauses.
 const DISMANTLED_AT_ONCE: usize = 4;
 
-/// The approximate memory overhead per put, in bytes, on top of its key and value.
+/// The approximate memory overhead of one stored key-value pair, in bytes.
 const FRAME: usize = 160;
 
-/// An element of the tree, with the key hash by which it is sorted. An inner node uses the hash of its first key.
+/// A put, or a list of puts, with the key hash by which it is sorted in the map. A list has the hash of its first key.
 #[derive(Clone, Debug)]
 struct Keyed<T> {
     hash: u64,
@@ -35,7 +35,7 @@ type Chunk = Vec<Keyed<Arc<Put>>>;
 /// A map from each key to its latest put.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Chunks {
-    /// The groups, in the order of their keys' hashes.
+    /// The top level of the tree, sorted by key hash.
     groups: Vec<Keyed<Arc<Group>>>,
     len: usize,
     bytes: usize,
@@ -70,7 +70,7 @@ impl Chunks {
         self.bytes
     }
 
-    /// Iterates over the puts in order of key hash, beginning at index `start`.
+    /// Iterates over the stored puts in order of key hash, skipping the first `start` of them.
     pub(super) fn from(&self, mut start: usize) -> impl Iterator<Item = &Arc<Put>> {
         let mut is_before = |len: usize| {
             let is_before = len <= start;
@@ -122,7 +122,8 @@ impl Chunks {
         }
     }
 
-    /// Appends a put. The map is sorted by key hash, and the new key must sort last.
+    /// Adds a key-value pair while loading a snapshot. The pairs must arrive in the map's order: by key hash, then by
+    /// key.
     ///
     /// # Errors
     ///
@@ -167,7 +168,8 @@ impl Chunks {
                 let left = group.chunks.len() - DISMANTLED_AT_ONCE;
                 group.chunks.truncate(left);
             }
-            // Dropping the whole group is cheap: it is either short, or still shared with another copy of the map.
+            // Dropping this whole subtree causes no long pause: either little of it is left, or a clone of the map
+            // keeps it alive.
             _ => {
                 self.groups.pop();
             }
@@ -217,8 +219,7 @@ impl Group {
     }
 }
 
-/// Finds the chunk or group in which a key belongs: the last one that starts at or before the key, or else the first
-/// one.
+/// The position of the tree node in `all` whose range covers `key`. Returns 0 if the key sorts before every node.
 fn last_from<T>(all: &[Keyed<T>], hash: u64, key: &str, first: impl Fn(&T) -> &Put) -> usize {
     let is_before =
         |one: &Keyed<T>| one.hash < hash || one.hash == hash && *first(&one.it).key <= *key;

@@ -150,7 +150,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// Processes a line that is not blank. The error describes what is wrong with it.
+    /// Parses one non-blank line of the history file, and records its event.
     fn line(&mut self, line: &[u8]) -> Result<(), String> {
         let event: Event<'_> = serde_json::from_slice(line).map_err(|error| said(&error))?;
         if line[0] != b'{' {

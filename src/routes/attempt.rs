@@ -1,8 +1,8 @@
 //! The leader's retry state for replication. An *attempt* starts when the leader sends entries, and lasts until a
 //! quorum has acknowledged them.
 //!
-//! The leader can ask a follower to answer the clients (`Routes::set_awaited`). The follower does so when it applies
-//! the entries. In that case, the attempt lasts until the follower reports that it has applied them.
+//! Unlike in standard Raft, the leader can delegate answering the clients to a follower. The attempt then lasts until
+//! that follower reports that it has applied the entries.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -12,8 +12,8 @@ use super::worth::{Offer, Unanswered};
 use crate::consensus::Time;
 use crate::consensus::fingerprint::Measure;
 
-/// The leader's retry state for all entries that it has sent, but that no quorum has acknowledged yet. The state is
-/// reset whenever a quorum acknowledges more entries.
+/// The leader's retry state while it waits for a quorum to acknowledge entries. One such state covers all outstanding
+/// entries, and is reset whenever a quorum acknowledges some of them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attempt {
     /// When the leader began to wait for the outstanding responses.
@@ -26,10 +26,10 @@ pub(crate) struct Attempt {
     pub delay: Duration,
     /// The number of unanswered transmissions. Each transmission adds one, and each response subtracts one.
     pub failures: u32,
-    /// How many backup copies of the entries the leader has sent since the last full transmission. Each copy goes to
-    /// one follower.
+    /// The number of cheap retries since the last full one. A cheap retry is a single message, which carries the
+    /// unacknowledged entries to one follower.
     pub copies: u32,
-    /// Whether the first transmission of the entries is considered lost.
+    /// Whether the leader has timed out waiting for a response, and assumes that its append was lost.
     pub has_failed: bool,
 }
 
@@ -38,8 +38,8 @@ pub(crate) struct Attempt {
 pub(crate) enum Next {
     /// Resend all unacknowledged entries.
     Again,
-    /// Send the unacknowledged entries to one more follower, as a backup. The caller must then check at once whether to
-    /// send more.
+    /// Retry cheaply, by sending the unacknowledged entries to a single follower. The caller must then ask for the next
+    /// decision at once, because further retries may be due.
     Copy,
     /// Do not resend yet. A retry costs messages, and the clients have not waited long enough to justify that cost.
     Wait,
@@ -59,11 +59,12 @@ impl Attempt {
         }
     }
 
-    /// Decides whether to retry when a response is late. Returns the decision and the updated attempt.
+    /// Decides whether the leader resends entries whose acknowledgement is overdue. Returns the decision and the
+    /// updated retry state.
     ///
-    /// - `again`: the cost and benefit of resending everything.
-    /// - `copy`: the cost and benefit of sending the entries to just one more follower.
-    /// - `price`: how much waiting time a message must save to be worth sending.
+    /// - `again`: the cost and benefit of a full retry.
+    /// - `copy`: the cost and benefit of resending to a single follower.
+    /// - `price`: how much client waiting time a message must save to be worth sending.
     /// - `patience`: the minimum wait before the next decision.
     pub(crate) fn look_again(
         &self,
@@ -91,7 +92,7 @@ impl Attempt {
         after.failures = self.failures.saturating_add(1);
         after.copies = 0;
         after.sent_at = now;
-        // Back off only if a replica has probably failed, and not for mere message loss.
+        // Quick retries help against message loss, but not against a dead replica. So back off if one seems dead.
         if facts.is_death() {
             after.delay = (4 * self.delay).min(facts.longest);
         }
@@ -118,7 +119,7 @@ impl Attempt {
         } = self;
         measure.age(*sent_at, patience).hash(hasher);
         (measure.until(*retry_at), delay, failures, copies).hash(hasher);
-        // Hash `began` and `has_failed` only if they can affect retries, which depends on the options.
+        // To save states, the model checker ignores `began` and `has_failed` when the options that use them are off.
         let is_dear = !options.message_price.is_zero();
         let waited = is_dear.then(|| measure.age(*began, Duration::MAX));
         let has_failed = *has_failed && options.remembered_attempts > 0;

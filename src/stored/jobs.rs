@@ -8,24 +8,24 @@ use crate::consensus::{HardState, Write};
 use crate::disk::writer::Pieces;
 use crate::disk::{About, Batch, HardState as StoredState, Job};
 
-/// The storage key for the state that is used to detect lost disks: this replica's `is_newcomer` flag, and the random
-/// ID (incarnation) of each peer's storage.
+/// The key of the on-disk metadata that guards against lost disks. The value holds the random ID of each peer's
+/// storage, and whether this replica is still catching up after starting empty.
 pub(super) const OTHERS: u8 = 1;
-/// The storage key for extra data that the application attaches to each write, such as the commit index.
+/// The key of the on-disk metadata that the application attaches to each write, such as the commit index.
 pub(super) const BESIDE: u8 = 2;
-/// The lowest numeric key that callers may pass to [`keep`]. Lower keys are reserved.
+/// The lowest key under which the application may store its own metadata with [`keep`]. Lower keys are reserved.
 pub const FIRST_KEPT: u8 = 3;
 
-/// The maximum length of a batch, in bytes. A longer write is split into several batches. It is then not atomic: a
-/// crash may lose the later batches.
+/// The size limit for one atomic write to the log (a batch), in bytes. Larger changes are split into several batches,
+/// so a crash may leave only the first few on disk.
 const MAX_BATCH_BYTES: usize = 4 << 20;
 /// Initial capacity for an encoded entry.
 const USUAL_BYTES: usize = 256;
 /// Snapshots are written in pieces of about this many bytes. A piece is longer only if it holds a single large item.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// Translates a write of Raft state into disk jobs. `beside` is opaque extra data to store with it. The last job is
-/// always a `Job::Write`. Once that job is durable, the whole write is durable.
+/// Translates a change of the Raft state into jobs for the disk thread. `beside` is application metadata to store with
+/// the change. The last job is always a `Job::Write`, and its completion makes the whole change durable.
 pub fn jobs<C: Recorded>(write: &Write<C>, beside: &[u8]) -> Vec<Job> {
     let Write {
         number: _,
@@ -58,8 +58,7 @@ pub fn jobs<C: Recorded>(write: &Write<C>, beside: &[u8]) -> Vec<Job> {
     jobs
 }
 
-/// Creates a job that stores an extra value under the key `number`, alongside the Raft state. It replaces the key's
-/// previous value.
+/// Creates a disk job that stores `bytes` as application metadata under the key `number`, replacing any previous value.
 ///
 /// # Panics
 ///

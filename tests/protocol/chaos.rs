@@ -24,8 +24,8 @@ use crate::machine::ask;
 
 const SEEDS: u64 = 25;
 const RUN: Duration = Duration::from_secs(20);
-/// The quiet period at the end of a run, without faults or new requests, so that all answers can arrive. The slowest
-/// answers are those that an unreachable replica should have sent: the leader sends them after a timeout.
+/// The quiet period at the end of a run, without faults or new requests. It is long enough for all outstanding answers
+/// to arrive, even those that are sent only after a timeout.
 const CALM: Duration = Duration::from_secs(20);
 const CLIENTS: u16 = 6;
 
@@ -36,8 +36,8 @@ fn promises_hold_whatever_happens() {
         answered.add(&play(seed, Plan::Route));
     }
     answered.is_plausible(SEEDS as usize);
-    // Duplicate answers must stay below 0.5 %. The limit is generous, because duplicates come in bursts: with few
-    // seeds, their rate can be three times the average.
+    // After a fault, two replicas may answer the same request. Allow that for less than 0.5 % of the requests. The
+    // limit is generous, because the rate over a few seeds can be three times the long-run average.
     assert!(
         answered.duplicates * 200 < answered.ok,
         "too many second answers: {answered:?}"
@@ -240,7 +240,7 @@ impl Chaos {
         let client = Id(0x100 + self.rng.random_range(0..CLIENTS));
         self.requests += 1;
         let key = self.rng.random_range(0..CLIENTS).to_string();
-        // Allow each client only one outstanding put per key. With two, it could not know which took effect last.
+        // A client never has two outstanding puts to the same key, because their order would be undefined.
         let is_open = self.attempts.values().any(|attempt| {
             let is_put =
                 matches!(&attempt.operation, Operation::Put { key: other, .. } if *other == key);

@@ -14,7 +14,7 @@ use crate::machine::{Machine, ask};
 use crate::pinned;
 
 const PUTS: u64 = 3_000;
-/// The most entries that the replica may apply in one step: half of `PUTS`.
+/// The most entries that the replica may apply in one step. This is half of the test's backlog.
 const MOST_IN_A_STEP: u64 = 1_500;
 
 fn request(number: u64, operation: Operation) -> Request {

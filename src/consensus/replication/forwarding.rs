@@ -1,8 +1,8 @@
-//! An extension of Raft that saves messages: followers forward an append to each other along a chain, its *route*. Only
-//! the replica for the university course uses this. In the Redis server, the leader sends to every follower directly.
+//! An extension of Raft that saves messages: the leader sends an append to one follower, and the followers pass it
+//! along a chain, called its *route*. The Redis server does not use this extension.
 //!
-//! Each follower adds its acknowledgement to the append. Once a follower sees a quorum of them, it commits the entries
-//! itself. It follows the same rules as a leader:
+//! The append collects each follower's acknowledgement on the way. A follower that sees acknowledgements from a quorum
+//! commits the entries without waiting for the leader. The leader's commit rules still apply:
 //! - Only entries of the current term count.
 //! - Each replica counts once.
 //! - Nothing is committed while a previous leader's lease may be valid.
@@ -20,7 +20,8 @@ use crate::consensus::options::Storage;
 use crate::consensus::types::Index;
 use crate::id::Id;
 
-/// Forwards an append to the next follower, even if this follower rejected it. The next one's log may still match.
+/// Forwards an append that is travelling along a chain of followers. A rejected append is forwarded too, because it may
+/// still match the next follower's log.
 pub(super) fn pass_on<C: Command>(
     core: &mut Core<C>,
     leader: Id,
@@ -28,8 +29,8 @@ pub(super) fn pass_on<C: Command>(
     mut append: Append<C>,
 ) {
     match outcome {
-        // This follower cannot acknowledge the entries until they are on disk. So it forwards the append now, and
-        // acknowledges directly to the leader after the sync.
+        // The entries are not durable yet. Do not make the next follower in the chain wait for this disk: forward the
+        // append now, and acknowledge directly to the leader after the sync.
         AppendOutcome::Matched(matched) if receipts::awaited_write(core).is_some() => {
             let owed = OwedReceipt {
                 response_wanted: append.response_wanted,
@@ -53,8 +54,9 @@ pub(super) fn pass_on<C: Command>(
     core.send(next, Body::Append(append));
 }
 
-/// Lets a follower commit without waiting for the leader, if a forwarded append has collected acknowledgements from a
-/// quorum. Only entries of the current term are committed this way (Raft §5.4.2).
+/// Commits entries on a follower, without waiting for the leader. An append collects acknowledgements (`receipts`) as
+/// it passes from follower to follower, so a follower can see that a quorum has an entry. As on a leader, the entry
+/// must be from the current term (Raft §5.4.2).
 ///
 /// If logs are stored on disk, the leader does not count towards the quorum, because its copy may not be durable yet.
 pub(super) fn commit_on_route<C: Command>(
@@ -63,8 +65,8 @@ pub(super) fn commit_on_route<C: Command>(
     receipts: &[Receipt],
     matched: Index,
 ) {
-    // If membership can change, a follower may have an outdated list of voters and miscount the quorum. So only the
-    // leader may commit.
+    // A follower may commit on its own only if membership is fixed. With an outdated list of voters, it could miscount
+    // the quorum.
     if core.options.members_change && !core.options.makes(Mistake::RouteIsNoQuorum) {
         return;
     }

@@ -1,9 +1,11 @@
-//! Receives a snapshot from the leader (Raft §7). A follower needs one if its missing entries have been compacted.
+//! Receives a snapshot from the leader (Raft §7). A follower needs one if the leader has compacted entries that the
+//! follower lacks.
 //!
 //! The follower must keep its log if it already has the snapshot's last entry, or has committed up to that index.
 //!
-//! A new leader must wait for the old leader's lease to expire. It computes that time from when it received its
-//! entries. For entries in a snapshot, it uses the time of installation, which can only make the wait longer.
+//! Leases depend on when entries arrive: a new leader waits out the old leader's lease, counting from the arrival of
+//! its own last entry. Entries in a snapshot count as arriving when the snapshot is installed. That is safe, because a
+//! later time only makes the wait longer.
 
 use ::log::{error, info};
 
@@ -37,7 +39,7 @@ pub(crate) fn take_part<C: Command>(core: &mut Core<C>, leader: Id, part: &Snaps
         .incoming
         .get_or_insert_with(|| Incoming::begin(term, last));
     if incoming.last() != last {
-        // Ignore this chunk: a newer snapshot is already being received.
+        // The message belongs to an older snapshot than the one being received. Ignore it.
         return;
     }
     if let Err(problem) = incoming.take(term, part) {
@@ -86,7 +88,7 @@ pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn State>) -> 
         }
         core.snapshot = Some(snapshot);
         core.follow_configuration();
-        // The snapshot needs no separate disk write, because the next log write includes it.
+        // Replacing the log has already scheduled this snapshot to be written to disk. Do not write it twice.
         core.is_snapshot_new = false;
     }
     if let Some(leader) = core.leader

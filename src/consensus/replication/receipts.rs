@@ -47,8 +47,8 @@ pub(crate) fn on_durable<C: Command>(core: &mut Core<C>) {
     }
 }
 
-/// If the log is still being synced, tells the leader that this follower is alive, without acknowledging any entry.
-/// Otherwise the leader could mistake a slow disk for a crash.
+/// If a disk sync is pending, sends the leader a response that acknowledges nothing. This sign of life keeps the leader
+/// from mistaking a slow disk for a crash.
 pub(super) fn report_if_syncing<C: Command>(core: &mut Core<C>, leader: Id, sent_at: Time) {
     if awaited_write(core).is_some() {
         let nothing = AppendOutcome::Matched(Index::ZERO);
@@ -56,7 +56,8 @@ pub(super) fn report_if_syncing<C: Command>(core: &mut Core<C>, leader: Id, sent
     }
 }
 
-/// The number of the disk write that an acknowledgement must wait for; `None` if everything is durable.
+/// The sequence number of the disk write that must finish before this follower may acknowledge entries; `None` if
+/// everything is durable.
 pub(super) fn awaited_write<C: Command>(core: &Core<C>) -> Option<u64> {
     let waits = !core.options.makes(Mistake::ReceiptBeforeSync);
     core.awaited_write().filter(|_| waits)

@@ -1,4 +1,4 @@
-//! The follower's side of replication: checking an append against the log, and storing its entries (Raft §5.3).
+//! The follower's side of AppendEntries (Raft §5.3): the consistency check, and storing the new entries.
 
 use ::log::{error, info};
 
@@ -11,7 +11,7 @@ use crate::consensus::mistakes::Mistake;
 use crate::consensus::types::{Index, LogId};
 use crate::id::Id;
 
-/// Handles an append from the current leader. The append may have been relayed by other followers.
+/// Handles an append (Raft's AppendEntries) from the current leader.
 pub(crate) fn take_append<C: Command>(core: &mut Core<C>, leader: Id, append: Append<C>) {
     assert_eq!(
         core.leader,
@@ -29,10 +29,10 @@ pub(crate) fn take_append<C: Command>(core: &mut Core<C>, leader: Id, append: Ap
                 );
             }
         };
-        // Do not commit beyond `matched`: later entries in this log may differ from the leader's.
+        // Commit no further than the end of this append. Any later entries in this log may differ from the leader's.
         core.commit_at_least(append.commit.min(matched));
-        // A newcomer is a replica that started empty. It may have lost data, so it must not vote. It stops being a
-        // newcomer once it has all committed entries.
+        // A replica that started with empty storage (a newcomer) gains full voting rights once its log reaches the
+        // leader's commit index.
         core.is_newcomer &= append.commit > matched;
         if append.response_wanted && core.log.last() == last_before {
             receipts::report_if_syncing(core, leader, append.sent_at);
@@ -51,10 +51,10 @@ pub(crate) fn take_append<C: Command>(core: &mut Core<C>, leader: Id, append: Ap
     }
 }
 
-/// Skips the start of an append if this log has already compacted those entries. That is safe, because they are
-/// committed. Returns the new `previous` and the remaining entries.
+/// Trims from an append the entries that this follower has already compacted. They are committed, so they need no
+/// check. Returns the trimmed append as (ID of the preceding entry, entries).
 ///
-/// If the append conflicts with the last compacted entry, nothing is skipped. The caller then rejects the append.
+/// An append that conflicts with the last compacted entry is returned unchanged, and then fails the consistency check.
 fn behind_base<'a, C>(
     log: &Log<C>,
     previous: LogId,
@@ -71,8 +71,9 @@ fn behind_base<'a, C>(
     }
 }
 
-/// Stores the leader's `entries` after `previous`, replacing any that conflict. Returns the last index known to match
-/// the leader's log. If an entry is invalid, returns an error and leaves the log unchanged.
+/// Stores the entries of an append, replacing any conflicting ones in the log. `previous` is Raft's `prevLogIndex` and
+/// `prevLogTerm`. Returns the index at which the append ends. If an entry is invalid, returns an error and leaves the
+/// log unchanged.
 fn store<C: Command>(
     core: &mut Core<C>,
     previous: LogId,
@@ -88,7 +89,8 @@ fn store<C: Command>(
         if id.term < last.term || id.term > core.term {
             return Err(format!("{id} behind {last} in term {}", core.term));
         }
-        // Do not truncate at an entry that already matches: a delayed append must not remove newer entries.
+        // Find the first entry that the log lacks. The log is overwritten only from there, so that a delayed append
+        // cannot remove newer entries.
         if first_new.is_none() && !core.log.holds(id) {
             if id.index <= core.log.commit() {
                 return Err(format!("{id} in the place of what is committed"));

@@ -174,7 +174,7 @@ fn a_full_disk_is_a_failure() {
         }
     };
     assert_eq!(failure.kind, std::io::ErrorKind::StorageFull);
-    // A full disk fails the write, not the earlier call that extends the file. Extending allocates no space.
+    // Extending a file allocates no space, so the full disk is noticed only when the data is written.
     assert_eq!(failure.doing, "write to it");
     let durable = writer.close().durable;
     disk.lose_power();

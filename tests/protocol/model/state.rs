@@ -32,13 +32,13 @@ const SEED: u64 = 7;
 pub(crate) struct State {
     nodes: Vec<Arc<Node>>,
     options: Arc<Options>,
-    /// The messages on their way, sorted by their hashes. Each of them can arrive next.
+    /// The messages in flight, sorted by hash. They can be delivered in any order.
     post: Vec<(u64, Arc<Envelope>)>,
     /// The current time, if all replicas share one clock; `None` if each has its own.
     now: Option<Time>,
     /// The time on the shared clock at the start of the search; `None` if each replica has its own clock.
     began: Option<Time>,
-    /// The replicas that are cut off or have failed.
+    /// The replicas that are currently cut off from all other replicas.
     away: Vec<Id>,
     /// The replicas with slow disks. On the others, writes are durable immediately.
     slow_disks: Vec<Id>,
@@ -69,11 +69,11 @@ pub(crate) struct Counts {
     pub(crate) left: Vec<Id>,
 }
 
-/// A replica and its disk. `fingerprint` caches the hash of their state.
+/// A replica and its disk, with a cached hash by which the model checker recognizes states that it has visited.
 #[derive(Clone)]
 struct Node {
     replica: Replica,
-    /// The replica's disk, which stays empty if the replica has no storage.
+    /// The simulated disk. Unused if the replica keeps its state only in memory.
     disk: Disk<Command>,
     fingerprint: u64,
     /// The number of times that the replica was started.
@@ -159,7 +159,7 @@ impl State {
         self.away.contains(&id)
     }
 
-    /// How often a replica has been started.
+    /// The number of times that a replica has been started.
     pub(crate) fn lives(&self, id: Id) -> u64 {
         self.node(id).lives
     }
@@ -175,7 +175,8 @@ impl State {
             .map_or(Duration::ZERO, |(now, began)| now.since(began))
     }
 
-    /// Whether a replica's next timer can fire now. Without a shared clock, a timer can fire at any point.
+    /// Whether a replica's next timer can fire now. Always true if each replica has its own clock, because such a clock
+    /// may run arbitrarily fast.
     pub(crate) fn is_due(&self, id: Id) -> bool {
         let deadline = Machine::deadline(&self.node(id).replica);
         self.now.is_none_or(|now| deadline <= now)
@@ -285,7 +286,7 @@ impl State {
         self.events.push(Event::Forgot);
     }
 
-    /// The time on the clock that a replica uses.
+    /// The current time for a replica: from the shared clock if there is one, and otherwise from its own.
     fn time_at(&self, id: Id) -> Time {
         self.now.unwrap_or_else(|| self.view(id).now())
     }
@@ -310,8 +311,8 @@ impl State {
             }
         };
         let request = Request {
-            // Use a new client for each request. If a redirected client sent another request, a replica could mistake
-            // it for a retry.
+            // Use a new client for each request. If a redirected client sent the same request again, the replica would
+            // conclude that the leader is unreachable.
             client: Id(0x10 + number as u16),
             mid: number.to_string(),
             operation: match kind {
@@ -325,7 +326,7 @@ impl State {
         self.call(to, self.time_at(to), Input::Request(request));
     }
 
-    /// Passes an input to a replica. Its writes become durable immediately, unless its disk is slow.
+    /// Passes an input to a replica, and syncs the resulting writes unless the replica has a slow disk.
     fn call(&mut self, id: Id, now: Time, input: Input) {
         self.call_once(id, now, input);
         while !self.slow_disks.contains(&id)
@@ -382,8 +383,8 @@ impl State {
         }
     }
 
-    /// Whether to tolerate this violation. Only duplicate answers are tolerated, and only after a replica has restarted
-    /// without its state: it cannot know which puts it has answered.
+    /// Whether to tolerate a violated guarantee. A replica that loses its data forgets which puts it has answered, so
+    /// duplicate answers are tolerated after such a loss.
     fn is_forgiven(&self, broken: &Broken) -> bool {
         let answers = [
             "one answer an attempt",
@@ -409,8 +410,8 @@ impl State {
                 self.past.answered(view, answer)?;
             }
         }
-        // If the replica believes that a put was answered, check that this is true. Skip puts that a crashed replica
-        // had to answer, because a crash makes it forget which answers it has sent.
+        // Each replica tracks the log index up to which all puts have been answered. Check that index against the
+        // answers that were really sent. Answers owed by a replica that has crashed are exempt.
         self.past.settled(view, &self.crashed)
     }
 
@@ -418,10 +419,9 @@ impl State {
         if self.is_away(from) || self.is_away(to) {
             return;
         }
-        // Replace the timestamp `sent_at`, so that the model checker has fewer distinct states.
-        // - In an append, use the commit index. Followers need the timestamp only to tell which of two commit indices
-        //   is newer.
-        // - In a response, use zero. The leader needs it only for round-trip times, which have no effect in the model.
+        // Real send times would multiply the model checker's states, so replace them:
+        // - In an append, by the commit index. Followers use the time only to tell which commit index is the newest.
+        // - In a response, by zero. The leader uses the time only to measure round trips, which the model ignores.
         match &mut letter.message.body {
             Body::Append(append) => {
                 append.sent_at = Time::ZERO + Duration::from_nanos(append.commit.0)
@@ -442,7 +442,7 @@ impl State {
     }
 }
 
-/// Converts a panic in the replica's code into a violation that the model checker can report.
+/// Turns a replica's panic, such as a failed assertion, into a violation for the model checker to report.
 fn assertion(panic: &(dyn std::any::Any + Send)) -> Broken {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or(panic.downcast_ref::<&str>().copied());
@@ -467,7 +467,7 @@ pub(crate) fn puts<'a>(view: &View<'a>) -> impl Iterator<Item = (Index, &'a Put)
     })
 }
 
-/// The number of the request with that message ID.
+/// Converts a message ID back into the request number from which it was made.
 pub(crate) fn number(mid: &str) -> usize {
     mid.parse().expect("as it was asked")
 }

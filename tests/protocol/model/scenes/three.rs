@@ -28,20 +28,21 @@ pub(crate) fn led(options: &Options, common_clock: bool) -> State {
     state.begin()
 }
 
-/// Leader 0 has just committed its first put, which gave it a lease. One tick of the lease has already passed. Replica
-/// 1 has the put, but replica 2 does not.
+/// Replica 0 leads, and holds a lease because it has just committed a put. The lease counts from when the put was sent,
+/// one clock tick ago. Replica 1 has the put, but replica 2 does not.
 pub(crate) fn just_leased(options: &Options) -> State {
     let state = led(options, true).put(0).deliver_to(1);
     leased_with(state, options)
 }
 
-/// Like [`just_leased`], but replica 1 crashed and restarted right after it acknowledged the put.
+/// Replica 0 leads, and holds a lease because replica 1 has acknowledged a put. Replica 1 crashed and restarted right
+/// after sending the acknowledgement.
 pub(crate) fn leased_by_one_that_restarted(options: &Options) -> State {
     let state = led(options, true).put(0).deliver_to(1);
     leased_with(state.step(&Action::Crash(Id(1), 0)), options)
 }
 
-/// Lets one tick pass, then delivers the follower's acknowledgement, which gives the leader its lease.
+/// Advances the clock by one tick, and delivers the pending acknowledgement to the leader, which thereby gains a lease.
 fn leased_with(state: State, options: &Options) -> State {
     let state = state.step(&Action::Elapse).deliver_to(0);
     let leader = state.view(Id(0));
@@ -62,8 +63,8 @@ pub(crate) fn contested(options: &Options) -> State {
     state.begin()
 }
 
-/// A put is committed: the leader (replica 0) and replica 1 have it, but replica 2 does not. If `introduced` is set,
-/// replicas 1 and 2 have already heard from each other.
+/// A put is committed: the leader (replica 0) and replica 1 have it, but replica 2 does not. With `introduced`, the two
+/// followers have exchanged messages, so each can detect if the other loses its data.
 pub(crate) fn stored(options: &Options, introduced: bool) -> State {
     let mut state = led(options, false);
     if introduced {
