@@ -1,5 +1,5 @@
 //! **leasekv**: a replicated key-value store for a university course, built on a modified Raft with leases. This
-//! library contains the replica, and code shared with the bench (`leasekv-sim`) and the server (`leasekv-server`).
+//! library contains the replica, and code shared with the simulator (`leasekv-sim`) and the server (`leasekv-server`).
 //!
 //! A module may use only the modules above it in this table. A module without I/O uses no sockets, clocks, threads or
 //! files: it is passed events with the current time, and returns the actions to carry out. The test `architecture`

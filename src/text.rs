@@ -41,7 +41,7 @@ pub fn decode(bytes: &[u8]) -> Result<&str, String> {
 ///
 /// A message that asks for UTF-8, if the file is saved as UTF-16.
 pub fn without_mark(bytes: &[u8]) -> Result<&[u8], String> {
-    // Detect UTF-16 by its byte order mark, or by the zero byte that it puts in every ASCII character.
+    // Look for a UTF-16 byte order mark or a zero byte. In UTF-16, every ASCII character contains a zero byte.
     let start = &bytes[..bytes.len().min(2)];
     if start == b"\xff\xfe" || start == b"\xfe\xff" || start.contains(&0) {
         return Err("saved as UTF-16; save it as UTF-8".to_owned());

@@ -57,7 +57,7 @@ pub enum Change {
         id: Id,
         /// The learner's address.
         address: String,
-        /// A random number that identifies the join request, so that a retry is recognized; see [`Seat::ticket`].
+        /// A random ID for the join request, used to recognize a retry.
         ticket: u64,
     },
     /// Make a learner a voter.

@@ -13,13 +13,16 @@ pub(super) enum Timer {
     Election,
     /// Candidate or pre-candidate: resend the vote or pre-vote request to replicas that have not responded.
     Request,
-    /// Pre-candidate: stop waiting for the old leader, which seems dead, to answer the pre-vote request.
+    /// Pre-candidate: stop waiting if only one pre-vote response is missing and the old leader seems dead. The missing
+    /// response is presumably that leader's.
     LeaderResponse,
-    /// Pre-candidate: stop waiting for all voters to respond. From now on, a quorum of pre-votes is enough.
+    /// Pre-candidate: settle for a quorum of pre-votes. Until this timer fires, the replica waits for all voters, in
+    /// case one of them is the leader or has a longer log.
     OtherResponses,
     /// Candidate: give up the candidacy, and ask for pre-votes again.
     Candidacy,
-    /// Leader: start committing entries, now that the leases of all earlier leaders have expired.
+    /// Leader: start committing entries. A new leader must first wait for earlier leases to expire, because an old
+    /// leader may still be serving reads.
     Commit,
     /// Leader: send a heartbeat, or the next part of a snapshot.
     Heartbeat,

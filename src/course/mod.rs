@@ -35,7 +35,7 @@
 //! | `timeout_now` | none |
 //!
 //! An entry is `[term, "noop"]`, or `[term, command]` with a command `{"put": {…}}` or `{"take_over": {…}}`.
-//! A receipt is `[follower, life, {"matched": index}]` or
+//! A receipt is one follower's response to an append: `[follower, life, {"matched": index}]` or
 //! `[follower, life, {"refused": {"previous": index, "hint": [index, term]}}]`.
 
 pub mod arguments;

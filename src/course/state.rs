@@ -18,8 +18,8 @@ pub const VARIABLE: &str = "LEASEKV_STATE";
 /// The prefix that marks a line on stderr as a state report.
 pub const LINE_START: &str = "@leasekv-state ";
 
-/// The maximum number of log entries in one state report; the rest go into later reports. This keeps a report below the
-/// simulator's line limit of 4 KiB.
+/// The maximum number of log entries in one state report, chosen to fit the simulator's line limit of 4 KiB. Further
+/// entries go into later reports.
 const MAX_ENTRIES: usize = 25;
 /// Reports truncate a client's message ID to this length. The simulator's clients use only 16 characters.
 const MAX_MID_CHARACTERS: usize = 32;
@@ -35,8 +35,7 @@ pub struct StateChange {
     /// The term.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
-    /// The replica's vote in its current term: [`Id::UNKNOWN`] if it has not voted, `None` if the report omits the
-    /// field.
+    /// The candidate that the replica has voted for in its current term, or [`Id::UNKNOWN`] if it has not voted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vote: Option<Id>,
     /// The leader of the term as far as the replica knows, or [`Id::UNKNOWN`].
@@ -45,14 +44,15 @@ pub struct StateChange {
     /// The index of the last committed entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commit: Option<u64>,
-    /// The time at which the replica's lease expires, in nanoseconds; 0 without a lease. The replica uses its own
-    /// clock. For a trace, the simulator converts the value to the time since the start of the run.
+    /// The expiry time of the replica's lease, in nanoseconds on the replica's clock; 0 without a lease.
+    ///
+    /// In the simulator's traces, the time counts from the start of the run instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_until_ns: Option<u64>,
     /// The number of client requests that are queued outside the log, waiting for a leader, a quorum or a lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<usize>,
-    /// The number of puts in the log whose clients this replica may still have to answer.
+    /// The number of puts in the log that this replica may still have to answer. Followers answer puts too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owed: Option<usize>,
     /// The changes of the log.
@@ -67,22 +67,22 @@ pub struct LogChange {
     pub from: u64,
     /// The log's new entries, from index `from` on. Empty if entries were only removed.
     pub entries: Vec<EntryNote>,
-    /// The term of entry `from - 1`. Set only if a snapshot has replaced the log up to that entry.
+    /// If a snapshot has replaced the log before index `from`, the term of the snapshot's last entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub covered: Option<u64>,
 }
 
 /// A summary of a log entry, in one of these forms:
 /// - `[term, "put", client, message ID]`
-/// - `[term, "take_over", replica, ""]`, where `replica` takes over answering clients from a failed replica
-/// - `[term, "noop", ID, ""]`, where the ID is [`Id::UNKNOWN`]
+/// - `[term, "take_over", leader, ""]`: the leader will answer the puts that were assigned to a failed replica
+/// - `[term, "noop", ID, ""]`: the ID is always [`Id::UNKNOWN`]
 pub type EntryNote = (u64, String, Id, String);
 
 /// Finds the changes of a replica's state since the last report.
 #[derive(Clone, Debug, Default)]
 pub struct StateWatch {
     told: Option<Told>,
-    /// The last entry that compaction has removed from the replica's log.
+    /// The index and term of the last compacted entry, as of the last report.
     base: LogId,
     /// A copy of the replica's log as last reported, without the compacted entries.
     log: VecDeque<Entry<Command>>,
@@ -143,7 +143,7 @@ impl StateWatch {
         Some(change)
     }
 
-    /// The number of entries in this watcher's copy of the log, which it keeps to detect changes.
+    /// The number of log entries that are kept in memory to detect changes to the log.
     pub fn remembered(&self) -> usize {
         self.log.len()
     }
@@ -155,8 +155,8 @@ impl StateWatch {
         let before = self.log.len();
         let at = |place: usize| view.entry(Index(first + place as u64));
         self.log.truncate(length);
-        // Drop entries from the end of our copy until it agrees with the replica's log. By Raft's Log Matching
-        // property, comparing the last entry is enough.
+        // Discard reported entries that the replica has since overwritten. Stop at the first match from the end: by
+        // Raft's Log Matching property, all earlier entries match too.
         while let Some(last) = self.log.back()
             && at(self.log.len() - 1) != Some(last)
         {
@@ -175,9 +175,10 @@ impl StateWatch {
         })
     }
 
-    /// Mirrors a log compaction: drops the entries through `base` from our copy of the replica's log.
+    /// Compacts this watcher's copy of the log, up to and including the entry `base`.
     ///
-    /// If the copy does not contain `base`, clears the copy and returns `base.term`. The next report must include it.
+    /// If the copy lacks that entry, a snapshot has replaced the log. In that case, clears the copy and returns the
+    /// entry's term for the next report.
     fn follow_base(&mut self, base: LogId) -> Option<u64> {
         let mut last = self.base;
         while last.index < base.index

@@ -37,8 +37,8 @@ pub(super) const SECTOR_BYTES: usize = 512;
 const HEADER_BYTES: usize = 26;
 /// The number of bytes that a frame has besides its body.
 pub(super) const OVERHEAD_BYTES: usize = HEADER_BYTES + 1;
-/// The maximum size of a frame's body, in bytes. It keeps a corrupt length field from causing a huge allocation. It
-/// also limits how much data a torn write can lose.
+/// The maximum size of a frame's body, in bytes. The limit keeps a corrupt length field from causing a huge allocation.
+/// A crash tears at most one frame, so the limit also bounds the size of a torn write.
 pub(super) const MAX_BODY_BYTES: usize = 64 << 20;
 
 const BEGIN: u8 = b'F';
@@ -272,7 +272,7 @@ fn no_header(rest: &[u8], offset: usize) -> Fault {
     let (found, is_torn) = if rest.len() < HEADER_BYTES {
         ("the file ends within the beginning of a frame", true)
     } else if is_blank(&rest[..HEADER_BYTES])
-        // A header never ends in zero. If the file is blank from that last byte on, the write was interrupted.
+        // The header's last byte is a nonzero marker. If the marker and all later bytes are zero, the write was torn.
         || is_blank(&rest[HEADER_BYTES - 1..])
         || blank_sectors(its_sectors, offset) > 0
     {
@@ -301,7 +301,8 @@ pub(super) fn later(
         .filter(|&at| bytes[at] == BEGIN)
         .find_map(|at| {
             let header = Header::read(&bytes[at..], owner, at)?;
-            // Only so many frames fit between `offset` and `at`. Reject a sequence number that would need more.
+            // Frames are numbered consecutively and have a minimum size. So the distance from `offset` limits how high
+            // this frame's number can be.
             let most = number + ((at - offset) / OVERHEAD_BYTES) as u64;
             let is_plausible = number < header.number && header.number <= most;
             is_plausible.then_some((at, header.number))
@@ -467,7 +468,8 @@ mod tests {
         assert_eq!(later(&good, OWNER, 0, 3), Some((second, 4)));
         assert_eq!(later(&good, OWNER, second, 4), Some((third, 5)));
         assert_eq!(later(&good, OWNER, third, 5), None);
-        // Claim that the first frame is number 1. Frames 4 and 5 are then ignored: there is no room for 2 and 3.
+        // The file holds frames 3, 4 and 5. If the first were frame 1, the others would be too close to it to have such
+        // high numbers, so they are ignored.
         assert_eq!(later(&good, OWNER, 0, 1), None);
     }
 }

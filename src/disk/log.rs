@@ -1,5 +1,5 @@
-//! Reads the log from disk, and recovers the entries, the hard state and any extra metadata. Only one segment file is
-//! in memory at a time.
+//! Reads the log from disk to recover the entries, the term, the vote and other metadata. Only one segment file is in
+//! memory at a time.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,8 +18,8 @@ use super::names;
 pub(super) struct Bounds {
     /// The index of the last entry that the snapshot covers.
     pub(super) through: u64,
-    /// The log is written in numbered frames, one per sync. Replay starts at this frame. The snapshot replaces the
-    /// entries in earlier frames.
+    /// The number of the first frame (one synced write) whose entries are replayed. The snapshot replaces the entries
+    /// in earlier frames.
     pub(super) log_from: u64,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Segment {
     pub(super) number: u64,
     /// The number of the segment's first frame.
     pub(super) first_frame: u64,
-    /// When this segment was created, the log had no entries beyond this index.
+    /// An upper bound on the log's last index at the time when this segment was created.
     pub(super) last_index: u64,
     /// The length of the segment's intact frames, in bytes.
     pub(super) bytes: u64,
@@ -41,22 +41,22 @@ pub(super) struct Segment {
 pub(super) struct Log {
     /// The segments, in ascending order.
     pub(super) segments: Vec<Segment>,
-    /// The last hard state.
+    /// The most recently stored term and vote.
     pub(super) hard_state: Option<HardState>,
     /// The latest value of each metadata key; see [`Batch::keep`](super::Batch::keep).
     pub(super) kept: BTreeMap<u8, Vec<u8>>,
-    /// An upper bound on the log's last index.
+    /// An upper bound on the index of the last entry, whether that entry is in the log or in the snapshot.
     pub(super) last_index: u64,
     /// The number of the next frame to be written.
     pub(super) next_frame: u64,
-    /// The last frame in the newest segment, as (offset, bytes). `None` if that segment is empty.
+    /// The file offset and contents of the newest segment's last frame; `None` if that segment is empty.
     pub(super) last_frame: Option<(u64, Vec<u8>)>,
     /// The torn end of the log after the last intact frame, if there is one.
     pub(super) torn: Option<TornTail>,
 }
 
-/// Reads log segments, and passes their contents to the callback `take`. `numbers` lists the segments in ascending
-/// order. After an error, the returned `Log` still describes everything that could be read.
+/// Reads the segments with the given `numbers`, which must be ascending, and passes their contents to `take`. Returns
+/// the state that could be recovered, along with any error.
 pub(super) fn read<F: Files>(
     access: &Access<F>,
     numbers: &[u64],
@@ -81,7 +81,7 @@ struct Reader<'a, F> {
     bounds: Bounds,
     take: Take<'a>,
     log: Log,
-    /// The first and last index of the valid entries read so far. The snapshot may cover some of these entries, too.
+    /// The first and last index of the valid entries read so far, including entries that the snapshot covers.
     entries: Option<(u64, u64)>,
 }
 

@@ -20,7 +20,7 @@ pub(super) struct Frozen {
     latest: Chunks,
 }
 
-/// An item of a snapshot's text.
+/// One record in a serialized snapshot of the store.
 #[derive(Debug)]
 pub(super) enum Item<'a> {
     /// The hash of a recently applied request, used to detect duplicates.
@@ -79,7 +79,7 @@ impl State for Frozen {
     }
 }
 
-/// A size-limited buffer for building one chunk of a snapshot.
+/// One part of a serialized snapshot, filled with items up to a size limit.
 struct Part {
     text: String,
     bytes: usize,
@@ -87,7 +87,7 @@ struct Part {
 }
 
 impl Part {
-    /// Appends `item`, or returns `false` if that would exceed `max_bytes`. The first item is always accepted.
+    /// Appends `item` if it fits, and returns whether it did. An empty part accepts an item of any size.
     fn add(&mut self, item: &str) -> bool {
         let bytes = escaped_size_bound(item);
         let has_room = self.text.is_empty() || self.bytes + bytes <= self.max_bytes;
@@ -99,7 +99,7 @@ impl Part {
     }
 }
 
-/// Parses the items of a text, up to the first error.
+/// Parses serialized snapshot data into items. Stops after the first error.
 pub(super) fn items(text: &str) -> impl Iterator<Item = Result<Item<'_>, String>> {
     let mut rest = text;
     std::iter::from_fn(move || {

@@ -31,8 +31,7 @@ impl<T> Held<T> {
     }
 }
 
-/// The queue's sort key: a request's arrival time, then a sequence number to break ties. A requeued request keeps its
-/// arrival time, but gets a new number.
+/// A request's position in the queue: its arrival time, and a sequence number to break ties.
 type Place = (Time, u64);
 
 /// Waiting requests, limited in number and total size.

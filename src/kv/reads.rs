@@ -13,14 +13,14 @@ use super::options::Options;
 use super::replies::Replies;
 use crate::consensus::{Consensus, Index};
 
-/// The conditions under which a get can be answered.
+/// How far the leader must apply its log before it may answer a get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct ReadPoint {
-    /// The log index of the latest pending write to the requested key; zero if there is no such write. The get waits
-    /// until this index is applied.
+    /// The index of the latest unapplied put to the get's key, or zero if there is none. The get waits for this put,
+    /// because a follower may already have acknowledged it to a client.
     through: Index,
-    /// The index of the first entry appended after the get arrived. Without a lease, the get waits until this index is
-    /// applied, which proves that this replica was still the leader.
+    /// The index of the first entry appended after the get arrived. A leader without a lease must commit and apply this
+    /// entry before answering, to prove that it was still the leader when the get arrived.
     barrier: Index,
 }
 
@@ -38,8 +38,8 @@ impl ReadPoint {
         }
     }
 
-    /// Whether the get can be answered now. All entries that the get must see have to be applied. Also, the client must
-    /// have no unanswered put to the same key.
+    /// Whether the log is applied far enough to answer the get. The get also waits until its client's puts to the same
+    /// key have been answered, so that the client receives the answers in order.
     pub(super) fn is_reached(
         self,
         get: &Request,
@@ -54,8 +54,8 @@ impl ReadPoint {
     }
 }
 
-/// Returns the key of a get, or `None` for other requests. With the injected bug `GetOverlooksLimbo`, always returns
-/// `None`, so that gets ignore pending puts.
+/// Returns the key to check for pending puts before a get is answered. Returns `None` if the request is not a get, or
+/// if a test has injected the bug of skipping that check.
 fn key<'r>(get: &'r Request, options: &Options) -> Option<&'r str> {
     match &get.operation {
         Operation::Get { key } if !options.makes(Mistake::GetOverlooksLimbo) => Some(key),

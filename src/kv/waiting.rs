@@ -13,15 +13,15 @@ use crate::consensus::fingerprint::Measure;
 use crate::consensus::{Consensus, Time};
 use crate::id::Id;
 
-/// Client requests that cannot be served yet. A follower holds them until it knows a leader. A leader holds them until
-/// it has confirmed that a majority still follows it.
+/// Client requests that cannot be served yet, for example during an election.
 #[derive(Clone, Debug)]
 pub(super) struct Waiting {
-    /// Requests that wait for a leader. On the leader itself, the queue holds puts that cannot be appended yet.
+    /// Requests that wait for a working leader: either no leader is known, or this replica leads but cannot append puts
+    /// at the moment.
     pub held: Queue<()>,
-    /// Gets that wait at the leader.
+    /// Gets that wait until this replica, as the leader, can rule out a stale read.
     pub reads: Queue<ReadPoint>,
-    /// The last time at which this replica knew a leader.
+    /// The last time at which this replica knew who the leader was.
     pub led_at: Time,
     /// A round-robin counter. It selects the peer to redirect a client to while no leader is known.
     passed_on: usize,
@@ -41,11 +41,11 @@ impl Waiting {
         self.held.len() + self.reads.len()
     }
 
-    /// Queues a request, or returns it if the queue is full. `point` is set only for a get at the leader: the get waits
-    /// until the log is applied up to that point.
+    /// Queues a request, or hands it back as an error if there is no room. For a get at the leader, `point` says how
+    /// far the log must be applied first. Other requests have no `point`.
     ///
-    /// A request that times out is redirected. The timeout grows while there is no leader, so that a long outage does
-    /// not cause a storm of redirects.
+    /// The longer there has been no leader, the longer a request may wait before its client is redirected. This avoids
+    /// a storm of redirects during a long outage.
     pub(super) fn add(
         &mut self,
         now: Time,
@@ -76,8 +76,10 @@ impl Waiting {
         ends.into_iter().flatten().min()
     }
 
-    /// Removes and returns a request that has timed out. Requests that wait for a leader get extra time while a quorum
-    /// is reachable, because an election should then succeed soon.
+    /// Removes and returns a request that has timed out.
+    ///
+    /// If there is no leader but a quorum is reachable, an election should succeed soon. In that case, timeouts are
+    /// extended up to a limit.
     pub(super) fn take_overdue(
         &mut self,
         consensus: &Consensus<Command>,
@@ -123,7 +125,8 @@ impl Waiting {
         } = self;
         held.fingerprint(measure, timing, hasher);
         reads.fingerprint(measure, timing, hasher);
-        // The time without a leader affects only how long requests may wait. Skip it if that timeout is constant.
+        // Request timeouts grow with the time spent without a leader. If the options leave them no room to grow, that
+        // time has no effect and need not be hashed.
         if timing.client_hold < timing.client_hold_max {
             measure
                 .age(*led_at, 8 * timing.client_hold_max)
@@ -140,7 +143,6 @@ fn hears_quorum(consensus: &Consensus<Command>) -> bool {
     heard.count() + 1 >= members.quorum()
 }
 
-/// Whether a message from a peer has arrived within the last `campaign_timeout`.
 fn heard_lately(consensus: &Consensus<Command>, peer: Id) -> bool {
     let since = consensus.now() - consensus.options().timing.campaign_timeout;
     consensus.heard_at(peer).is_some_and(|at| at >= since)

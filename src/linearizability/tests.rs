@@ -297,8 +297,8 @@ fn a_value_comes_back_too_often() {
 
 #[test]
 fn a_put_that_could_explain_a_get_is_never_left_out() {
-    // The checker reports only the operations that prove a violation. Lines 1, 2 and 4 alone would look like a stale
-    // read, but line 3 makes that read valid. The real violation is in lines 3, 5 and 6.
+    // Only the last get is stale. When the checker shrinks the history for its report, it must not make the first get
+    // look stale by dropping the second `put a`.
     assert_violation(
         "
         put a   |-|
@@ -330,7 +330,7 @@ fn keys_are_independent_and_violated_ones_are_counted() {
         panic!("no violation found");
     };
     assert_eq!(violation.violated_keys, 10);
-    // The operations are in reverse order, so `key 97` is the first key in the history that is not linearizable.
+    // Keys 7, 17, ..., 97 have violations. The checker reports the one that comes first in the reversed history.
     assert_eq!(&*violation.key, "key 97");
 }
 

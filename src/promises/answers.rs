@@ -1,6 +1,7 @@
-//! Checks the answers to clients. Each answer must agree with the committed log. A request may be answered twice only
-//! in special cases, for example after a replica has lost its state. Each retry counts as a separate request, called an
-//! *attempt*.
+//! Checks that the answers to clients agree with the committed log, and are not repeated.
+//!
+//! A repeated answer is allowed if a replica has lost its state, or if the leader has stepped in for the replica that
+//! was supposed to answer. Each retry by a client counts as a separate request, called an *attempt*.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -13,7 +14,7 @@ use crate::kv::{Answer, Outcome};
 /// The outcome so far of one client request. Each retry counts as a separate request.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 struct Attempt {
-    /// The replicas that have answered the request, one bit for each.
+    /// A bit mask of the replicas that have answered the request. Followers answer clients too.
     answered_by: u64,
     /// The log index at which the request was committed, if it is a put.
     committed_at: Option<Index>,
@@ -28,15 +29,16 @@ struct Attempt {
 pub(super) struct Answers {
     /// The clients' requests, by message ID (`MID`). Each retry has its own ID.
     attempts: BTreeMap<String, Attempt>,
-    /// The index of the last committed `TakeOver` entry, which makes the leader answer clients for a silent follower.
-    /// Puts before this index may get two answers: the follower's and the leader's.
+    /// The index of the last committed `TakeOver` entry. Followers can answer puts, and with this entry the leader
+    /// steps in for a follower that seems dead. So an earlier put may be answered by both.
     last_take_over: Index,
     /// The replicas that have restarted without their stored state, one bit for each.
     forgetful: u64,
 }
 
 impl Answers {
-    /// Records that a put is committed. `id` is the first replica that has committed it.
+    /// Records that the put with message ID `mid` is committed, as seen on replica `id`. Fails if the client was told
+    /// that the put had no effect.
     pub(super) fn committed(&mut self, id: Id, index: Index, mid: &str) -> Checked {
         let attempt = self.attempt(mid);
         attempt.committed_at.get_or_insert(index);
@@ -51,14 +53,13 @@ impl Answers {
         }
     }
 
-    /// Records that a replica has restarted without its stored state. After that, it may repeat earlier answers, which
-    /// is no violation.
+    /// Records that a replica has restarted without its stored state. From now on, it is allowed to repeat answers.
     pub(super) fn forget(&mut self, id: Id) {
         self.forgetful |= 1 << id.0;
     }
 
-    /// Records a committed `TakeOver` entry, which makes the leader answer clients for a silent follower. Puts before
-    /// `index` may now get two answers: the follower's and the leader's.
+    /// Records that a `TakeOver` entry is committed. Followers can answer puts, and with this entry the leader steps in
+    /// for a follower that seems dead. So a put before `index` may now be answered by both.
     pub(super) fn taken_over(&mut self, index: Index) {
         self.last_take_over = self.last_take_over.max(index);
     }

@@ -1,4 +1,4 @@
-//! Tests of the protocol without I/O: scripts, random tests and a model check.
+//! Tests of the protocol without I/O: scripted scenarios, random tests and a model check.
 //!
 //! Each file in `scripts/` contains commands and their expected output. `script.rs` describes the commands. The scripts
 //! in `consensus` test only the modules `consensus` and `routes`. The scripts in `kv` test whole replicas.
@@ -27,7 +27,7 @@ fn directory(layer: &str) -> PathBuf {
     root.join("tests/protocol/scripts").join(layer)
 }
 
-/// Creates a test for each named script. An extra test checks that the names match the files in the script directory.
+/// Creates a test for each listed file in `scripts/$layer`, and one more test that checks that the list is complete.
 macro_rules! scripts {
     ($layer:ident, $runner:path: $($name:ident),* $(,)?) => {
         mod $layer {

@@ -1,9 +1,10 @@
-//! Batches. Each log entry holds the requests that the leader received in one iteration of its event loop.
+//! Batches: the write requests from one iteration of the leader's event loop, stored as one log entry.
 //!
-//! Since log format 2, a batch may begin with metadata *records*. A record is encoded as a pseudo-command whose name
-//! begins with `#`. Requests for [databases](crate::redis::database) other than 0 begin with `#` too.
+//! From log format 2 on, a batch may also contain pseudo-commands, whose names begin with `#`. They encode:
+//! - metadata *records*, at the start of the batch
+//! - requests for [databases](crate::redis::database) other than 0
 //!
-//! A release that knows only format 1 cannot misread either of them: it sees an unknown command, and rejects the batch.
+//! A release that knows only format 1 sees an unknown command, so it rejects such a batch instead of misreading it.
 
 use std::sync::Arc;
 
@@ -18,15 +19,17 @@ use leasekv::stored::codec::Recorded;
 /// The maximum encoding overhead of a batch, in bytes.
 const FRAME_BYTES: usize = 32;
 
-/// The content of one log entry: write requests and a timestamp.
+/// The content of one log entry: write requests, and a timestamp that drives key expiry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Batch {
-    /// The entry's timestamp in milliseconds. Members expire keys by the highest timestamp applied so far, so they all
-    /// expire a key at the same log index. The leader advances the timestamps with its monotonic clock. (The old log
-    /// format 1 uses the leader's wall clock instead.)
+    /// The entry's timestamp in milliseconds. For key expiry, "now" is the highest timestamp applied so far, so a key
+    /// expires at the same log index on every member.
+    ///
+    /// In log format 1, timestamps come from the leader's wall clock. In later formats, they advance with its monotonic
+    /// clock.
     pub at_ms: u64,
-    /// The [encoded](crate::redis::pack) write requests, after any metadata [`Record`]s. May be empty: an idle leader
-    /// still appends entries, to renew its lease and to make keys expire.
+    /// Any metadata [`Record`]s, followed by the [encoded](crate::redis::pack) write requests. There may be no
+    /// requests, because even an idle leader appends entries to renew its lease and to expire keys.
     #[serde(with = "bytes")]
     pub requests: Arc<[u8]>,
 }
@@ -223,8 +226,8 @@ mod tests {
 
     #[test]
     fn a_request_of_many_words_is_taken_for_no_record() {
-        // Metadata records have `#` (ASCII 35) as their third byte. Build an ordinary request that does too. Its first
-        // two bytes encode the word count (200), and its third is the first word's length (35).
+        // Build a request that looks like a metadata record, by having `#` (ASCII 35) as its third byte. A word count
+        // of 200 takes two bytes, so the third byte is the length of the first word.
         let name = [b'x'; 35];
         let mut words = vec![&name[..]];
         words.resize(200, b"");

@@ -1,7 +1,7 @@
-//! Membership goals, such as "replace A by B", and the next configuration change towards each goal.
+//! Breaks a membership goal, such as "replace A by B", into single configuration changes.
 //!
-//! Goals are not stored. The operator's command resends its goal until the goal is reached, and each time the leader
-//! derives the next step from the present configuration. So a goal can be retried after any failure, with any leader.
+//! The leader does not store goals. The operator's command keeps resending its goal, and the leader works out the next
+//! step from the current configuration. So a goal can be retried after any failure, even with a new leader.
 
 use leasekv::consensus::{Change, Configuration};
 use leasekv::id::Id;
@@ -15,7 +15,7 @@ pub enum Goal {
         id: Option<Id>,
         /// The server's address.
         address: String,
-        /// A random number that identifies the request.
+        /// A random ID for the join request, so that a retry does not add the server twice.
         ticket: u64,
     },
     /// Promote a learner to a voter.
@@ -54,16 +54,18 @@ pub enum Unreached {
 /// The next step towards a requested membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// The change is complete. Contains the new member's ID or, for a plain removal, the removed member's ID.
+    /// The goal is reached. Contains the ID of the member that joined or was promoted. For `Goal::Remove`, contains the
+    /// ID of the removed member.
     Reached(Id),
     /// The leader must append this configuration to its log.
     Configure(Configuration),
 }
 
 impl Goal {
-    /// Returns the next step towards this goal. `present` is the committed configuration.
+    /// Returns the next step from the committed configuration, `present`, towards this goal.
     ///
-    /// A change is made only if a quorum of the new configuration is up to date. Otherwise writes would stall.
+    /// A new configuration is returned only if a majority of its voters have caught up with the leader. Otherwise,
+    /// switching to it would stall writes.
     pub(super) fn step(
         &self,
         present: &Configuration,
@@ -143,7 +145,7 @@ impl Goal {
                             "member {other} still responds at {address}"
                         )));
                     }
-                    // A learner at this address is left over from an earlier attempt to join.
+                    // A dead learner with the new server's address is left over from a failed join. Remove it first.
                     if !seat.is_voter {
                         return Ok(Change::Remove(other));
                     }

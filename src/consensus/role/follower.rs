@@ -1,6 +1,6 @@
-//! The follower role: it waits for messages from the leader, and starts a campaign if none arrive (Raft §5.2).
+//! The follower role: waiting for messages from the leader, and starting a campaign if none arrive (Raft §5.2).
 //!
-//! Storing entries is in `replication/storing.rs`.
+//! For how a follower appends entries to its log, see `replication/storing.rs`.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -47,8 +47,8 @@ impl Follower {
         }
     }
 
-    /// Creates the follower state after a restart from disk. The replica acts as if a heartbeat had just arrived, so
-    /// that it does not disrupt a healthy leader. A cluster's only voter skips this.
+    /// Creates the follower state after a restart from disk. If there may be a leader elsewhere, the replica avoids
+    /// disrupting it by acting as if a heartbeat had just arrived.
     pub(crate) fn at_restart<C: Command>(core: &mut Core<C>) -> Follower {
         if core.term == Term(0) || core.members.votes_alone() {
             return Follower::at_start(core);
@@ -64,9 +64,8 @@ impl Follower {
         Follower::waiting(core, false, election_at)
     }
 
-    /// Creates the follower state for a replica that abandons its pre-vote in favour of another candidate. It delays
-    /// its next campaign, to give that candidate time to win. `suspected` tells whether the old leader seems to have
-    /// failed.
+    /// Creates the follower state for a pre-candidate that withdraws in favour of a rival. The election timeout leaves
+    /// the rival time to win. `suspected` is whether the old leader seems to have failed.
     pub(crate) fn yielding<C: Command>(core: &mut Core<C>, suspected: bool) -> Follower {
         let patience = 2 * core.options.timing.campaign_timeout;
         let election_at = core.now + core.random_duration(patience, 2 * patience);
@@ -105,8 +104,10 @@ impl Follower {
         self.suspected
     }
 
-    /// Records a heartbeat or append from the leader, and restarts the election timeout. The caller skips this if the
-    /// message says that the leader may have lost its quorum. Such a leader should not hold off an election.
+    /// Records that the leader is working, and restarts the election timeout.
+    ///
+    /// Unlike in plain Raft, not every append counts. A leader that suspects it has lost its quorum marks its messages,
+    /// and marked messages must not delay an election.
     pub(crate) fn hear_leader<C: Command>(&mut self, core: &mut Core<C>) {
         self.heard_at = Some(core.now);
         self.suspected = false;
@@ -120,11 +121,10 @@ impl Follower {
         self.suspected = false;
     }
 
-    /// Marks the leader as probably failed, and schedules an early election.
+    /// Marks the leader as probably failed, and shortens the election timeout.
     ///
-    /// The election starts only after the leader has been silent for `suspicion_patience`. This avoids repeated
-    /// campaigns against a leader that is still alive. From the second suspicion in a term on, the wait is four times
-    /// as long.
+    /// The suspicion may be wrong, so the leader must still be silent for a short time before the election starts. That
+    /// time is four times as long if this replica has already suspected the leader in this term.
     pub(crate) fn suspect_leader<C: Command>(&mut self, core: &mut Core<C>) {
         let patience = core.options.timing.suspicion_patience * 4u32.pow(core.suspicions.min(1));
         let heard_at = self.heard_at.take().unwrap_or(core.now);
@@ -135,7 +135,7 @@ impl Follower {
         core.timers.hasten(Timer::Election, soon);
     }
 
-    /// Starts an election sooner, because a request is waiting for a leader.
+    /// Shortens the election timeout, because a client is waiting and no leader is known.
     pub(crate) fn hurry<C: Command>(&self, core: &mut Core<C>) {
         let patience = core.election_patience(core.options.timing.leaderless_patience);
         let election_at = core.now + core.random_duration(patience, 2 * patience);

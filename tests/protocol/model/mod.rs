@@ -1,5 +1,5 @@
 //! A model check of the protocol. The crate stateright tries every order of deliveries, losses, duplicates, requests
-//! and timeouts, within limits. It runs the production code, and checks `leasekv::promises` after every step.
+//! and timeouts, within limits. It runs the production code, and checks the cluster's invariants after every step.
 //!
 //! `docs/model-check.md` describes the scenarios, their limits and results, and how to read a counterexample.
 //!

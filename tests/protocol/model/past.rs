@@ -1,7 +1,7 @@
-//! The history of client requests in the model check.
+//! The history of client requests, which the model checker needs to detect stale reads and unanswered puts.
 //!
-//! It holds only facts that the checks cannot get from the replicas or from `leasekv::promises`. Keep it small: every
-//! extra fact increases the number of states.
+//! Store nothing here that is available from the replicas or from `leasekv::promises`. Every extra fact increases the
+//! number of states to search.
 
 use leasekv::consensus::{Entry, Index};
 use leasekv::id::Id;
@@ -50,8 +50,8 @@ impl Past {
         self.attempts.get(number) == Some(&Attempt::Put { is_stored: true })
     }
 
-    /// Records an answer, and checks for a stale read. If any client observed a put before a get was sent, the get must
-    /// not return an older value.
+    /// Records an answer, and fails if it is a stale read. A get is stale if it misses a put that any client had
+    /// observed before the get was sent.
     pub(crate) fn answered(&mut self, view: &View<'_>, answer: &Answer) -> Result<(), Broken> {
         let attempt = &mut self.attempts[number(&answer.mid)];
         let shown = match (attempt, &answer.outcome) {
@@ -79,11 +79,11 @@ impl Past {
         Ok(())
     }
 
-    /// Checks a replica's claim that all puts up to its `settled` index have been answered. A false claim would leave a
-    /// client waiting forever.
+    /// Checks that every put that a replica considers answered really was answered. Otherwise, a client could wait
+    /// forever.
     ///
-    /// Each put is assigned to one replica, which answers the client. The check skips puts that are assigned to a
-    /// replica in `excused`. It skips all puts if an excused replica has taken over another replica's puts.
+    /// `excused` lists the replicas that have crashed, and so have forgotten which answers they sent. Puts that they
+    /// had to answer are skipped. If one of them has taken over another replica's puts, the whole check is skipped.
     pub(crate) fn settled(&self, view: &View<'_>, excused: &[Id]) -> Result<(), Broken> {
         let settled = view.service().note().settled;
         let took_over = |entry: &Entry<Command>| match entry.command() {
@@ -113,8 +113,8 @@ impl Past {
     }
 }
 
-/// Returns the log index of the put with the message ID `mid`, or 0 if the replica has no such put. In this model, a
-/// put's value equals its message ID, so this also finds a put by its value.
+/// Returns the index of a put in the replica's log, or 0 if it is not there. `mid` is the put's message ID, which the
+/// model also uses as the put's value.
 fn place(view: &View<'_>, mid: &str) -> Index {
     let mut puts = puts(view);
     let found = puts.find(|(_, put)| put.mid == mid);

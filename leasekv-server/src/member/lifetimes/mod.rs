@@ -70,8 +70,8 @@ fn the_switch_waits_for_permission_and_reaches_every_member() {
     assert_eq!(machines.versions(), [LATEST_VERSION; 3]);
 }
 
-/// During a rolling upgrade, some members still run an old release (commit 3f83848), which rejects unknown commands in
-/// the log. So newer commands must be refused until the cluster has switched to log format 2.
+/// During a rolling upgrade, members that run the old release would reject log entries with newer commands. So the
+/// leader must refuse those commands until the cluster has switched to log format 2.
 #[test]
 fn writes_that_the_last_release_does_not_know_wait_for_the_switch() {
     const LATER: [&str; 6] = [
@@ -125,7 +125,7 @@ fn restarted_members_know_which_watched_keys_have_changed() {
     }
 }
 
-/// A new server must accept the newest commands at once, even in the log entry that upgrades the log format.
+/// `INCRBYFLOAT` needs log format 2. A new server must switch formats in time to accept it as the very first request.
 #[test]
 fn a_single_server_accepts_all_writes_from_the_start() {
     let mut machines = Machines::new(1);
@@ -157,8 +157,8 @@ fn keys_from_before_the_switch_live_as_long_as_they_should_behind_it() {
     machines.ask("set a 1");
     machines.set_walls(0);
     machines.ask("set lock 1 ex 2");
-    // The wall clocks have just jumped back by an hour. With log format 1, no key expires until they have caught up
-    // again. So the key outlives its TTL.
+    // The key outlives its TTL. The wall clocks have jumped back by an hour, and in log format 1 that suspends key
+    // expiry for an hour.
     machines.run(5 * SECOND);
     assert_eq!(machines.ask("get lock"), "$1 1");
     machines.allow_version(LATEST_VERSION);
@@ -210,8 +210,8 @@ fn a_new_leader_goes_on_with_the_time_whatever_its_wall_clock_shows() {
     }
 }
 
-/// Key expiry uses a cluster-wide clock. After a restart, a member estimates the cluster's time from its own wall
-/// clock. If that wall clock is wrong, a log entry from the leader must correct the estimate.
+/// The followers restart with wall clocks that are two hours ahead. They must take the time from the leader's log
+/// entries instead, so that keys do not expire early after a failover.
 #[test]
 fn a_restarted_member_with_a_wrong_clock_learns_the_time_from_the_leader() {
     let mut machines = switched(3);

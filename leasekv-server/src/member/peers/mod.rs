@@ -6,8 +6,8 @@
 //!
 //! # Bootstrapping
 //!
-//! A member with an empty log may be new, or may have lost its data directory. So such members may elect a leader only
-//! if no other member has data ([`Peers::may_found`]).
+//! A member with an empty log may be new, or may have lost its data directory. So it may bootstrap a new
+//! cluster only if no other member has data ([`Peers::may_found`]).
 //!
 //! # Connections
 //!
@@ -21,8 +21,8 @@
 //! of Raft:
 //!
 //! - Each directory has a version stamp that changes with restarts and writes (see [`history`]).
-//! - A member stores the last stamp that each peer has reported. It rejects the peer if the peer's directory has never
-//!   had that stamp.
+//! - A member stores the last stamp that each peer has reported. If the peer comes back with an older or unrelated
+//!   stamp, the member rejects it.
 //! - A leader also rejects a follower that has lost entries after acknowledging them.
 //! - A member takes part in Raft only while no peer rejects it. At startup, it waits for the reachable peers to accept
 //!   it ([`Peers::takes_part`]).
@@ -58,25 +58,24 @@ use leasekv::id::Id;
 pub use problem::Problem;
 use storing::Storing;
 
-/// How long a starting member waits for its peers to accept or reject its handshake. A closed port is noticed
-/// immediately, but a machine that is switched off never responds.
+/// How long a member waits at startup for answers to its handshakes. The wait needs a limit because a peer's machine
+/// may be switched off.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Each peer regularly reports a version stamp for its data directory. This member saves the stamp within this delay,
-/// or at once if the peer has just restarted.
+/// How long this member may put off saving the version stamp that a peer reports for its data directory. The first
+/// stamp after a peer's restart is saved at once.
 const STORING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// This member's view of its peers: their addresses, versions, connection states and so on.
 #[derive(Debug)]
 pub struct Peers {
-    /// The highest log format version that this member advertises. With `--hold-version`, it can be lower than what the
-    /// program supports.
+    /// The highest log format version that this member offers to use. The operator can lower it with `--hold-version`.
     version: u32,
-    /// The list of this member's startups. Peers use it to detect that this member's data directory was replaced by an
-    /// older copy.
+    /// The startups recorded in this member's data directory. If a peer remembers a startup that is missing here, the
+    /// directory is an outdated copy.
     history: History,
     /// The status that this member reports to its peers: whether it has a log, and whether its disk is nearly full.
     state: State,
-    /// The end of this member's log.
+    /// This member's last log index and current term.
     log: LogEnd,
     /// The membership according to this member's log.
     members: Members,
@@ -84,14 +83,15 @@ pub struct Peers {
     removed: BTreeSet<Id>,
     /// This member's address.
     address: String,
-    /// Whether this member's log has a configuration.
+    /// Whether this member's log records the cluster's membership.
     is_configured: bool,
     /// The other members, by ID. May include a new member that has connected, but is not in the local configuration
     /// yet.
     peers: BTreeMap<Id, Peer>,
-    /// Whether any other member was ever known to have a non-empty log. The flag is persisted and never reset.
+    /// Whether any peer was ever seen with a non-empty log, which proves that the cluster has been bootstrapped.
+    /// Survives restarts.
     is_founded: bool,
-    /// The time when this process finished recording its startup on disk; `None` until then.
+    /// The time when this member began to wait for its peers to accept it; `None` until its first disk write is done.
     started_at: Option<Time>,
     /// The schedule for saving the persistent fields of this struct to disk.
     storing: Storing,
@@ -107,16 +107,14 @@ struct Peer {
     linked_at: String,
     /// The address that the peer announced in its last accepted handshake.
     address: Option<String>,
-    /// The highest log format version that the peer supports; `None` if the peer has sent no handshake. The old release
-    /// 3f83848 never sends one.
+    /// The highest log format version that the peer supports; `None` if the peer has sent no handshake.
     version: Option<u32>,
-    /// The peer's last reported status. If the peer runs the old release 3f83848, which reports nothing, the status is
-    /// inferred from its Raft messages.
+    /// The peer's last known status. Inferred from Raft messages if the peer's release is too old to report a status.
     state: Option<State>,
     /// The last known version stamp of the peer's data directory. If the peer reconnects with an older stamp, it has
     /// lost data.
     moment: Option<Moment>,
-    /// The peer's `matchIndex` from when this member last led, together with the term in which it led.
+    /// The last log index that the peer acknowledged while this member was the leader, and the term at that time.
     acknowledged: LogEnd,
     /// Whether this member has rejected the peer's handshake.
     is_refused: bool,
@@ -148,12 +146,11 @@ pub enum Link {
 /// value of its key.
 pub type Kept = BTreeMap<u8, Vec<u8>>;
 
-/// The storage key for the fields `history` and `is_founded` of [`Peers`].
+/// The storage key for the list of this member's startups, and for whether the cluster has been bootstrapped.
 const HISTORY: u8 = 3;
-/// The storage key for the counter of disk writes. The counter is part of `history`, but is stored separately because
-/// it changes more often.
+/// The storage key for the counter of disk writes. The counter has its own key because it changes often.
 const COUNT: u8 = 4;
-/// The storage key for the version stamps of the peers' data directories.
+/// The storage key for the last known version of each peer's data directory, used to detect that a peer has lost data.
 const MOMENTS: u8 = 5;
 
 impl Peers {
@@ -197,9 +194,10 @@ impl Peers {
         })
     }
 
-    /// Records in the data directory's history that the member has started. `mark` is a random ID for this run.
+    /// Adds this startup to the member's list of startups, under the random ID `mark`. Peers use the list to detect an
+    /// outdated copy of the data directory.
     ///
-    /// Before contacting any peer, the caller must call [`to_keep`](Self::to_keep) and make the result durable.
+    /// The caller must save the result of [`to_keep`](Self::to_keep) to disk before contacting any peer.
     pub fn begin(&mut self, mark: u32) {
         self.history.begin(mark);
         self.storing.has_new_history = true;
@@ -255,10 +253,11 @@ impl Peers {
         self.peers.contains_key(&id)
     }
 
-    /// Whether `from` may be a cluster member. Check this before calling [`greet`](Self::greet).
+    /// Whether the sender `from` could be a current or former member. Check this before calling
+    /// [`greet`](Self::greet).
     ///
-    /// Current and former members qualify. So do a limited number of unknown senders, because they may have just
-    /// joined. Their handshake must show that they have a cluster configuration.
+    /// An unknown sender may have just joined, so it passes if its handshake shows that it belongs to a cluster. The
+    /// number of such senders is limited.
     pub fn may_be_member(&self, from: Id, its: Option<&Introduction>) -> bool {
         let is_other = from != self.members.own() && !from.is_unknown();
         let has_room = self.peers.len() < 2 * MAX_MEMBERS;
@@ -273,8 +272,8 @@ impl Peers {
         &self.address
     }
 
-    /// Yields `(ID, address, works)` for each member that has announced an address, including this member. `works` says
-    /// whether the member is known to be reachable there.
+    /// Returns the address that each member, including this one, has announced for itself. The `bool` is `true` if the
+    /// member is known to be reachable at that address.
     pub fn announced(&self) -> impl Iterator<Item = (Id, &str, bool)> {
         let others = self.peers.iter().filter_map(|(id, peer)| {
             let address = peer.address.as_deref()?;
@@ -306,13 +305,15 @@ impl Peers {
         self.log = log;
     }
 
-    /// Records that the follower `by` has acknowledged all entries up to `log.index`. `log.term` is this leader's term.
+    /// Records how far the follower `by` has acknowledged this leader's log, and in which term.
     pub fn note_acknowledged(&mut self, by: Id, log: LogEnd) {
         self.peer(by).acknowledged = log;
     }
 
-    /// Accepts or rejects a peer's handshake, `its`, and returns the answer to send. Peers of the old release 3f83848
-    /// send no handshake; they are accepted without an answer.
+    /// Accepts or rejects a peer's handshake, and returns the answer to send.
+    ///
+    /// A peer that runs an old release sends no handshake. Unless it has been removed, it is accepted without an
+    /// answer.
     pub fn greet(&mut self, from: Id, its: Option<&Introduction>) -> Option<Answer> {
         if self.removed.contains(&from) {
             return Some(Answer {
@@ -335,7 +336,7 @@ impl Peers {
     /// Returns the reason to refuse a member; `None` if it is accepted.
     fn judge(&self, from: Id, its: &Introduction) -> Option<Refusal> {
         let peer = self.peers.get(&from)?;
-        // If neither this member nor the peer has any log entries, the peer had no data to lose.
+        // Both logs are empty, so there is no sign that the cluster ever had data that the peer could have lost.
         if !self.state.has_log && !its.state.has_log {
             return None;
         }
@@ -350,12 +351,12 @@ impl Peers {
         })
     }
 
-    /// Handles a peer's answer to this member's handshake. `answer` is `None` for peers of the old release 3f83848,
-    /// which accept every connection silently.
+    /// Handles a peer's answer to this member's handshake. `None` counts as acceptance, because an old release sends no
+    /// answer.
     ///
     /// # Errors
     ///
-    /// If the peer has rejected this member. The message says why.
+    /// The reason, if the peer has rejected this member.
     pub fn hear_answer(&mut self, from: Id, answer: Option<&Answer>) -> Result<(), String> {
         let refusal = answer.and_then(|answer| answer.refusal);
         self.peer(from).refusal = refusal;
@@ -382,8 +383,8 @@ impl Peers {
         }
     }
 
-    /// Records whether a peer has any log entries, as inferred from one of its Raft messages. Only needed for peers of
-    /// old releases. Does nothing for newer peers, which report their status themselves.
+    /// Records whether a peer's Raft message shows that the peer has log entries. Has an effect only if the peer runs
+    /// an old release, which sends no status updates.
     pub fn note_message(&mut self, from: Id, has_log: bool) {
         let peer = self.peer(from);
         if peer.version.is_none() {
@@ -427,8 +428,7 @@ impl Peers {
             .is_quorum(|id| id == self.members.own() || self.is_reachable(id))
     }
 
-    /// Helps to explain a missing quorum: returns a peer whose connection this member has refused. `None` if a majority
-    /// is reachable.
+    /// If no majority is reachable, returns a peer that this member has rejected, as a possible cause.
     pub fn missed(&self) -> Option<Id> {
         let mut peers = self.peers.iter();
         let refused = peers.find(|(_, peer)| peer.is_refused);
@@ -463,10 +463,10 @@ impl Peers {
         other.or((self.version < version).then_some(self.members.own()))
     }
 
-    /// Whether members with empty logs may bootstrap a new cluster; see [`Consensus::allow_founding`].
+    /// Whether members with empty logs may bootstrap a new cluster. That is safe only if no peer has data.
     ///
-    /// Every reachable peer must have reported an empty log. If any peer was ever known to have data, all peers must
-    /// also be reachable.
+    /// So every reachable peer must have reported an empty log. Unreachable peers are assumed to be empty, unless this
+    /// member has ever seen a peer with data.
     pub fn may_found(&self, now: Time) -> bool {
         self.awaited(now).is_none()
     }
@@ -524,10 +524,10 @@ impl Peers {
         peers.find_map(|(id, peer)| Some(Problem::Refused(*id, peer.refusal?)))
     }
 
-    /// Whether this member may send and accept Raft messages. The result is `false` in two cases:
+    /// Whether this member may send and accept Raft messages.
     ///
-    /// - This member has lost data or was removed from the cluster, so a peer has rejected its handshake.
-    /// - This member has just started, and is waiting (for a limited time) for its peers to accept its handshake.
+    /// At startup, it must first wait a limited time for its peers to answer its handshakes. It must also stay out of
+    /// Raft while a peer rejects it for having lost data or having been removed.
     pub fn takes_part(&self, now: Time) -> bool {
         let is_awaited = |peer: &Peer| matches!(peer.link, Link::Sought | Link::Silent);
         let awaits_answer = self.has_patience(now) && self.peers.values().any(is_awaited);
@@ -566,14 +566,15 @@ impl Peers {
         kept
     }
 
-    /// Records that the values last returned by [`to_keep`](Self::to_keep) are now on disk. Only then may they be
-    /// reported to peers.
+    /// Records that the last result of [`to_keep`](Self::to_keep) has reached the disk, and so may be reported to
+    /// peers.
     pub fn note_durable(&mut self, now: Time) {
         self.started_at.get_or_insert(now);
         self.history.count(self.storing.note_durable(now));
     }
 
-    /// Returns the status update for all peers, if one is due. It is due when the status changes or a connection opens.
+    /// Returns a status update to send to all peers, if this member's status has changed or a connection has opened
+    /// since the last call.
     pub fn notice(&mut self, now: Time) -> Option<Notice> {
         let notice = Notice {
             moment: self.history.now().filter(|_| self.takes_part(now)),
@@ -584,8 +585,8 @@ impl Peers {
         is_news.then_some(notice)
     }
 
-    /// The time of the next timer event: either a disk write is due, or this member stops waiting for answers to its
-    /// handshakes.
+    /// The next time at which the caller must wake up, either to save metadata or to stop waiting for handshake
+    /// answers.
     pub fn deadline(&self, now: Time) -> Option<Time> {
         let patience = self.started_at.map(|started| started + PATIENCE);
         let patience = patience.filter(|end| *end > now);

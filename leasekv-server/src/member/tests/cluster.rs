@@ -58,11 +58,12 @@ pub(super) struct Cluster {
     events: BTreeMap<(Duration, u64), Event>,
     /// A counter that generates unique IDs for events, connections and partitions.
     numbers: u64,
-    /// The machines, by the IDs of their members.
+    /// The machines. A machine's index is also its member ID.
     pub(super) nodes: Vec<Node>,
     /// The number of founding members.
     pub(super) founders: usize,
-    /// The time from which the tests expect keys to expire punctually. `None` while the leader's clock may be wrong.
+    /// The start of the current period in which the leader's clock is reliable; `None` while it may be wrong. The tests
+    /// check expiry times only for keys written in this period.
     pub(super) trusted_since: Option<Duration>,
     /// The time at which members are allowed to use the latest version of the log format.
     switches_at: Duration,
@@ -83,7 +84,7 @@ pub(super) struct Cluster {
     /// The number of events handled since simulated time last advanced. Used to detect a livelock.
     steps_at_once: u32,
     promises: Raft<Batch>,
-    /// The first violation, with its time.
+    /// A description of the first failed check, including when it failed.
     pub(super) violation: Option<String>,
     is_told: bool,
 }
@@ -139,7 +140,7 @@ impl Cluster {
         &self.nodes[usize::from(id.0)]
     }
 
-    /// The members in the latest committed configuration. Calling `peers()` on the result returns all of them.
+    /// The latest committed membership, as seen from outside the cluster: every member counts as a peer.
     pub(super) fn members(&self) -> Members {
         let founders = (0..self.founders).map(|at| (id(at), String::new()));
         let first = Configuration::first(founders, Duration::ZERO);
@@ -171,7 +172,8 @@ impl Cluster {
         Duration::from_micros(self.rng.random_range(50..400))
     }
 
-    /// Returns the next event, and advances the clock to its time. Returns `None` at `end`, or after a violation.
+    /// Advances the clock to the next event, and returns that event. Returns `None` if no event is due by `end`, or if
+    /// a check has failed.
     pub(super) fn next_event(&mut self, end: Duration) -> Option<Event> {
         while let Some(first) = self.events.first_entry()
             && first.key().0 <= end
@@ -189,8 +191,8 @@ impl Cluster {
             let paused_until = event.place().map(|it| self.nodes[it].paused_until);
             match paused_until.filter(|until| *until > at) {
                 Some(until) => {
-                    // Delay the timer (`Due`) by one more microsecond, so that the resumed process handles all waiting
-                    // input first.
+                    // When the pause ends, the process should handle its waiting input before its timer fires. So delay
+                    // the timer by an extra microsecond.
                     let is_due = matches!(event, Event::Due { .. });
                     let at = until + Duration::from_micros(u64::from(is_due));
                     self.events.insert((at, number), event);
@@ -345,8 +347,8 @@ impl Cluster {
         self.tell(|| format!("{at} ends"));
         self.nodes[at].end();
         if self.nodes.iter().all(|node| !node.knows_time) {
-            // No running member knows the cluster's time any more. The next leader will use its own wall clock, so keys
-            // may expire at the wrong time.
+            // Members learn the time for key expiry from new log entries, and no running member has received one. The
+            // next leader must fall back on its wall clock, which may be wrong.
             self.trusted_since = None;
         }
         self.break_connections(at);
@@ -433,7 +435,7 @@ impl Cluster {
         link.is_some_and(|link| link.connected == connected) && self.sides[from] == self.sides[to]
     }
 
-    /// Sends a member's handshake on a new connection. Repeats this until the member is accepted.
+    /// Sends a handshake on a new connection, and schedules retries until the receiver accepts it.
     fn seek(&mut self, from: usize, to: usize, connected: u64) {
         let link = self.links.get(&(from, to)).copied();
         let is_wanted = link.is_some_and(|link| link.connected == connected && !link.is_open);
@@ -636,8 +638,8 @@ impl Cluster {
         }
         let leads_anew = present.0 == RoleName::Leader && before.0 != RoleName::Leader;
         if leads_anew && !self.nodes[at].knows_time {
-            // The new leader has not learned the cluster's time since it started. It uses its own wall clock, so keys
-            // may expire at the wrong time.
+            // Members learn the time for key expiry from new log entries, and this leader has received none since its
+            // startup. It must fall back on its wall clock, which may be wrong.
             self.trusted_since = None;
         }
         self.follow_links(at);
@@ -697,8 +699,8 @@ impl Cluster {
         }
     }
 
-    /// Simulates sending a message of size `bytes`. Returns `(delay until it arrives, connection number)`, or `None` if
-    /// no connection is open.
+    /// Computes how long a message of size `bytes` takes to arrive. Returns that delay and the connection's ID, or
+    /// `None` if no connection is open.
     fn send(&mut self, from: usize, to: usize, bytes: usize) -> Option<(Duration, u64)> {
         let travel = self.travel();
         let bandwidth = self.bandwidth.map_or(f64::INFINITY, f64::from);
@@ -721,7 +723,7 @@ impl Cluster {
         self.violation.get_or_insert(format!("at {now:?}, {what}"));
     }
 
-    /// Prints an event with its time, if verbose output (`is_told`) is on.
+    /// Prints an event with its time, if verbose output is on.
     pub(super) fn tell(&self, what: impl FnOnce() -> String) {
         if self.is_told {
             println!("{:>12.3} ms  {}", self.now.as_secs_f64() * 1e3, what());
@@ -811,8 +813,8 @@ impl Cluster {
         self.tell(|| format!("nothing breaks any more; all lose power first: {lose_power}"));
         for at in 0..self.nodes.len() {
             self.nodes[at].disk.calm();
-            // All members must end up running, but a leader may be in the middle of a shutdown. Crash that leader now,
-            // so that the loop below restarts it.
+            // A leader that is shutting down would exit later and stay down. Crash it now, so that the loop below
+            // restarts it.
             let member = self.nodes[at].member.as_ref();
             if member.is_some_and(|member| {
                 lose_power || member.resigns_at.is_some() && member.steps_down_at.is_none()
