@@ -11,8 +11,8 @@ use crate::routes::Plan;
 /// The maximum value of an option that is a duration.
 const LONGEST: Duration = Duration::from_secs(3_600);
 
-/// The heartbeat interval to use if the default one is too long for the user's timeouts. Without this fallback, some
-/// settings that release b426002 accepts would be rejected.
+/// A shorter default for the heartbeat interval, used if the user's timeouts are too short for the normal default. This
+/// keeps existing configurations valid.
 const FALLBACK_HEARTBEAT: Duration = Duration::from_millis(1_500);
 
 /// Obsolete option names, as (old name, new name). The new name is `None` if the option no longer has any effect.
@@ -150,10 +150,9 @@ impl Options {
         self.check()
     }
 
-    /// Applies the preset `prompt`. It cuts tail latency, but costs about a third more messages on a lossy network.
+    /// Applies the preset `prompt`, which cuts tail latency but costs about a third more messages on a lossy network.
     /// - The leader resends a lost message without waiting for the next entry.
-    /// - Followers normally answer puts. If one goes silent, the leader answers in its place sooner. Duplicate answers
-    ///   stay rare, because the quick resends usually reveal which puts the follower has answered.
+    /// - If a follower that has the job of answering clients goes silent, the leader takes over that job sooner.
     fn be_prompt(&mut self) {
         self.routes.message_price = Duration::from_millis(1);
         self.kv.timing.answerer_doubt = self.kv.timing.answerer_patience;

@@ -1,7 +1,6 @@
-//! A model of what is on stable storage after a series of writes. Simulated disks use it. Tests also use it to verify
-//! that data is stored before it is reported as durable.
+//! An in-memory model of a replica's stable storage, for simulated disks and durability checks.
 //!
-//! This module must not decide when a write reaches storage; its caller does.
+//! The caller decides when each write reaches storage.
 
 use super::durable::{HardState, Restored, Write};
 use super::entry::Entry;
@@ -28,8 +27,8 @@ impl<C> Default for Image<C> {
 }
 
 impl<C: Clone> Image<C> {
-    /// Counts the parts of `write`. Each entry is one part, and so are a snapshot, a truncation and the hard state. A
-    /// simulated crash can happen between any two parts.
+    /// Counts the atomic parts of `write`: the snapshot, the truncation, each entry, and the hard state. A simulated
+    /// crash can happen between any two parts.
     pub fn parts(write: &Write<C>) -> usize {
         usize::from(write.snapshot.is_some())
             + usize::from(write.truncate_after.is_some())
@@ -78,7 +77,7 @@ impl<C: Clone> Image<C> {
                 return;
             }
             if Index(index) <= base {
-                // A snapshot that was stored separately already covers this entry.
+                // The stored snapshot already covers this entry.
                 continue;
             }
             let last = self.last_index();
@@ -96,7 +95,7 @@ impl<C: Clone> Image<C> {
         }
     }
 
-    /// Stores a snapshot made from this log, and removes the entries that it covers.
+    /// Compacts the log: stores the replica's own snapshot, and removes the entries that the snapshot covers.
     pub fn store_snapshot(&mut self, snapshot: &Snapshot) {
         let covered = snapshot.last.index.0.saturating_sub(self.base().0) as usize;
         self.entries.drain(..covered.min(self.entries.len()));
@@ -130,8 +129,8 @@ impl<C> Image<C> {
         snapshot.map_or(Index::ZERO, |snapshot| snapshot.last.index)
     }
 
-    /// The log ID of the entry at `index`, or the default ID for index 0. `None` if `index` is past the end of the log,
-    /// or if compaction has discarded the entry's term.
+    /// The term and index of the entry at `index`; both are 0 for index 0. Returns `None` if `index` is past the end of
+    /// the log, or if compaction has discarded the term.
     pub fn id_at(&self, index: Index) -> Option<LogId> {
         if index == Index::ZERO {
             return Some(LogId::default());

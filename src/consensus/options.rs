@@ -1,4 +1,4 @@
-//! The Raft settings, with their units, reasons and constraints.
+//! The Raft settings, their defaults, and the constraints between them.
 
 use std::time::Duration;
 
@@ -27,8 +27,8 @@ pub struct Options {
 /// The timeouts for elections, replication and the lease.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Timing {
-    /// The lease duration Δ. A committed entry lets the leader serve reads locally for this long, counted from the
-    /// entry's creation. A short lease needs more renewals; a long one delays the first commit after an election.
+    /// The lease duration. The leader may serve reads locally while a committed entry of its own term is younger than
+    /// this. A short lease needs more renewals; a long one delays the first commit after an election.
     ///
     /// A configuration entry in the log overrides this setting.
     pub lease: Duration,
@@ -46,27 +46,28 @@ pub struct Timing {
     pub first_election_timeout: Duration,
     /// A shorter election timeout, used when requests are waiting and no leader is known.
     pub leaderless_patience: Duration,
-    /// How long a follower refuses pre-votes after hearing from the leader. This is longer than the heartbeat interval,
-    /// so a replica that returns from a partition cannot depose a healthy leader. Model checkers set it to 0 to allow
-    /// an election at any time.
+    /// How long a follower refuses pre-votes after hearing from the leader. This keeps a replica that returns from a
+    /// partition from deposing a healthy leader. The value must exceed the heartbeat interval, or be 0 to turn the
+    /// protection off.
     pub leader_stickiness: Duration,
-    /// Replaces `leader_stickiness` with a shorter time if a pre-vote request says that the leader seems dead. A false
-    /// alarm is rare and does little harm: the leader gets the request too, and its response ends the campaign.
+    /// How long after hearing from the leader a follower refuses pre-votes, if the candidate reports that the leader
+    /// seems dead. This time can be short: a live leader gets the request too, and its response ends the campaign.
     pub suspected_stickiness: Duration,
-    /// A shorter election timeout, used when a follower suspects that the leader has failed. It is multiplied by 4 for
-    /// later suspicions in the same term.
+    /// A shorter election timeout, used when a follower suspects that the leader has failed. After the first suspicion
+    /// in a term, the follower waits four times this value.
     ///
-    /// A value below about half the lease duration gains nothing. The new leader would be elected sooner, but could not
-    /// commit until the old lease has expired.
+    /// A value below about half the lease duration gains nothing, because the new leader cannot commit until the old
+    /// lease has expired.
     pub suspicion_patience: Duration,
     /// How long a pre-candidate waits for all replicas to respond, even if a quorum has granted the pre-vote. A late
     /// response may reveal a longer log or a live leader.
     ///
-    /// If the leader seems dead and only one response is missing, the pre-candidate waits only an eighth as long.
+    /// If the leader seems dead, one missing response is to be expected. The wait for that last response is only an
+    /// eighth of this time.
     pub objection_time: Duration,
-    /// The initial delay before a candidate repeats an unanswered request. Each retry multiplies the delay by 4, so
-    /// that an isolated candidate does not flood the network. A pre-candidate multiplies it by 16 until a quorum has
-    /// responded.
+    /// The initial delay before a candidate repeats an unanswered request. The delay grows with each retry, so that an
+    /// isolated candidate does not flood the network. The factor is 16 in a pre-vote that no quorum has responded to,
+    /// and 4 otherwise.
     pub campaign_retry_min: Duration,
     /// The maximum time before a candidate repeats its request to replicas that have not responded.
     pub campaign_retry_max: Duration,
@@ -80,8 +81,8 @@ pub struct Timing {
     pub retry_max: Duration,
     /// How long a leader must go without acknowledgements from a quorum before it suspects that it is cut off.
     ///
-    /// If appends are relayed from follower to follower (see `routes`), the leader may wait longer. It first retries
-    /// often enough to make random message loss unlikely, and then tries all followers once.
+    /// This is a minimum. With the `routes` module, the leader also waits until more retries have failed than random
+    /// message loss can explain.
     pub quorum_doubt: Duration,
 }
 
@@ -154,10 +155,11 @@ impl Timing {
         Duration::from_nanos(u64::try_from(nanos).expect("leases are far below 584 years"))
     }
 
-    /// The time after which the response to an append is overdue. It caps the leader's adaptive response timeout.
+    /// How long the response to an append may take before it counts as overdue. This is the upper limit of the leader's
+    /// adaptive response timeout.
     ///
-    /// Normally, each new append restarts the leader's retry timer. That stops once a response is overdue. Otherwise
-    /// steady load would keep the timer from firing.
+    /// While a response is overdue, new appends do not restart the retry timer. This ensures that the timer fires even
+    /// under steady load.
     pub(crate) fn overdue(&self) -> Duration {
         self.retry_max / 5
     }
@@ -174,8 +176,8 @@ impl Options {
         cfg!(feature = "mistakes") && self.mistake == Some(mistake)
     }
 
-    /// How long a new leader must wait for the old lease to expire. This is `Timing::commit_deferral`, unless a test
-    /// has injected a bug.
+    /// How long a new leader must wait for the old lease to expire. The wait includes a margin for clock drift, unless
+    /// a test has removed the margin as a deliberate bug.
     pub(super) fn commit_deferral(&self, lease: Duration) -> Duration {
         match self.makes(Mistake::NoDriftMargin) {
             true => lease,

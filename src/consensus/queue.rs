@@ -1,5 +1,4 @@
-//! A queue for many items, stored in blocks. Adding an item never moves the existing ones, so it stays fast however
-//! long the queue is.
+//! A queue that stores its items in blocks, so that growing never requires copying the whole queue.
 
 use std::collections::VecDeque;
 

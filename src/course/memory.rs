@@ -4,9 +4,10 @@ use std::io;
 
 use crate::replica::Replica;
 
-/// The storage of a replica's state.
+/// A storage backend for a replica's state.
 pub trait Memory {
-    /// Returns the sequence number of the latest durable write, or `None` if it is unchanged since the last call.
+    /// Returns the sequence number of the latest durable write; `None` if no write has become durable since the last
+    /// call.
     ///
     /// # Errors
     ///

@@ -78,7 +78,7 @@ impl<'a> Reader<'a> {
         &self.text.as_bytes()[self.at..]
     }
 
-    /// Skips `text` if it comes next, and one space after it.
+    /// Skips `text` and an optional space. Returns `None` if `text` does not come next.
     fn skip(&mut self, text: &str) -> Option<()> {
         let found = self.rest().starts_with(text.as_bytes());
         self.at += if found { text.len() } else { 0 };

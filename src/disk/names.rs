@@ -10,7 +10,7 @@ const TEMPORARY: &str = ".tmp";
 const SEGMENT: &str = "log-";
 const SNAPSHOT: &str = "snapshot-";
 
-/// The kind of a file, as its name shows it.
+/// The kind of a file in a replica's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// The lock file.

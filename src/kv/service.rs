@@ -1,6 +1,6 @@
-//! The service: it applies the log to the store, and answers, holds or redirects clients' requests.
+//! The key-value service on top of Raft. It applies committed entries to the store, and handles clients' requests.
 //!
-//! Each call receives the [`Consensus`] as an argument. This module must not depend on Raft's messages.
+//! This module uses Raft through [`Consensus`], and must not depend on Raft's messages.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -35,12 +35,13 @@ pub struct Service {
     compactor: Compactor<Store>,
     /// A snapshot that has been taken but not yet handed to Raft, as (last applied index, copy of the store).
     next_snapshot: Option<(Index, Arc<dyn State>)>,
-    /// The last index that has been applied to the store.
+    /// Whether the last step had more committed entries than it could apply in one batch. If so, the next step must run
+    /// immediately.
     applied: Index,
     /// Whether the last step hit the limit `MOST_AT_ONCE` and left committed entries unapplied. If so, the next step
     /// must run immediately.
     is_behind: bool,
-    /// The commit index when `redirect_overwritten` last ran. That function does nothing until the index changes.
+    /// The commit index as of the last search for puts that another leader has overwritten.
     decided: Index,
     replies: Replies,
     /// Requests that have arrived since the last step.
@@ -86,8 +87,11 @@ impl Service {
         }
     }
 
-    /// Creates the service after a restart from disk. `store` comes from the snapshot, and `log` holds the entries
-    /// after the snapshot. All puts up to the index `settled` are known to have been answered.
+    /// Creates the service after a restart from disk.
+    ///
+    /// - `store`: the contents of the snapshot.
+    /// - `log`: the entries that follow the snapshot.
+    /// - `settled`: the index up to which all puts were answered before the restart.
     ///
     /// # Panics
     ///
@@ -134,8 +138,8 @@ impl Service {
 
     /// Queues a client's request for the next [`advance`](Self::advance).
     ///
-    /// The request is not served at once, because the process may just have resumed from a pause. It should first read
-    /// its peers' messages, which may announce a new leader.
+    /// Queueing lets the replica read its peers' messages first. If the process was paused, those messages may announce
+    /// a new leader.
     pub fn ask(&mut self, request: Request) {
         if self.asked.len() < self.options.limits.max_held_requests {
             return self.asked.push(request);
@@ -143,10 +147,10 @@ impl Service {
         self.answer(request.client, request.mid, Id::UNKNOWN, Outcome::Fail);
     }
 
-    /// Does everything that is due: applies committed entries, serves waiting requests, and proposes puts.
+    /// Runs one step of the service: applies committed entries, serves waiting requests, and proposes puts.
     pub fn advance(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes) {
-        // Compact first, apply afterwards. A newly applied entry then stays in the log until at least the next step, so
-        // the invariant checks that run between steps can see it.
+        // Compact before applying, so that no entry is applied and discarded in the same step. The invariant checks run
+        // between steps, and need to see each applied entry.
         self.compact(consensus);
         if self.compactor.install(consensus, &mut self.store).is_some() {
             self.next_snapshot = None;
@@ -174,8 +178,8 @@ impl Service {
 
     /// Takes a snapshot if the log has grown too long, and removes the entries that the latest snapshot covers.
     ///
-    /// A new snapshot is held back until all its puts have been answered. The reason is that followers answer clients
-    /// too, when they apply a put. A follower that received the put inside a snapshot would never answer.
+    /// A follower may have the job of answering a put, and does so when it applies the put's entry. Installing a
+    /// snapshot would skip that entry. So a snapshot is handed to Raft only once all puts in it have been answered.
     fn compact(&mut self, consensus: &mut Consensus<Command>) {
         let limits = &self.options.limits;
         let share = u64::from(limits.log_percent) * self.store.bytes() as u64 / 100;
@@ -251,14 +255,12 @@ impl Service {
         }
     }
 
-    /// Applies committed entries in order, at most `MOST_AT_ONCE` per call. If more remain, reads wait for the
-    /// next call, which follows immediately.
+    /// Applies the next batch of committed entries, and answers the puts that this replica is responsible for.
     ///
-    /// Either the leader or a follower may answer a put's client. If that choice is still open for a put, this function
-    /// stops before the put.
+    /// Stops early at a put that is not yet safe to answer, for example because its entry is not yet on disk.
     fn apply(&mut self, consensus: &Consensus<Command>) {
-        // Wait until we have caught up with the leader's commit index. A follower may answer a client when it applies a
-        // put. But an entry that we still lack may say that the leader answers instead.
+        // A follower answers the puts assigned to it as it applies them, but a later entry can reassign those puts to
+        // the leader. So apply nothing until this replica has caught up with the leader's commit index.
         if !consensus.is_current() {
             self.is_behind = false;
             return;
@@ -383,7 +385,7 @@ impl Service {
 
     /// Answers the waiting gets that can be answered now.
     fn serve_reads(&mut self, consensus: &mut Consensus<Command>) {
-        // A get may only be answered once all entries that were committed before its arrival have been applied.
+        // While there is a backlog of committed entries to apply, a get could return a stale value.
         if self.waiting.reads.is_empty() || self.is_behind {
             return;
         }
@@ -399,8 +401,7 @@ impl Service {
         self.seek_lease(consensus);
     }
 
-    /// If gets are waiting for a lease, makes sure that a new entry is being replicated. Committing it renews the
-    /// lease.
+    /// If reads are waiting and the leader has no lease, starts to renew the lease by replicating an entry.
     fn seek_lease(&mut self, consensus: &mut Consensus<Command>) {
         if consensus.lease_left().is_none() && !self.waiting.reads.is_empty() {
             consensus.seek_lease().expect("only a leader serves gets");
@@ -425,8 +426,10 @@ impl Service {
         self.wait(consensus, request, None);
     }
 
-    /// Whether the leader may append a put now. It may not if it suspects that it has lost its quorum. It might then
-    /// have to redirect the client, which is unsafe once the put is in the log.
+    /// Whether the leader may append a put now.
+    ///
+    /// A leader that seems to have lost its quorum keeps new puts out of the log, so that it can still redirect their
+    /// clients. Redirecting is unsafe once a put is in the log, because the put might yet be committed.
     fn takes_puts(&self, consensus: &Consensus<Command>, routes: &Routes) -> bool {
         let open = self.replies.count_open();
         !routes.doubts_quorum(consensus) && open < self.options.limits.max_unsettled
@@ -474,8 +477,8 @@ impl Service {
         self.replies.took_in(at, &put);
     }
 
-    /// Some puts are answered by a follower. If that follower seems to have failed, the leader proposes a `TakeOver`
-    /// entry. Once the entry is committed, the leader answers those puts itself.
+    /// Proposes a `TakeOver` entry for each follower that has the job of answering puts but seems to have failed. Once
+    /// that entry is committed, the leader answers those puts itself.
     fn take_over(&mut self, consensus: &mut Consensus<Command>, routes: &Routes) {
         while let Some(take_over) = self.replies.take_over(consensus, routes, &self.options) {
             consensus
@@ -498,7 +501,7 @@ impl Service {
         }
     }
 
-    /// The time by which the service must be called again; `None` if nothing is scheduled.
+    /// The time at which the service next has work to do, even if no message arrives; `None` if there is no such time.
     pub fn deadline(&self, consensus: &Consensus<Command>, routes: &Routes) -> Option<Time> {
         if self.is_behind {
             return Some(consensus.now());
@@ -580,8 +583,8 @@ impl Service {
         &self.options
     }
 
-    /// Hashes the state for the model checker. Covers everything that affects future behaviour, except the choice of
-    /// redirect target while there is no leader.
+    /// Hashes the state for the model checker. The hash deliberately ignores one detail: where clients are redirected
+    /// while there is no leader.
     pub fn fingerprint(&self, measure: Measure, hasher: &mut impl Hasher) {
         let Service {
             options,

@@ -15,8 +15,8 @@ pub enum Kind {
 
 /// A client's get or put that took effect or may have taken effect. Each retry is a separate operation.
 ///
-/// All times are nanoseconds on the same clock. If one operation returns exactly when another is invoked, they count as
-/// concurrent. An operation with a negative duration is treated as returning immediately.
+/// All times are nanoseconds on the same clock. If one operation returns exactly when another is invoked, the two count
+/// as concurrent. A return time that lies before the invocation is treated as equal to the invocation time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     /// The client.
@@ -62,9 +62,8 @@ pub enum Outcome {
 pub struct Violation {
     /// The affected key. If several keys have violations, this is the one that appears first in the history.
     pub key: Arc<str>,
-    /// The operations that prove the violation, ordered by invocation time. For each get, the list includes all puts
-    /// that may have written its value. The checker shrinks the list until it is minimal, or until a work limit is
-    /// reached.
+    /// The operations that prove the violation, ordered by invocation time. Each get comes with all puts that it could
+    /// have read from. The list is minimal, unless shrinking it took too much work.
     pub operations: Vec<Operation>,
     /// An explanation in one sentence.
     pub explanation: String,

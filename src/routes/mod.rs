@@ -1,4 +1,4 @@
-//! Routes: how the leader sends entries with few messages. Only the replica for the university course uses them.
+//! Replication with fewer messages than standard Raft. The Redis server does not use this module.
 //!
 //! By default, [`consensus`](crate::consensus) sends new entries to every follower. This module sends them along a
 //! *route* instead: a chain of just enough followers for a quorum. Each follower forwards the entries to the next, and
@@ -50,48 +50,48 @@ pub struct Routes {
     held: Index,
     /// The time at which a quorum last acknowledged new entries; initially the start of the term.
     progress_at: Time,
-    /// The last entry that has been sent to enough followers for a quorum.
+    /// The index of the last entry that the leader has sent at least once.
     dispatched: Index,
     /// Whether all followers have been sent the term's first entry.
     is_announced: bool,
     attempt: Option<Attempt>,
     delivery: Delivery,
-    /// The send time of the last append that timed out, and the estimated loss rate before that timeout. If a response
-    /// to the append arrives after all, this estimate is restored.
+    /// The data needed to undo counting an append as lost, in case its response is only late: the append's send time,
+    /// and the previous estimate of the loss rate.
     taken_for_lost: Option<(Time, Delivery)>,
     gaps: Gaps,
-    /// The follower that must answer the clients of the pending puts, and the log index of the first such put. The
-    /// leader waits until the follower has applied that index.
+    /// The follower to which the leader has delegated answering the pending puts, and the index of the first such put.
     awaited: Option<(Id, Index)>,
     /// The number of reads that wait for a lease or a commit.
     reads: usize,
-    /// Followers pass an append on from one to the next. This is the last follower for the next append; `None` if it is
-    /// not chosen yet.
+    /// The end of the chain of followers along which the next append will be forwarded; `None` if not chosen yet.
     next_end: Option<Id>,
-    /// The followers whose response is outstanding, as `(follower, since when, whether the network was lossy then)`.
+    /// One tuple for each follower that owes the leader a response: the follower's ID, when the wait began, and whether
+    /// the network was lossy when the wait began.
     silent: Vec<(Id, Time, bool)>,
 }
 
 /// Evidence that helps the leader decide whether an unresponsive follower has failed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Silence {
-    /// When the leader began to wait for the follower's response; `None` if the leader is not waiting.
+    /// The time since which the follower has owed the leader a response; `None` if it owes none.
     pub since: Option<Time>,
     /// Whether the follower has left more messages unanswered than message loss can explain.
     pub is_no_chance: bool,
     /// Whether the follower has not responded to the leader at all, not even during the leader's election.
     pub is_missing: bool,
-    /// Whether the network was already lossy before the follower went silent. If so, the follower may be alive, with
-    /// only its responses lost. (The current loss rate is no guide, because it counts those missing responses.)
+    /// Whether the network was already lossy before the follower went silent. If so, the follower may be alive, and
+    /// only its responses were lost.
     pub may_have_heard: bool,
 }
 
-/// The leader's options for a retry after a timeout.
+/// The ways in which the leader can retry after a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
-    /// Send the entries once, and let followers pass them on. Use the followers that are most likely to respond.
+    /// Send one append, to be forwarded along a chain of the followers that are most likely to respond.
     Route,
-    /// Send the entries directly to every follower that lacks them.
+    /// Send no entries, and only ask this follower for its applied index. The leader has delegated answering some puts
+    /// to the follower, and needs to know whether that has been done.
     Everybody,
     /// Send no entries, because a quorum has them. Only ask this follower for its applied index. The follower answers
     /// clients as it applies their puts, so the index shows which puts are answered.
@@ -110,7 +110,7 @@ impl Routes {
         }
         let remembered = match options.plan {
             Plan::Route => options.remembered_attempts,
-            // `Star` sends entries directly to every follower. It needs no loss estimate, so it keeps no samples.
+            // A leader that sends directly to every follower does not estimate message loss, so it needs no history.
             Plan::Star => 0,
         };
         Routes {
@@ -136,14 +136,15 @@ impl Routes {
         &self.options
     }
 
-    /// Resets the state if this replica has been elected or no longer leads. Call it before commands are proposed.
+    /// Resets the state if this replica has gained or lost leadership since the last call. Call this before proposing
+    /// commands.
     pub fn follow<C: Command>(&mut self, consensus: &Consensus<C>) {
         let term = Some(consensus.term()).filter(|_| consensus.leads());
         if term != self.term {
             *self = Routes::new(self.options.clone());
             self.term = term;
             self.progress_at = consensus.now();
-            // A new leader has just appended its term's first entry. Mark only that entry as unsent.
+            // Start sending at the last entry, which a new leader has just appended to begin its term.
             self.dispatched = Index(consensus.log().last_index().0.saturating_sub(1));
         }
     }
@@ -180,10 +181,11 @@ impl Routes {
         }
     }
 
-    /// Records which client requests are pending. This affects how the leader routes and resends appends.
+    /// Records which client requests are pending, so that the leader can plan its appends and retries.
     ///
-    /// - `awaited`: the follower that must answer the clients of the pending puts, and the first put's log index. While
-    ///   this follower seems alive, the leader routes appends to end there, and polls its applied index.
+    /// - `awaited`: the follower to which the leader has delegated answering the pending puts, and the index of the
+    ///   first such put. While this follower seems alive, the leader sends it all new entries and polls its applied
+    ///   index.
     /// - `reads`: the number of reads that wait for a lease or a commit.
     pub fn set_awaited<C: Command>(
         &mut self,
@@ -194,8 +196,8 @@ impl Routes {
         if reads > self.reads
             && let Some(attempt) = &mut self.attempt
         {
-            // More reads now wait for a quorum to confirm the leadership, which makes resending the last append more
-            // urgent. Consider a retry as soon as that append times out.
+            // A new read is waiting, so a retry has become more urgent. If the retry timer was postponed, let it fire
+            // as soon as the last append times out.
             let late = attempt.sent_at + consensus.patience();
             attempt.retry_at = attempt.retry_at.min(late);
         }
@@ -214,7 +216,7 @@ impl Routes {
         self.next_end.unwrap_or(own)
     }
 
-    /// Creates the messages that result from inputs, proposals and elapsed time since the last call.
+    /// Creates the replica's outgoing messages, such as new appends, retries and heartbeats.
     pub fn flush<C: Command>(&mut self, consensus: &mut Consensus<C>, now: Time) {
         self.follow(consensus);
         if self.term.is_none() || self.options.plan == Plan::Star {
@@ -230,14 +232,14 @@ impl Routes {
         self.note_silence(consensus);
     }
 
-    /// The next time at which the leader may resend an append. Call [`flush`](Self::flush) then, or at
-    /// `Consensus::deadline` if that is earlier.
+    /// The time at which the leader's retry timer expires. Call [`flush`](Self::flush) at this time or at
+    /// `Consensus::deadline`, whichever comes first.
     pub fn deadline(&self) -> Option<Time> {
         self.attempt.map(|attempt| attempt.retry_at)
     }
 
-    /// The time at which the leader starts to suspect that it has lost its quorum. From then on, it allows its
-    /// followers to elect a new leader.
+    /// The time from which the leader suspects that it has lost its quorum. Its messages then carry a flag, so that
+    /// followers do not take them as proof of a working leader.
     ///
     /// To avoid false alarms, this is `None` until a retry to all followers has gone unanswered.
     pub fn doubts_from<C: Command>(&self, consensus: &Consensus<C>) -> Option<Time> {
@@ -277,8 +279,7 @@ impl Routes {
         self.silent.iter().find(is_it).is_some_and(|it| it.2)
     }
 
-    /// Updates the list of followers whose response is outstanding. Each new list entry also records whether the
-    /// network is lossy at that moment.
+    /// Records which followers owe the leader a response, and whether the network was lossy when each wait began.
     fn note_silence<C: Command>(&mut self, consensus: &Consensus<C>) {
         let Some(replicator) = consensus.replicator() else {
             return;
@@ -291,9 +292,8 @@ impl Routes {
         self.silent = silent.collect();
     }
 
-    /// The time since which replication has made no progress; `None` if a quorum holds all entries. It is the later of:
-    /// - when a quorum last acknowledged new entries
-    /// - when the oldest entry without a quorum was appended
+    /// When replication stalled; `None` if a quorum holds all entries. This is the time at which a quorum last
+    /// acknowledged new entries, or at which the oldest pending entry was appended, whichever is later.
     fn stalled_since<C: Command>(&self, consensus: &Consensus<C>) -> Option<Time> {
         let first_lacking = consensus.held_by_quorum().next();
         let created_at = consensus.log().held_since(first_lacking)?;
@@ -306,8 +306,8 @@ impl Routes {
         self.attempt.as_ref().is_some_and(is_death)
     }
 
-    /// The follower that must answer the clients of the pending puts. Appends are passed from follower to follower, and
-    /// should reach this one last. `None` if there is none, or it is receiving a snapshot or seems to have failed.
+    /// The follower that should come last when an append is forwarded along a chain: the one that has the job of
+    /// answering the pending puts. A follower that is receiving a snapshot or seems to have failed does not qualify.
     fn route_end<C: Command>(&self, consensus: &Consensus<C>) -> Option<Id> {
         let (awaited, _) = self.awaited?;
         let progress = consensus.replicator()?.find(awaited)?;
@@ -315,11 +315,11 @@ impl Routes {
         (can_hold && self.is_worth_asking(awaited, progress)).then_some(awaited)
     }
 
-    /// Whether the leader should keep polling a silent follower that has clients to answer.
+    /// Whether to keep polling a silent follower to which the leader has delegated answering some clients.
     ///
-    /// If the leader gives up, it answers those clients itself, and they may get two answers. So it normally polls
-    /// until a crash is almost certain, which typically costs one extra message. It gives up sooner if the network was
-    /// lossy or the follower has never responded.
+    /// Giving up risks duplicate answers, because the leader then answers those clients itself. So polling normally
+    /// continues until a crash is almost certain. It stops sooner if the network was lossy or the follower has never
+    /// responded.
     fn is_worth_asking(&self, id: Id, progress: &Progress) -> bool {
         match progress.contact.missing || self.was_lossy(id, progress) {
             true => !choice::seems_gone(progress, self.delivery),
@@ -327,7 +327,7 @@ impl Routes {
         }
     }
 
-    /// Chooses the followers that will pass the next append on from one to the next. `end`, if given, comes last.
+    /// Chooses the chain of followers along which to forward the next append. If `end` is given, the chain ends there.
     fn choose<C: Command>(&self, consensus: &Consensus<C>, end: Option<Id>) -> Vec<Id> {
         let Some(replicator) = consensus.replicator() else {
             return Vec::new();
@@ -369,7 +369,8 @@ impl Routes {
         };
         let lacks_quorum = consensus.held_by_quorum() < consensus.log().last_index();
         let is_due = |progress: &Progress| match progress.state {
-            // After a rejected append, resend at once only if the leader lacks a quorum or the follower is far behind.
+            // If the follower rejected an append, resend at once only in urgent cases: some entries have not reached a
+            // quorum, or the follower is far behind.
             State::Probe { is_refused } => {
                 is_refused && (lacks_quorum || consensus.is_far_behind(progress))
             }
@@ -383,8 +384,8 @@ impl Routes {
         }
     }
 
-    /// Sends the commit index to the follower that must answer the pending puts, unless it was sent already. That
-    /// follower cannot answer the clients until it knows that their puts are committed.
+    /// If a follower has the job of answering clients, keeps its commit index up to date. The follower can answer a put
+    /// only when it knows that the put is committed.
     fn tell_awaited<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let commit = consensus.log().commit();
         let Some((awaited, _)) = self.awaited.filter(|(_, from)| *from <= commit) else {
@@ -404,10 +405,11 @@ impl Routes {
         self.send(consensus, &[awaited], true);
     }
 
-    /// Sends new entries. Normally they are passed from follower to follower until a quorum has them. A leader that
-    /// seems to be cut off sends them directly to each follower that lacks them.
+    /// Sends the entries that were appended since the last call.
     ///
-    /// A term's first entries go to all followers, to announce the new leader. Only a quorum is asked to respond.
+    /// - Normally, the append is forwarded along a chain of just enough followers for a quorum.
+    /// - If the leader seems to be cut off, it sends to the followers directly.
+    /// - The first append of a term goes to all followers, to announce the new leader.
     fn dispatch<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let last = consensus.log().last_index();
         if self.dispatched >= last {
@@ -418,8 +420,9 @@ impl Routes {
         let (now, patience) = (consensus.now(), consensus.patience());
         self.gaps.note(now);
         let began = self.stalled_since(consensus).unwrap_or(now);
-        // The new append repeats all entries that still lack a quorum. It thus acts as a retry, so restart the retry
-        // timer. But if those entries are overdue, let the timer run: steady writes must not postpone it forever.
+        // The new append doubles as a retry, because it repeats all entries that have not reached a quorum. So restart
+        // the retry timer, unless those entries are overdue. Without that exception, the timer would never fire under
+        // steady load.
         let seems_cut_off = self.seems_cut_off();
         let is_overdue = now.since(began) >= consensus.options().timing.overdue();
         let attempt = self.attempt.get_or_insert(Attempt::new(now, patience));
@@ -458,7 +461,7 @@ impl Routes {
         }
     }
 
-    /// Whether some follower seems alive, and has not just been sent a message (at `consensus.now()`).
+    /// Whether some follower that seems alive has not yet been sent a message at the current instant.
     fn has_unserved<C: Command>(&self, consensus: &Consensus<C>) -> bool {
         let is_unserved = |progress: &Progress| {
             progress.contact.sent_at != consensus.now()
@@ -468,16 +471,14 @@ impl Routes {
         replicator.is_some_and(|it| it.followers().any(|(_, progress)| is_unserved(progress)))
     }
 
-    /// Handles a timeout: resends the entries that lack a quorum, or asks a follower again for its applied index.
+    /// Handles the retry timer. Resends the entries that have not reached a quorum. If there are none, polls the
+    /// follower to which the leader has delegated answering clients.
     ///
-    /// The leader may postpone the retry to save messages. In the meantime it may send the entries to single followers
-    /// without asking for a response, which is cheaper (`send_copy`).
+    /// To save messages, the leader may postpone the retry, or send the entries without asking for a response.
     fn retry<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let lacks_quorum = consensus.held_by_quorum() < consensus.log().last_index();
-        // A follower answers the clients of the pending puts, so the leader polls it until it has applied them. Do not
-        // poll if:
-        // - Nothing can be committed yet, because the previous leader's lease may still be valid.
-        // - The follower seems to have failed (`route_end` is `None`). Heartbeats are enough then.
+        // If a follower has the job of answering the pending puts, the leader polls that follower's progress. Polling
+        // is pointless if the follower seems to have failed, or while the previous leader's lease still blocks commits.
         let awaited = self.route_end(consensus);
         let may_commit = |now| {
             let replicator = consensus.replicator();
@@ -523,8 +524,8 @@ impl Routes {
         self.attempt = Some(attempt);
     }
 
-    /// Whether the follower that the leader is waiting for went silent before `time`, on a reliable network. It has
-    /// then probably crashed, so its timeouts must not count as message loss.
+    /// Whether the follower that the leader is polling went silent before `time`, while the network was reliable. Such
+    /// a follower has probably crashed, so its timeouts must not count as message loss.
     fn is_old_silence<C: Command>(&self, consensus: &Consensus<C>, time: Time) -> bool {
         let silence = self.awaited.and_then(|(id, _)| self.silence(consensus, id));
         silence.is_some_and(|it| !it.may_have_heard && it.since.is_some_and(|since| since < time))
@@ -540,8 +541,8 @@ impl Routes {
             route,
             failures: attempt.failures,
             copies: attempt.copies,
-            // A retry's estimated benefit grows with the number of uncommitted entries. Count at least one, or a retry
-            // that only polls a follower would seem worthless.
+            // The benefit of a retry is estimated from the number of uncommitted entries. Use a minimum of 1, because
+            // polling a follower is useful even when everything is committed.
             entries: u32::try_from(uncommitted).unwrap_or(u32::MAX).max(1),
             reads: u32::try_from(self.reads).unwrap_or(u32::MAX),
             gap: self.gaps.expected(),
@@ -565,8 +566,8 @@ impl Routes {
         }
     }
 
-    /// Copies the entries that lack a quorum to one more follower, so that they can survive if this leader fails. The
-    /// follower need not respond.
+    /// A cheap retry: sends the pending entries to one follower, without asking for a response. The extra copy helps
+    /// the entries survive if the leader fails.
     fn send_copy<C: Command>(&self, consensus: &mut Consensus<C>) {
         let replicator = consensus.replicator();
         let next = replicator.and_then(|it| choice::next_in_turn(it.followers(), self.delivery));
@@ -585,15 +586,15 @@ impl Routes {
         let Routes {
             options,
             term,
-            // `held` is derived from the followers' progress, which `Consensus::fingerprint` already hashes.
+            // Not hashed: this is derived from the followers' progress, which is hashed with the Raft state.
             held: _,
             progress_at,
             dispatched,
             is_announced,
             attempt,
             delivery,
-            // Not hashed: this is a backup of the estimated loss rate, which is constant in the model checker
-            // (`remembered_attempts` is 0).
+            // Not hashed: this only serves to correct the estimated loss rate, which never changes in the model
+            // checker.
             taken_for_lost: _,
             gaps,
             awaited,
@@ -610,8 +611,8 @@ impl Routes {
         lossy.for_each(|it| it.hash(hasher));
         (term, measure.age(*progress_at, doubt), dispatched).hash(hasher);
         (is_announced, delivery, awaited, reads, next_end).hash(hasher);
-        // Hash `gaps` only if it can affect behaviour. It is used to postpone retries, and a `message_price` of 0 turns
-        // postponing off.
+        // The intervals between entries only affect how long the leader postpones a retry to save messages. If messages
+        // cost nothing, it never postpones, so the intervals need no hashing.
         if !options.message_price.is_zero() {
             let last = gaps.last().map(|at| measure.age(at, Duration::MAX));
             (last, gaps.expected()).hash(hasher);
@@ -620,8 +621,8 @@ impl Routes {
         if let Some(attempt) = attempt {
             attempt.fingerprint(measure, consensus.patience(), options, hasher);
         }
-        // Hash how the followers rank by `sent_at` and by `heard_at`. These rankings decide which followers get the
-        // next append.
+        // Hash the order in which the followers were last sent a message, and the order in which they last responded.
+        // Both affect which followers get the next append.
         let followers = replicator.followers();
         hash_order(
             followers.clone().map(|(_, it)| it.contact.sent_at).zip(0..),

@@ -12,8 +12,8 @@ use leasekv::id::Id;
 use crate::script::{Result, Subject, positional, replica};
 use crate::story::Story;
 
-/// Gives a replica a log with entries of the given terms, as if it had received them from the leaders of those terms
-/// some time ago.
+/// Fills a replica's log with one entry for each element of `terms`. The entries appear to have come from the leaders
+/// of those terms some time ago.
 pub(crate) fn give_log<M: Subject>(
     story: &mut Story<M>,
     id: Id,
@@ -31,8 +31,8 @@ pub(crate) fn give_log<M: Subject>(
         };
         let payload = match previous.term < term {
             true => Payload::Noop,
-            // A put's entry says which replica answers the client. Entries with the same index and term must be
-            // identical in all logs, so derive that replica from the term.
+            // A put names the replica that must answer the client. Make that choice depend only on the term, so that
+            // forged entries with the same index and term are identical in all logs.
             false => {
                 let named = members[(term.0 % members.len() as u64) as usize];
                 Payload::Command(M::command(&format!("x{at}"), at, named))

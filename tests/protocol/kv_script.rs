@@ -37,10 +37,10 @@ impl Subject for Replica {
         Letter { message, note }
     }
 
-    /// Parses a word from a test script as a log command. Each put specifies which replica answers the client.
-    /// - `take_over:1:2:5`: replica 2 answers in place of replica 1, for puts after index 5.
-    /// - `stranger`: a put to be answered by a replica outside the cluster.
-    /// - Any other word: a put of that word, to be answered by replica `named`.
+    /// Parses a word from a test script as a log command.
+    /// - `take_over:1:2:5`: replica 2 takes over replica 1's job of answering the puts after index 5.
+    /// - `stranger`: a put whose client is to be answered by a replica outside the cluster.
+    /// - Any other word: a put with that word as its value. The client is to be answered by the replica in `named`.
     fn command(name: &str, _: LogId, named: Id) -> kv::Command {
         let parts: Vec<u64> = name
             .split(':')

@@ -58,8 +58,8 @@ impl Losses {
     }
 }
 
-/// The message delays that a test script has set, keyed by `(sender, receiver)`. For example, `(3, [1 ms, 5 ms])`
-/// delivers each of the next 3 messages twice: after 1 ms and after 5 ms.
+/// The message delays that a test script has set for each link: `(sender, receiver)` maps to `(count, delays)`. Each of
+/// the next `count` messages is delivered once per delay, so two delays make a duplicate.
 type Warps = BTreeMap<(Id, Id), (usize, Vec<Duration>)>;
 
 fn fate(warps: &mut Warps, from: Id, to: Id) -> Vec<Duration> {

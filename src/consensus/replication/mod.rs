@@ -1,9 +1,9 @@
 //! Replication: how entries reach the followers, and how the followers acknowledge them (Raft §5.3).
 //!
-//! The leader sends new entries to every follower. An append may also name further receivers, a *route*: each follower
-//! stores the entries and forwards the append to the next one, and the last one responds for all. This is safe because
-//! Raft commits an entry once a quorum holds it, however it got there. The module [`routes`](crate::routes) is
-//! optional, and chooses the routes.
+//! By default, the leader sends new entries directly to every follower. With the optional module
+//! [`routes`](crate::routes), it sends them along a *route* instead: each follower stores the entries and forwards them
+//! to the next, and the last follower responds for all. This is safe because Raft only requires that a quorum holds an
+//! entry, no matter who delivered it.
 //!
 //! This module must not decide what the leader commits; `role/leader.rs` does.
 //!

@@ -15,10 +15,10 @@ use crate::id::Id;
 /// Whether a candidate whose log ends with `last` may get this replica's vote or pre-vote.
 pub(crate) fn suffices<C: Command>(core: &Core<C>, last: LogId) -> bool {
     let holds_enough = last >= core.log.last() || core.options.makes(Mistake::NoUpToDateCheck);
-    // Two rules beyond standard Raft protect against replicas that have lost their data:
-    // - Electing a candidate with an empty log starts a new cluster. The caller must allow that (`may_found`).
-    // - A replica that started empty (`is_newcomer`) may have forgotten votes and entries. It must catch up before it
-    //   votes in an existing cluster.
+    // A replica with an empty log may have lost its data, so two rules are added to standard Raft:
+    // - Electing a candidate with an empty log starts a new cluster. Vote for one only if bootstrapping is allowed.
+    // - If this replica started empty, it may have forgotten votes and entries. It must catch up before it votes in an
+    //   existing cluster.
     let may_judge = match last == LogId::default() {
         true => core.may_found,
         false => !core.is_newcomer,

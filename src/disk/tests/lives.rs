@@ -248,7 +248,7 @@ impl Lives {
             let length = chance.random_range(0..30);
             let through = self.sure.through();
             let about = About {
-                // The snapshot may cover more than the log, like one that was received from another replica.
+                // The index may be past the end of the log, as happens when a snapshot comes from the leader.
                 index: chance.random_range(through + 1..=self.sure.last_index() + 3),
                 term: chance.random_range(0..1_000),
                 extra: bytes(chance, length),
@@ -286,7 +286,8 @@ impl Lives {
     }
 }
 
-/// Random bytes. Some end with many zeros, which could be mistaken for a part of the file that was never written.
+/// Returns random bytes. Sometimes the result ends in a run of zeros, to test that recovery does not mistake such data
+/// for unwritten space.
 fn bytes(chance: &mut Xoshiro256PlusPlus, length: usize) -> Vec<u8> {
     let mut bytes: Vec<u8> = (0..length).map(|_| chance.random()).collect();
     if length > 0 && chance.random_bool(0.3) {

@@ -1,9 +1,9 @@
-//! A table of the puts whose clients may still need an answer. It saves searching the log.
+//! A table of the puts in the log, committed or not, whose clients may still need an answer.
 //!
-//! Unlike in standard Raft, a follower may answer a put. So the table also records which replica must answer. That must
-//! depend only on the log, so that all replicas agree.
+//! Unlike in standard Raft, a follower may answer a put, so the table records which replica has that job. All replicas
+//! must agree on the assignment, so it is derived from the log alone.
 //!
-//! The table includes uncommitted puts. A put is *settled* once it is known to have been answered.
+//! A put is *settled* once it is known to have been answered.
 
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
@@ -16,41 +16,43 @@ use crate::id::Id;
 use crate::kv::command::{Command, Put, TakeOver};
 use crate::kv::hash::{ByHash, hash};
 
-/// An assignment to answer a put's client: replica `whose` must answer when it applies the entry at index `since`. That
-/// entry is the put itself, or a later [`TakeOver`] entry that reassigned the put.
+/// The job of answering a put's client, which may fall to the leader or to a follower.
+///
+/// - `whose`: the replica that must answer.
+/// - `since`: the index of the entry that assigned the job, either the put itself or a later [`TakeOver`]. The replica
+///   answers when it applies this entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Duty {
     pub whose: Id,
     pub since: Index,
 }
 
-/// A put, and the replicas that were assigned to answer its client.
+/// A put, with a record of which replica must answer its client and whether that has happened.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Item {
     pub put: Arc<Put>,
     first: Duty,
-    /// The later reassignments, in log order. Each makes another replica responsible for answering the client.
+    /// The replicas that later took over the job of answering the client, in log order.
     taken_over: Vec<Duty>,
     /// Whether this replica has answered the put.
     pub is_answered: bool,
-    /// Whether some replica is known to have answered the put. The put still stays in the table until all earlier puts
-    /// are answered, too.
+    /// Whether the put is known to have been answered, by this replica or another one.
     pub is_settled: bool,
 }
 
 impl Item {
-    /// The replica that must answer the put's client. The log entry that assigned this replica may be uncommitted.
+    /// Which replica must answer the put's client, according to the whole log, including uncommitted entries.
     pub(super) fn duty(&self) -> Duty {
         *self.taken_over.last().unwrap_or(&self.first)
     }
 
-    /// Whether the given replica was ever assigned to answer this put, according to the log up to `index`.
+    /// Whether the log up to `index` ever made the given replica responsible for answering this put.
     pub(super) fn was_ever(&self, whose: Id, index: Index) -> bool {
         let mut duties = self.taken_over.iter().chain([&self.first]);
         duties.any(|duty| duty.whose == whose && duty.since <= index)
     }
 
-    /// The replica that must answer the put's client. Reassignments after the index `commit` are ignored.
+    /// Which replica must answer the put's client, according to the log up to the index `commit`.
     pub(super) fn duty_as_of(&self, commit: Index) -> Duty {
         let decided = |duty: &&Duty| duty.since <= commit;
         *self.taken_over.iter().rfind(decided).unwrap_or(&self.first)
@@ -64,13 +66,13 @@ pub(super) struct Ledger {
     items: VecDeque<(Index, Item)>,
     /// The index of the last log entry that this table reflects.
     seen: Index,
-    /// The key hash of each put in `items`, in the same order. A separate array is faster to search.
+    /// For each replica, the number of puts that it may still have to answer, including uncommitted ones.
     keys: VecDeque<u64>,
     /// The number of open client replies assigned to each replica. (The leader can assign a put's reply to a follower.)
     /// Uncommitted puts count, too.
     holders: Vec<(Id, usize)>,
-    /// The number of possibly unanswered puts for each `(client, key)`, by hash. A client's get must wait for that
-    /// client's puts to the same key. Many gets may be waiting, so this lookup must be fast.
+    /// The number of possibly unanswered puts, keyed by a hash of `(client, key)`. A get must wait for the same
+    /// client's puts to the same key, and this map makes that check fast.
     own_open: ByHash<usize>,
 }
 
@@ -155,10 +157,10 @@ impl Ledger {
         }
     }
 
-    /// Marks a put as answered. It stays in the table until all earlier puts are answered, too.
+    /// Marks a put as answered. The put stays in the table until all earlier puts are answered, too.
     ///
-    /// Say `x = 2` is answered before the earlier `x = 1`. A late `ok` for `x = 1` would make the client believe that
-    /// `x` is 1. The record of `x = 2` is needed to suppress that `ok`.
+    /// This lets the replica suppress a misleading `ok`. Suppose a client puts `x = 1` and then `x = 2`, and the second
+    /// put is answered first. A late `ok` for the first put would suggest that `x` is now 1.
     pub(super) fn settle(&mut self, index: Index) {
         if let Some(place) = self.place(index)
             && let (_, item) = &mut self.items[place]
@@ -247,8 +249,8 @@ impl Ledger {
             seen,
             // `keys` and `own_open` are derived from `items`, so they need no hashing.
             keys: _,
-            // The order of `holders` affects behaviour, so hash it. If several replicas fail, the leader goes through
-            // them in this order to answer their clients.
+            // Hashed, because the order of this list affects what the leader does next. If several followers fail while
+            // they owe clients an answer, the leader takes over from them in this order.
             holders,
             own_open: _,
         } = self;
@@ -256,8 +258,8 @@ impl Ledger {
     }
 }
 
-/// Combines a client ID and a key's hash into one hash. A collision is harmless: it only makes a get wait for an
-/// unrelated put.
+/// Combines a client ID and a key's hash into one hash. The result is used to make a get wait for the same client's
+/// puts to the same key, so a collision only causes a needless wait.
 fn own(client: Id, key: u64) -> u64 {
     key ^ u64::from(client.0) << 48
 }

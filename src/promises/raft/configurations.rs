@@ -22,9 +22,8 @@ impl<C: Command> Raft<C> {
         }
     }
 
-    /// Checks that:
-    /// - the newly committed membership changes (those after index `checked`) are valid;
-    /// - `replica` has the right configuration for its commit index, even if it got there through a snapshot.
+    /// Checks that the membership changes committed after the index `checked` are valid. Also checks that `replica`
+    /// agrees with the cluster on the membership as of the replica's commit index.
     pub(super) fn check_configurations(
         &mut self,
         replica: &Consensus<C>,
@@ -59,8 +58,8 @@ impl<C: Command> Raft<C> {
         let holds =
             |id: Id| !self.disks.lacks(id, at) || self.replicas[usize::from(id.0)].has_forgotten;
         let suffice = |members: &Members| members.is_quorum(holds);
-        // The leader may have appended a new configuration between the commit and this check. So accept a quorum of
-        // either the current configuration or the one at the entry's index.
+        // The leader may have changed the membership since it committed the entry. So accept a quorum of the current
+        // members, or a quorum of the members as of the entry's index.
         let committed = replica.log().configuration_at(at.index);
         if suffice(replica.members()) || committed.is_some_and(|it| suffice(&it.members(id))) {
             return Ok(());

@@ -30,7 +30,7 @@ pub use broken::{Broken, Checked};
 use disks::Disks;
 use logs::{Chain, Entries, Mirror};
 
-/// A step of a replica.
+/// A replica's state after a step, that is, after it has handled its inputs and timers.
 #[derive(Debug)]
 pub struct Step<'a, C> {
     /// The time of the step on a clock that is common to all replicas.
@@ -153,8 +153,8 @@ impl<C: Command> Raft<C> {
         self.follow_log(replica)?;
         self.check_leader(replica)?;
         self.check_commit(replica, step.applied)?;
-        // While a lease is valid, no leader of a later term may commit. This step can have broken that rule only if the
-        // replica holds a lease, or has just made a term's first commit.
+        // Check that no leader commits while an earlier leader's lease is valid. A new violation is possible only if
+        // this replica holds a lease, or has just made the first commit of a term.
         if replica.lease_left().is_some() || self.committing_term > committing {
             self.check_leases(step.time)?;
         }
@@ -325,7 +325,8 @@ impl<C: Command> Raft<C> {
             .at(commit)
             .expect("what is committed is in the log");
         let through = Index(self.committed.len() as u64);
-        // Compare this replica's log with the cluster's committed log, at the last index that is committed in both.
+        // The entries that this replica commits must match those that any replica committed before. Compare the two
+        // sequences up to the end of the shorter one.
         let both = commit.min(through);
         let expected = match both {
             Index::ZERO => None,
@@ -354,8 +355,8 @@ impl<C: Command> Raft<C> {
                 .expect("what is committed is in the log");
             self.committed.push(entry);
         }
-        // Unlike in standard Raft, a follower can commit before the leader, so its commits count too. Followers forward
-        // an append to each other, and the last one is the first to know that a majority has it.
+        // Record the term even if this replica is a follower. Unlike in standard Raft, a follower can commit before the
+        // leader: when an append is forwarded along a chain, the last follower knows that a majority has the entries.
         self.committing_term = self.committing_term.max(own.0);
         if commit > through {
             self.check_quorum(replica, at)?;
@@ -364,7 +365,8 @@ impl<C: Command> Raft<C> {
     }
 
     /// Checks lease safety: while a replica's lease is valid by its own clock, no leader of a later term may commit.
-    /// There is no exception for a paused, failed or idle lease holder: the others must assume that it serves reads.
+    ///
+    /// The rule applies even if the lease holder is paused or has crashed, because the other replicas cannot know that.
     fn check_leases(&self, time: Duration) -> Checked {
         for (number, known) in self.replicas.iter().enumerate() {
             if let (Some((led, _)), Some(end)) = (known.leading, known.lease_end)
@@ -401,10 +403,10 @@ impl<C: Command> Raft<C> {
         }
     }
 
-    /// Hashes the checker's state for the model checker. Leaves out whatever cannot affect a later check.
+    /// Hashes this state, so that the model checker can recognise states that it has already visited.
     ///
-    /// Entries that are no longer in any log are left out too. They could only reveal that a leader has overwritten its
-    /// own entry, and another check already catches that.
+    /// The record of overwritten entries is left out. That record could only catch a leader that writes two different
+    /// entries at one index, and a separate check already ensures that leaders only append.
     pub fn fingerprint(&self, hasher: &mut impl Hasher) {
         let Raft {
             // Not hashed: this is a copy of the replicas' state, which the model checker already hashes.
@@ -431,8 +433,8 @@ impl<C: Command> Raft<C> {
     }
 }
 
-/// Checks leader stickiness: a replica that has recently heard from a leader must not grant a pre-vote. Otherwise a
-/// working leader could be deposed. `before` is the time of `sender`'s previous step.
+/// Checks that `sender` does not grant a pre-vote shortly after hearing from a leader. Such a pre-vote could help to
+/// depose a working leader. `before` is the time of the sender's previous step.
 fn check_loyalty<C: Command>(
     sender: &Consensus<C>,
     before: Time,
@@ -441,8 +443,8 @@ fn check_loyalty<C: Command>(
 ) -> Checked {
     let heard_ago = sender.leader_heard_ago();
     let limit = sender.options().timing.suspected_stickiness;
-    // The pre-vote is wrong only if the replica heard from the leader in an earlier step. Within this step, the
-    // pre-vote may have come first.
+    // Ignore a message from the leader that arrived in this same step: the replica may have granted the pre-vote before
+    // reading that message.
     let was_heard_before = |ago: Duration| !ago.is_zero() && sender.now() <= before + ago;
     let is_loyal = heard_ago.is_some_and(|ago| ago < limit && was_heard_before(ago));
     match &message.body {

@@ -3,11 +3,8 @@
 //! - An election is a single step, and an append contains all entries that a follower lacks. (The checks with three
 //!   replicas cover individual election messages and single-entry appends.)
 //! - Only leaders receive requests and have timer events, such as retries and heartbeats.
-//! - Only one message is in flight at a time. If several are sent, the search branches: each branch keeps one message
-//!   and drops the rest.
-//!
-//! The message in flight can arrive at any later time. So when followers forward an append to each other, it can be
-//! delayed at any hop while the leader changes.
+//! - Only one message is in flight at a time, though it can be delayed for any length of time. If several are sent, the
+//!   search branches: each branch keeps one message and drops the rest.
 
 use leasekv::id::Id;
 
@@ -24,7 +21,7 @@ fn ids(numbers: &[u16]) -> Vec<Id> {
     numbers.iter().copied().map(Id).collect()
 }
 
-/// Returns every subset of the five replicas whose size is in `sizes`.
+/// Returns all subsets of the five replicas, for each size in `sizes`.
 fn electorates(sizes: std::ops::RangeInclusive<usize>) -> Vec<Vec<Id>> {
     let sets = (0..1u16 << 5).map(|set| {
         let members = (0..5).filter(|id| set >> id & 1 == 1);
@@ -44,14 +41,11 @@ fn bounded(scenes: Vec<State>) -> Bounded {
     }
 }
 
-/// The leader changes while a put is forwarded from leader 0 to follower 1 to follower 2. Follower 2 completes the
-/// majority, so it should answer the client.
+/// The leader changes while a put is forwarded from leader 0 to follower 1 to follower 2. Unlike in standard Raft,
+/// follower 2 answers the client, because it is the first to know that a majority has the put.
 ///
-/// Replica 0 may be cut off at any time, and replica 1, 2 or 3 may be elected. (Electing 4 is equivalent to electing
-/// 3.) The search allows one put, one election and one retry. That covers these cases:
-/// - The put is lost at any hop.
-/// - Replica 2's response is lost, late or unnecessary.
-/// - The new leader may or may not have the put, and may or may not have heard from replica 2.
+/// The put and the response to the leader may be lost or delayed at any hop, and replica 0 may be cut off at any time.
+/// Replica 1, 2 or 3 may be elected; replica 4 is left out because it is equivalent to 3.
 fn route() -> Bounded {
     Bounded {
         must_happen: vec![
@@ -72,11 +66,10 @@ fn route() -> Bounded {
     }
 }
 
-/// Like [`route`], but replica 1 or 2 may restart at any time and lose all its state. Only replica 1 can be elected,
-/// with exactly three votes.
+/// While a put is forwarded from leader 0 to follower 1 to follower 2, either follower may restart and lose its state.
+/// The other replicas notice the loss and ignore that follower, but its earlier messages may still arrive.
 ///
-/// The peers detect the data loss, and ignore the restarted replica. But its messages from before the restart may still
-/// arrive. (The checks with three replicas cover an undetected loss.)
+/// Only replica 1 can be elected, and only with exactly three votes.
 fn forgotten_on_route() -> Bounded {
     Bounded {
         must_happen: vec![
@@ -94,11 +87,8 @@ fn forgotten_on_route() -> Bounded {
     }
 }
 
-/// Follower 2 is responsible for sending a put's `ok` to the client, but is unreachable. So the new leader, replica 1,
-/// appends an entry saying that it will send the `ok` itself.
-///
-/// Replica 2 may reconnect at any point. Replica 1 may also fail. Replica 0 is already down, so the next leader then
-/// needs replica 2 for a quorum.
+/// Follower 2 is cut off while it has the job of answering a put's client. Leader 1 appends an entry to take over that
+/// job. At any point, follower 2 may reconnect and leader 1 may fail. Replica 0 stays down throughout.
 fn answerer_returns() -> Bounded {
     Bounded {
         must_happen: vec![
@@ -122,8 +112,8 @@ fn answerer_returns() -> Bounded {
     }
 }
 
-/// Two followers are each responsible for sending a put's `ok` to the client, but both are unreachable. One of the puts
-/// is from an earlier term. The followers may reconnect in any order.
+/// Two puts from different terms are pending. Followers 2 and 4 each have the job of answering one, but are cut off.
+/// They may reconnect in any order.
 fn two_answerers_return() -> Bounded {
     let scene = |first, second| two_answerers_absent(&batched(), first, second);
     Bounded {
@@ -149,8 +139,8 @@ fn two_answerers_return() -> Bounded {
     }
 }
 
-/// Follower 2 is responsible for sending a put's `ok` to the client, but is unreachable. It then reconnects, becomes
-/// the leader, and may fail again before it commits anything.
+/// Follower 2 is cut off while it has the job of answering a put's client. Later, follower 2 reconnects and is elected
+/// leader. It may fail again before committing anything.
 fn absent_answerer_leads() -> Bounded {
     let scene = |reached| answerer_absent(&batched(), reached).returned(0).begin();
     Bounded {
@@ -166,9 +156,8 @@ fn absent_answerer_leads() -> Bounded {
     }
 }
 
-/// A follower is responsible for sending a put's `ok` to the client, but is unreachable. The leader appends an entry
-/// saying that it will send the `ok` itself. It fails before that entry reaches a majority, so the next leader may
-/// overwrite the entry.
+/// A follower is cut off while it has the job of answering a put's client. The leader appends an entry to take over
+/// that job, but fails before the entry reaches a majority. The next leader may overwrite the entry.
 fn take_over_is_overwritten() -> Bounded {
     let scene = |reached, hops| taking_over(&batched(), reached, hops);
     Bounded {

@@ -130,7 +130,7 @@ fn thousands_of_seeds() {
 
 /// Prints the events of a run: `SEED=N MEMBERS=3 cargo test --lib one_seed -- --ignored --nocapture`.
 ///
-/// - `LEASE_MS=1500` selects the lease that [`assert_found`] uses.
+/// - `LEASE_MS=N` sets the lease duration. The tests with injected bugs use 1500.
 /// - `LOCKS=1` makes the clients take locks.
 /// - `CHANGES=1` adds membership changes.
 #[test]
@@ -202,8 +202,8 @@ fn rare_mistakes_are_found() {
     }
 }
 
-/// Injects the consensus bugs that no other test covers, and prints those that go undetected. Detecting them may just
-/// take more seeds.
+/// Injects each consensus bug that no other test covers, and prints its name if the simulation misses it. A miss does
+/// not fail the test, because finding the bug may just take more seeds.
 #[test]
 #[ignore = "takes many minutes; for a person who changes what breaks by chance"]
 fn search_for_the_rarest_mistakes() {

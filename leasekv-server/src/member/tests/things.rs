@@ -9,7 +9,8 @@ use rand::rngs::Xoshiro256PlusPlus;
 use super::client::Fate;
 use super::event::Request;
 
-/// The maximum size of a value, in bytes.
+/// The tolerance when checking expiry times. A new leader resumes the cluster's clock from the last timestamp in the
+/// log, so each election makes keys expire a little later.
 const MAX_BYTES: usize = 16 << 20;
 /// The tolerance when checking expiry times. Each election delays key expiry a little, because the new leader counts
 /// time from the last timestamp in its log, which is slightly old.
@@ -102,11 +103,11 @@ impl Thing {
         words.iter().map(|word| word.as_bytes().to_vec()).collect()
     }
 
-    /// Whether a reply to [`read`](Self::read) contains the value of this key. `false` if the key does not exist.
+    /// Whether the key exists, according to a reply to [`read`](Self::read).
     ///
     /// # Errors
     ///
-    /// If the reply has another value.
+    /// If the key exists but has the wrong value.
     fn is_in(&self, reply: &[u8]) -> Result<bool, String> {
         let nothing: &[u8] = match self.elements {
             Some(_) => b"*0\r\n",
@@ -133,8 +134,10 @@ impl Thing {
         }
     }
 
-    /// Checks the reply to a read of this key. `now` is the reply's arrival time. The cluster's clock has been reliable
-    /// since `trusted_since`, so expiry is checked only for keys written since then.
+    /// Checks the reply to a read of this key. The reply arrived at `now`.
+    ///
+    /// Expiry times can be checked only while the cluster's clock is accurate. `trusted_since` is when the clock became
+    /// accurate; if the key was written earlier, its expiry is not checked.
     pub(super) fn check(
         &mut self,
         look: Look,

@@ -1,7 +1,7 @@
 //! Initial states for model checks with five replicas.
 //!
-//! The leader sends a put along a chain of two followers (its *route*). These three replicas are a quorum, so the
-//! second follower can answer the client at once. The other two followers may not have the put yet.
+//! Unlike in standard Raft, the leader sends a put to one follower, which forwards it to a second. This chain is the
+//! put's *route*. The leader and the two followers are a quorum, so the second follower can answer the client at once.
 
 use leasekv::id::Id;
 use leasekv::kv::Command;
@@ -24,15 +24,15 @@ pub(crate) fn led(options: &Options) -> State {
     state.begin()
 }
 
-/// How far an append gets along a chain of two followers, before the test drops all messages.
+/// How far an append gets before it is lost. The leader sends it to the first follower, which forwards it to the last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reached {
     First,
     Last,
 }
 
-/// Returns a state in which leader 0 has sent a put along the chain 0 → 1 → 2, and has heard nothing back. `reached`
-/// says how far the put got. Replica 2 completes the quorum, and has the job of answering the client.
+/// Returns a state in which leader 0 has sent a put and heard nothing back. Follower 1 was to forward the put to
+/// follower 2, which was to answer the client. `reached` says how far the put got.
 fn put_on_route(options: &Options, reached: Reached) -> State {
     let state = led(options).put(0).deliver_to(1);
     let state = match reached {
@@ -44,11 +44,11 @@ fn put_on_route(options: &Options, reached: Reached) -> State {
     state.lose_all()
 }
 
-/// Returns a state in which a put is committed but unanswered. Replica 2 was chosen to answer the client, and is down.
+/// Returns a state in which a put is committed, but the follower that has the job of answering the client is down.
 ///
-/// 1. After [`put_on_route`], leader 0 and replica 2 both fail.
+/// 1. Leader 0 sends the put along the chain 0 → 1 → 2, and assigns the job to replica 2. Replicas 0 and 2 then fail.
 /// 2. Replica 1 is elected and commits the put. Replicas 3 and 4 learn of the commit.
-/// 3. Replica 1 is about to append a `TakeOver` entry, which lets it answer in place of replica 2.
+/// 3. Replica 1 is about to append a `TakeOver` entry, in order to answer the client itself.
 pub(crate) fn answerer_absent(options: &Options, reached: Reached) -> State {
     let state = put_on_route(options, reached);
     let state = state.gone(0).gone(2);
@@ -59,8 +59,7 @@ pub(crate) fn answerer_absent(options: &Options, reached: Reached) -> State {
         matches!(entry.command(), Some(Command::TakeOver(_)))
     };
     let mut state = state.wake_at_deadline(1).exchange();
-    // Fire replica 1's timers until it is about to append the `TakeOver` entry. Other timers may come first, such as a
-    // retry to replica 2.
+    // Fire replica 1's timers, and stop just before the one that makes it take over answering the client.
     for _ in 0..3 {
         if !logs_take_over(&state) {
             state = state.wake_at_deadline(1).exchange();
@@ -73,13 +72,10 @@ pub(crate) fn answerer_absent(options: &Options, reached: Reached) -> State {
     state.begin()
 }
 
-/// Returns a state with two puts. For each put, the follower that should answer the client is down.
+/// Returns a state with two pending puts. Followers 2 and 4 each have the job of answering one, but both are down.
+/// Replica 1 is the leader.
 ///
-/// 1. After [`answerer_absent`], replica 0 comes back.
-/// 2. Leader 1 sends a second put along the chain 1 → 3 → 4. `second` says how far the put gets.
-/// 3. Replica 4, which should answer the second put, fails.
-///
-/// The leader can now append `TakeOver` entries, which let it answer both clients itself.
+/// Each put was forwarded along a chain of two followers. `first` and `second` say how far the two puts got.
 pub(crate) fn two_answerers_absent(options: &Options, first: Reached, second: Reached) -> State {
     let state = answerer_absent(options, first);
     let state = state.returned(0).put(1).deliver_to(3);
@@ -90,9 +86,8 @@ pub(crate) fn two_answerers_absent(options: &Options, first: Reached, second: Re
     state.lose_all().gone(4).begin()
 }
 
-/// Returns a state in which leader 1 is taking over a failed follower's job of answering a client.
-///
-/// After [`answerer_absent`], replica 0 comes back. The leader appends a `TakeOver` entry, and `hops` followers get it.
+/// Returns a state in which follower 2 should answer a put's client, but is down. Leader 1 has just appended a
+/// `TakeOver` entry in order to answer the client itself. That entry has reached `hops` followers.
 pub(crate) fn taking_over(options: &Options, reached: Reached, hops: usize) -> State {
     let state = answerer_absent(options, reached).returned(0);
     let mut state = state.wake_at_deadline(1);

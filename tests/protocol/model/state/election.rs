@@ -37,8 +37,8 @@ impl State {
             let is_among = |envelope: &&Arc<Envelope>| {
                 voters.contains(&envelope.from) || voters.contains(&envelope.to)
             };
-            // Deliver all pre-vote messages first. Otherwise the candidate could win before it has heard from every
-            // voter, and would consider the rest unreachable.
+            // Deliver the messages phase by phase, so that the candidate hears from every voter before it wins. A new
+            // leader treats replicas that it has not heard from as unreachable.
             let order = |envelope: &&Arc<Envelope>| {
                 let stage = match envelope.letter.message.body {
                     Body::PreVote(_) => 0,
