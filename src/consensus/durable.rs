@@ -34,11 +34,11 @@ pub struct HardState {
     /// A random number, drawn whenever the replica starts without stored state. If it changes, the peers know that this
     /// replica has lost its data.
     pub incarnation: Incarnation,
-    /// Whether the replica started with an empty disk and has not caught up yet. Its voting is then restricted, because
-    /// the record of an earlier vote may have been lost with the disk.
+    /// Whether the replica started with an empty disk and has not caught up yet. Such a replica may have lost an
+    /// earlier log and vote, so it votes only in the first election of a new cluster.
     pub is_newcomer: bool,
-    /// Each peer's incarnation: a random number that changes if the peer loses its data. Such a peer has forgotten its
-    /// votes, so its messages are ignored.
+    /// Each peer's incarnation: a random ID that lasts as long as the peer's data. A peer that shows up with a
+    /// different incarnation has forgotten its votes, so its messages are ignored.
     pub known: Vec<(Id, Incarnation)>,
 }
 
@@ -48,16 +48,15 @@ pub struct HardState {
 /// 2. the new entries
 /// 3. the hard state
 ///
-/// The hard state comes last because it can record that the replica has caught up. After a crash, that record must not
-/// exist without the entries.
+/// Besides the term and vote, the hard state has a flag that says whether the replica has caught up with the leader. If
+/// that flag were stored first, a crash could leave a replica that claims to have caught up but lacks the entries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Write<C> {
-    /// The number of this write. Numbers start at 1 and have no gaps.
+    /// This write's sequence number: 1, 2, 3, and so on.
     pub number: u64,
-    /// A snapshot received from the leader. It replaces the whole stored log, which then begins after the snapshot's
-    /// last entry.
+    /// A snapshot received from the leader. Storing it discards all previously stored log entries.
     pub snapshot: Option<Snapshot>,
-    /// The index after which all stored entries are removed, if there are any to remove.
+    /// If set, the index after which all stored entries must be removed.
     pub truncate_after: Option<Index>,
     /// The index of the first new entry.
     pub first: Index,
@@ -67,11 +66,12 @@ pub struct Write<C> {
     pub hard_state: Option<HardState>,
 }
 
-/// The stored state found at a restart: all durable writes, and possibly a prefix of the writes after them.
+/// The state that a restarting replica reads from storage. It must include every write that was reported as durable.
+/// Later writes may have survived too, but only in order and without gaps.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Restored<C> {
-    /// The last stored hard state. There always is one: a replica that crashes before its first write starts as a new
-    /// replica instead. That is safe, because it cannot have sent any messages yet.
+    /// The last stored hard state. A replica that crashed before storing any must start as a new replica instead. That
+    /// is safe, because a replica sends no messages until its first write is durable.
     pub hard_state: HardState,
     /// The snapshot that replaces the beginning of the log, if there is one.
     pub snapshot: Option<Snapshot>,
@@ -80,7 +80,7 @@ pub struct Restored<C> {
 }
 
 impl<C> Restored<C> {
-    /// The last entry that the snapshot covers; the zero log ID without a snapshot.
+    /// The ID of the snapshot's last entry. If there is no snapshot, the index and term are 0.
     pub fn base(&self) -> LogId {
         let snapshot = self.snapshot.as_ref();
         snapshot.map_or(LogId::default(), |snapshot| snapshot.last)
@@ -188,8 +188,8 @@ impl Extent {
         }
     }
 
-    /// Records that a snapshot through `base` has replaced the log. The snapshot is not stored yet, and the log that
-    /// was stored before is no longer valid.
+    /// Records that the whole log was replaced by a snapshot that ends at index `base`. Nothing counts as durable until
+    /// that snapshot is stored.
     pub(super) fn replace(&mut self, base: Index) {
         *self = Extent {
             handed: base,
@@ -250,17 +250,17 @@ pub(super) struct News {
 /// An acknowledgement of an append or a snapshot. It may be sent only when the data is durable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct OwedReceipt {
-    /// The term of this acknowledgement. It must not be sent in any later term.
+    /// The only term in which this acknowledgement may be sent.
     pub term: Term,
     /// The leader that gets the acknowledgement.
     pub leader: Id,
-    /// The index through which this log equals the leader's.
+    /// The index up to which this follower's log matches the leader's.
     pub matched: Index,
-    /// Followers can forward an append along a chain, and the last one responds for all. If this follower is the last,
-    /// these are the other followers' acknowledgements. Otherwise the list is empty.
+    /// Other followers' acknowledgements, to be sent together with this one. When an append is relayed along a chain of
+    /// followers, the last follower responds for the whole chain.
     pub receipts: Vec<Receipt>,
-    /// Whether this follower may count acknowledgements and commit the entries once a quorum has them. In standard
-    /// Raft, only the leader does that.
+    /// Whether this follower may commit the entries without waiting for the leader. An append collects acknowledgements
+    /// as it is relayed between followers, so a follower can see that a quorum has the entries.
     pub counts: bool,
     /// Whether the leader requires a response even if the append succeeded.
     pub response_wanted: bool,
@@ -269,7 +269,7 @@ pub(super) struct OwedReceipt {
 }
 
 impl OwedReceipt {
-    /// Creates an acknowledgement of all entries through `matched`, on behalf of this follower alone.
+    /// Creates an acknowledgement of all entries through index `matched`.
     pub(super) fn new(term: Term, leader: Id, matched: Index, sent_at: Time) -> OwedReceipt {
         OwedReceipt {
             term,
@@ -287,7 +287,7 @@ impl OwedReceipt {
 /// messages.
 const MAX_OWED: usize = 16_384;
 
-/// Tracks the replica's writes to stable storage. With `Storage::Memory`, nothing is ever written.
+/// Tracks the replica's writes to stable storage, and holds back acknowledgements until their data is durable.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Port {
     /// Whether this replica was restored from stable storage.
@@ -306,7 +306,8 @@ pub(super) struct Port {
     owed: VecDeque<(u64, OwedReceipt)>,
 }
 
-/// A summary of `HardState` that is cheap to compare: `(term, voted_for, is_newcomer, known.len())`.
+/// A summary of the hard state, used to detect changes cheaply: (term, vote, whether the replica has yet to catch up
+/// after starting empty, number of known peers).
 pub(super) type Changeable = (Term, Option<Id>, bool, usize);
 
 impl Port {
@@ -319,8 +320,10 @@ impl Port {
         }
     }
 
-    /// Whether this replica's incarnation, a random number drawn at its first start, is on disk. Until then, it must
-    /// not send messages. A crash would make it draw a new number, and peers that saw the old one would ignore it.
+    /// Whether this replica's incarnation (a random ID chosen at its first start) is on disk.
+    ///
+    /// No message may be sent until the ID is stored. Otherwise the replica could crash and return with a new ID. Its
+    /// peers would conclude that it had lost its data, and would ignore it.
     pub(super) fn has_identity(&self) -> bool {
         self.was_here || self.durable > 0
     }
@@ -330,8 +333,8 @@ impl Port {
         self.written != Some(present)
     }
 
-    /// The sequence number of the disk write to wait for until the current state is durable; `None` if it already is.
-    /// Set `is_behind` if some changes have not been submitted to storage yet.
+    /// The sequence number of the write that will make the current state durable; `None` if the state is durable
+    /// already. `is_behind` says whether there are changes that have not been submitted to storage yet.
     pub(super) fn last_write(&self, is_behind: bool) -> Option<u64> {
         match is_behind {
             true => Some(self.handed + 1),
@@ -339,7 +342,8 @@ impl Port {
         }
     }
 
-    /// Starts the next write, which contains the hard state `present`, and returns its number.
+    /// Records that a new write is being submitted, and returns its sequence number. `present` summarises the current
+    /// hard state.
     pub(super) fn begin_write(&mut self, now: Time, present: Changeable) -> u64 {
         self.written = Some(present);
         self.handed += 1;
@@ -356,7 +360,7 @@ impl Port {
     ///
     /// # Panics
     ///
-    /// If write `number` has not been submitted yet. Trusting such a report could send a vote before it is on disk.
+    /// If write `number` has not been submitted yet. Without this check, a vote could be sent before it is on disk.
     pub(super) fn note_durable(&mut self, now: Time, number: u64) {
         assert!(
             number <= self.handed,

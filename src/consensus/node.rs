@@ -60,8 +60,8 @@ impl<C: Command> Consensus<C> {
         Consensus::among(Members::new(id, peers), options, seed, now)
     }
 
-    /// Like [`new`](Self::new), but takes the initial membership as `founders`. A configuration entry in the log
-    /// overrides it. To join an existing cluster, pass [`Members::unknown`].
+    /// Like [`new`](Self::new), but takes the initial membership as `founders`. That membership applies until the log
+    /// contains a configuration entry. To join an existing cluster, pass [`Members::unknown`].
     ///
     /// # Panics
     ///
@@ -75,16 +75,13 @@ impl<C: Command> Consensus<C> {
         Consensus { core, role }
     }
 
-    /// Restarts a replica from its stored state. It becomes a follower, and keeps its term, vote and log. It also keeps
-    /// its incarnation, a random ID that changes only if the state is lost.
+    /// Restarts a replica as a follower, with its stored term, vote and log. As in standard Raft, the commit index is
+    /// not stored and must be learned again.
     ///
-    /// Times are not stored, so everything that depends on them starts again at `now`:
-    /// - The replica has no lease.
-    /// - It treats all entries as received at `now`. This is safe: if it becomes the leader, it only waits longer for
-    ///   the previous leader's lease to expire.
-    /// - It refuses pre-votes as if the leader's last message had arrived at `now`.
-    ///
-    /// The commit index is not stored either. The replica learns it again, as in standard Raft.
+    /// No times are stored either, so the replica makes cautious assumptions:
+    /// - It holds no lease.
+    /// - All its entries arrived at `now`. So if it is elected, it waits long enough for the old leader's lease to end.
+    /// - It last heard from a leader at `now`. So it refuses pre-votes for a while.
     ///
     /// # Errors
     ///
@@ -121,11 +118,11 @@ impl<C: Command> Consensus<C> {
         Ok(Consensus { core, role })
     }
 
-    /// Handles a message. Read the clock for `now` only after the message has arrived. An earlier time could make an
-    /// expired lease look valid.
+    /// Handles a message from a peer. `now` must be read from the clock after the message has arrived. Leases are
+    /// checked against `now`, so a stale reading could make an expired lease look valid.
     ///
-    /// Returns `false` if the message was ignored: the sender is not a member or has lost its state, or the term is
-    /// implausibly high.
+    /// Returns `false` if the message was ignored. That happens if the sender is not a member, the sender is known to
+    /// have lost its data, or the term is implausibly high.
     pub fn receive(&mut self, now: Time, from: Id, message: Message<C>) -> bool {
         self.core.set_clock(now);
         let is_welcome = self.welcomes(from, &message);
@@ -166,11 +163,11 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Sets whether this replica may take part in a cluster's very first election, in which all logs are empty. The
-    /// default is `true`. With `false`, an empty replica neither votes nor campaigns, but still follows a leader.
+    /// Sets whether this replica may take part in the first election of a new cluster, in which all logs are empty. The
+    /// default is `true`. The replica can follow an existing leader either way.
     ///
-    /// Pass `false` while another member may [have a log](Self::has_log). Otherwise replicas that have lost their
-    /// storage could mistake an existing cluster for a new one.
+    /// Pass `false` until you know that no other member [has a log](Self::has_log). Otherwise, replicas that have lost
+    /// their disks could elect one of themselves, as if the cluster were new.
     pub fn allow_founding(&mut self, is_allowed: bool) {
         let core = &mut self.core;
         let is_news = core.may_found != is_allowed;
@@ -185,7 +182,10 @@ impl<C: Command> Consensus<C> {
         self.core.set_clock(now);
     }
 
-    /// Does everything that is due at `now`, except for the messages that [`flush`](Self::flush) sends.
+    /// Handles the timeouts that have expired by `now`. For example, a follower may start an election. On a leader,
+    /// this also advances the commit index.
+    ///
+    /// Appends and heartbeats are sent separately, by [`flush`](Self::flush).
     pub fn advance(&mut self, now: Time) {
         self.core.set_clock(now);
         let transition = match &mut self.role {
@@ -214,8 +214,8 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Appends a no-op in order to renew the lease. Committing any entry renews it, so this does nothing if an entry is
-    /// already waiting to be committed.
+    /// Renews the leader's lease by appending a no-op. Does nothing if the log already has an uncommitted entry,
+    /// because committing that entry will renew the lease.
     ///
     /// # Errors
     ///
@@ -255,8 +255,9 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Makes the leader step down, so that an ordinary election follows. Call this if a leadership transfer has failed.
-    /// The transfer has ended the leader's lease, and the leader cannot get a new one in the same term.
+    /// Makes the leader step down, so that an ordinary election follows.
+    ///
+    /// Call this after a failed leadership transfer, which leaves the leader without a lease for the rest of its term.
     pub fn step_down(&mut self) {
         if self.leads() {
             self.core.leader = None;
@@ -273,8 +274,8 @@ impl<C: Command> Consensus<C> {
         self.assert_invariants();
     }
 
-    /// Sends one append that the followers in `route` forward to each other, in order. It contains all entries that any
-    /// of them lacks. `in_doubt` is set if the leader suspects that it has lost its quorum.
+    /// Sends an append to the first follower in `route`, which relays it to the second, and so on. The append has the
+    /// entries that any of these followers lacks. `in_doubt` tells them that the leader may have lost its quorum.
     pub(crate) fn send_along(&mut self, route: &[Id], response_wanted: bool, in_doubt: bool) {
         if let Role::Leader(leader) = &mut self.role {
             let replicator = &mut leader.replicator;
@@ -282,7 +283,7 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Sends the heartbeats and the parts of snapshots that are due.
+    /// Sends each follower a heartbeat or its next snapshot chunk, if one is due.
     pub(crate) fn send_heartbeats(&mut self, in_doubt: bool) {
         if let Role::Leader(leader) = &mut self.role {
             leader
@@ -314,20 +315,21 @@ impl<C: Command> Consensus<C> {
     pub fn deadline(&self) -> Time {
         let core = &self.core;
         let latest = core.now + core.options.timing.election_timeout;
-        // Timers do not fire while this replica's vote is being written to disk.
+        // Ignore the timers while this replica's vote is being written to disk. A timeout would start a new election,
+        // although the current one may still succeed.
         if core.is_storing_vote() {
             return latest;
         }
         core.timers.next().unwrap_or(latest)
     }
 
-    /// The lowest index to which the log was truncated since the last call; `None` if it was not truncated.
+    /// If the log was truncated since the last call, returns the last index that survived all those truncations.
     pub fn take_truncation(&mut self) -> Option<Index> {
         self.core.log.take_truncation()
     }
 
-    /// Whether to accept a message. It is ignored if the sender is outside the cluster or has lost its state, or if the
-    /// term is implausibly high.
+    /// Whether to accept a message. Returns `false` if the sender is not a member, the sender is known to have lost its
+    /// data, or the term is implausibly high.
     fn welcomes(&mut self, from: Id, message: &Message<C>) -> bool {
         let core = &mut self.core;
         if !core.listens_to(from) {
@@ -420,8 +422,8 @@ impl<C: Command> Consensus<C> {
             return leader.replicator.note_seeks_leader(from);
         }
         if core.is_storing_vote() {
-            // This replica has voted, but cannot send the vote until it is on disk. Stay silent until then. A rejection
-            // would tell the sender of the new term, and the sender might start a competing election.
+            // Do not respond while this replica's vote is still being written to disk. A rejection would reveal the new
+            // term, and the sender might then start a competing election.
             return;
         }
         let refusal = core.vote_response(false);
@@ -446,8 +448,8 @@ impl<C: Command> Consensus<C> {
 
     /// Handles an append from the current term's leader. It may have come directly or through other followers.
     fn on_append(&mut self, leader: Id, append: Append<C>) {
-        // The leader says that it may have lost its quorum, and this replica already wants to replace it. Store the
-        // entries, but do not treat the append as a heartbeat: that would cancel the campaign.
+        // Normally an append cancels this replica's attempt to elect a new leader. But if the leader itself doubts that
+        // it still has a quorum, only store the entries, and let the attempt continue.
         if self.core.leader.is_none() && append.in_doubt && self.seeks_leader() {
             self.core.leader = Some(leader);
             storing::take_append(&mut self.core, leader, append);
@@ -591,7 +593,7 @@ impl<C: Command> Consensus<C> {
                 self.role = Role::Follower(Follower::begin(core));
                 None
             }
-            // In term 0 there has been no leader yet. Pre-votes protect a working leader, so they are not needed.
+            // Skip the pre-vote in term 0: there is no leader yet that an election could disrupt.
             Transition::AskForPreVotes {
                 leader_suspected, ..
             } if core.term == Term(0) => Some(Transition::Stand {

@@ -49,8 +49,8 @@ pub struct LogId {
     pub index: Index,
 }
 
-/// A random number that reveals whether a replica has lost its state. A replica draws a new one whenever it starts
-/// without stored state. So a replica that returns with another incarnation has forgotten its log and its votes.
+/// A random ID that a replica chooses whenever it starts without stored state. If a peer's incarnation changes, that
+/// peer has lost its log and its votes.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -1,5 +1,5 @@
-//! Classic storage bugs that can be switched on, to prove that the disk tests catch them. They are compiled in only
-//! with the `mistakes` feature.
+//! Classic storage bugs that can be injected, to prove that the disk tests catch them. Injecting a bug requires the
+//! Cargo feature `mistakes`.
 
 /// A typical mistake of storage engines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -8,7 +8,7 @@ pub enum Mistake {
     SnapshotRenamedBeforeSync,
     /// Removing old log segments before the snapshot that replaces them is durable.
     LogCutBeforeSnapshot,
-    /// Repeating a failed sync, and trusting the second result.
+    /// Retrying a failed sync. The retry can report success although the kernel has already dropped the data.
     SyncRetried,
     /// Accepting any frame that has the right length, without verifying its checksum.
     TornTakenForWhole,

@@ -3,15 +3,15 @@
 use super::header::FIRST_FORMAT;
 use super::mistakes::Mistake;
 
-/// A log segment's file is extended in steps of at most this size. Larger steps would slow down opening the directory,
-/// which reads the whole file, including the unused end.
+/// The maximum space that is preallocated at the end of a log segment's file. More would slow down startup, which reads
+/// the unused space too.
 const MAX_ROOM_BYTES: u64 = 4 << 20;
 
 /// The settings with which a replica's directory is opened.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
-    /// The length in bytes at which a new log segment is begun. It is small enough that old data is removed soon after
-    /// a snapshot, and large enough that little time is spent on creating files.
+    /// The size at which a log segment is full and a new one is started. Smaller segments free disk space sooner after
+    /// a snapshot, but require creating more files.
     pub segment_bytes: u64,
     /// The format version for a newly created directory.
     pub first_format: u32,

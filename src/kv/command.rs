@@ -15,7 +15,7 @@ pub enum Command {
     TakeOver(TakeOver),
 }
 
-/// A client's put, with everything that any replica needs to answer the client.
+/// A client's put. It includes who sent the request, so that a follower can answer in place of the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Put {
     /// The key to set.
@@ -31,18 +31,17 @@ pub struct Put {
     pub answerer: Id,
 }
 
-/// A command that reassigns puts to the leader.
+/// A command by which the leader takes over the job of answering some puts.
 ///
-/// Each put names the replica that must answer its client, normally a follower. If that replica seems to have failed,
-/// the leader answers instead. See `replies/answers.rs`.
+/// Normally the leader delegates each put's answer to a follower. It appends this command if that follower seems to
+/// have failed. See `replies/answers.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TakeOver {
     /// The replica that was supposed to answer the puts, but seems to have failed.
     pub from: Id,
-    /// The leader that proposed this command. It answers the clients in place of replica `from`.
+    /// The leader that will answer the puts instead.
     pub by: Id,
-    /// The leader answers the puts after this log index, up to the `TakeOver` entry. The failed replica is known to
-    /// have answered the earlier ones.
+    /// The start of the affected log range, exclusive. The range ends at the `TakeOver` entry itself.
     pub after: Index,
 }
 
@@ -83,7 +82,8 @@ impl consensus::Command for Command {
 }
 
 impl Put {
-    /// A put restored from a snapshot. Its client was answered long ago, so only the key and value are kept.
+    /// Creates a put for a key and value from a snapshot. The put needs no answer, so its other fields are
+    /// placeholders.
     pub(super) fn restored(key: &str, value: &str) -> Arc<Put> {
         Arc::new(Put {
             key: key.to_owned(),

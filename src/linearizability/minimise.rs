@@ -1,14 +1,14 @@
 //! Shrinks a key's non-linearizable history to a few operations that still prove the violation.
 //!
-//! Removing a put could create a false violation, because a get may have read its value. So a put is removed only if no
-//! remaining get could have read its value.
+//! A put is never removed while a remaining get could have read from it. Otherwise the get would seem to return a value
+//! that nobody wrote, which would be a false violation.
 
 use std::collections::{HashMap, HashSet};
 
 use super::register::{Decision, INITIAL, RegisterOperation, Search};
 
-/// The maximum number of states that all linearizability checks together may explore (a few seconds of work). At this
-/// limit, shrinking stops even if the result is not minimal yet.
+/// The budget for shrinking one history, in states explored by the linearizability checker (a few seconds of work). If
+/// the budget runs out, the result may not be minimal.
 const MAX_STATES: u64 = 10_000_000;
 /// The maximum number of operations examined during the whole minimisation. It bounds the running time.
 const MAX_OPERATIONS: u64 = 50_000_000;
@@ -25,7 +25,7 @@ pub(super) fn minimise(history: &[RegisterOperation], search: &mut Search) -> Ve
     };
     minimiser.start = minimiser.first_violation();
     let mut smallest = minimiser.start.clone();
-    // The result depends on the order of removal, so try both earliest first and latest first.
+    // Removing operations oldest first or newest first can give different results. Try both, and keep the smaller.
     for latest_first in [false, true] {
         let kept = minimiser.leave_out(minimiser.start.clone(), false, latest_first);
         let kept = minimiser.leave_out(kept, true, latest_first);
@@ -40,8 +40,7 @@ pub(super) fn minimise(history: &[RegisterOperation], search: &mut Search) -> Ve
 struct Minimiser<'a> {
     history: &'a [RegisterOperation],
     search: &'a mut Search,
-    /// The indices of the operations that shrinking starts from: a prefix of `history` that contains the violation.
-    /// Later puts are irrelevant, because they began after all gets in the prefix had returned.
+    /// The operations to be shrunk, as indices into `history`. They form a prefix that contains the violation.
     start: Vec<usize>,
     states_left: u64,
     operations_left: u64,
@@ -59,8 +58,8 @@ impl Minimiser<'_> {
             .collect();
         instants.sort_unstable();
         instants.dedup();
-        // Binary search works here: if a prefix is not linearizable, no longer prefix is. A later put cannot explain a
-        // value that a get has already returned.
+        // Binary search works because extending a prefix never repairs a violation: a put that starts later cannot
+        // explain a value that a get has already returned.
         let first = instants.partition_point(|&instant| !self.is_violation(&self.until(instant)));
         let last = instants.get(first).or(instants.last());
         match last.map(|&instant| self.until(instant)) {
@@ -80,8 +79,8 @@ impl Minimiser<'_> {
             .collect()
     }
 
-    /// Removes operations from `kept` as long as the rest still proves the violation. The flag `puts` selects whether
-    /// puts or gets are removed. Tries large groups first, and single operations last.
+    /// Removes as many operations from `kept` as it can without losing the violation, trying large groups first.
+    /// Removes only puts if `puts` is `true`, and only gets otherwise.
     fn leave_out(&mut self, mut kept: Vec<usize>, puts: bool, latest_first: bool) -> Vec<usize> {
         let mut candidates: Vec<usize> = kept
             .iter()
@@ -134,8 +133,8 @@ impl Minimiser<'_> {
     /// Whether, for each get in `kept`, all puts that could have written its value are in `kept` too.
     fn is_closed(&self, kept: &[usize]) -> bool {
         let kept_operations = || kept.iter().map(|&index| &self.history[index]);
-        // List each completed put as (end, start), to find out which values it overwrote. For example, if a put runs
-        // from time 5 to 8, all values written before 5 are gone by 8.
+        // Build a table of pairs `(a, b)`, each meaning: by time `a`, every value written before time `b` has been
+        // overwritten. For example, a put that runs from time 5 to time 8 gives `(8, 5)`.
         let mut overwritten: Vec<(u64, u64)> = kept_operations()
             .filter(|operation| operation.is_put)
             .filter_map(|put| Some((put.returned_ns?, put.invoked_ns)))

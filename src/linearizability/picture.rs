@@ -67,7 +67,7 @@ impl Names {
     }
 }
 
-/// Escapes `text` as printable ASCII, and truncates it to the length `characters`. Truncated text ends with `…`.
+/// Escapes `text` as printable ASCII. A result that exceeds the given length is cut off and ends with `…`.
 fn shorten(text: &str, characters: usize) -> String {
     let mut escaped = text.escape_default();
     let mut short: String = escaped.by_ref().take(characters).collect();
@@ -163,7 +163,7 @@ impl Axis {
             .collect();
         instants.sort_unstable();
         instants.dedup();
-        // More columns would not make the drawing clearer.
+        // Four columns per timestamp are enough for a readable drawing.
         let columns = columns.min(4 * instants.len());
         Axis { instants, columns }
     }

@@ -28,8 +28,7 @@ pub trait Recorded: Command {
     fn read(bytes: &[u8]) -> Result<Self, String>;
 }
 
-/// The hard state fields that `disk::HardState` lacks. They protect the cluster from replicas that have lost their
-/// data.
+/// The on-disk form of two additions to Raft's persistent state. Both guard against replicas that have lost their data.
 #[derive(Debug, Serialize, Deserialize)]
 struct Others {
     is_newcomer: bool,
@@ -115,7 +114,8 @@ pub fn read_payload<C: Recorded>(bytes: &[u8]) -> Result<Payload<C>, String> {
     }
 }
 
-/// Encodes `state.is_newcomer` and `state.known`, the two fields that `disk::HardState` does not store.
+/// Encodes the part of the hard state that guards against data loss: whether this replica has yet to catch up after
+/// starting empty, and its peers' incarnations (IDs that change when a peer loses its data).
 pub fn write_others(state: &HardState) -> Vec<u8> {
     let known = state.known.iter();
     let mut bytes = Vec::new();
@@ -129,7 +129,8 @@ pub fn write_others(state: &HardState) -> Vec<u8> {
     bytes
 }
 
-/// The inverse of [`write_others`]. Returns two fields of the hard state: `is_newcomer` and `known`.
+/// Decodes the output of [`write_others`]. Returns whether this replica has yet to catch up after starting empty, and
+/// each peer's incarnation (an ID that changes when the peer loses its data).
 ///
 /// # Errors
 ///

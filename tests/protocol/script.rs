@@ -2,15 +2,17 @@
 //!
 //! | command | effect |
 //! | --- | --- |
-//! | `cluster N [OPTION=VALUE...]` | creates a cluster with the replicas `0` to `N-1`. Options without a value here are those in `pinned.rs` |
-//! | `elected ID` | elects that replica, and lets 400 ms pass, so that all others know it |
+//! | `cluster N [OPTION=VALUE...]` | creates replicas `0` to `N-1`. The default options are in `pinned.rs` |
+//! | `elected ID` | elects that replica, then runs for 400 ms so that the others learn who leads |
 //! | `log ID TERM...` | gives the replica a log with entries of these terms |
 //! | `run 50ms` | lets time pass; a message takes 0.1 ms |
 //! | `timeout ID` | sets the clock of that replica forward to its next deadline. Real clocks do not jump, so scripts about leases must not use it |
 //! | `kill ID` / `forget ID` | stops the replica for ever / restarts it without its memory |
-//! | `crash ID [parts=N]` / `restart ID` | with `storage=disk`: kills the replica, when N parts (0) of its pending writes have reached the disk / restarts it with its disk |
+//! | `crash ID [parts=N]` | with `storage=disk`: kills the replica. N unsynced changes survive (default: 0) |
+//! | `restart ID` | restarts a crashed replica from its disk |
 //! | `sync ID 5ms` | with `storage=disk`: sets the duration of a write of that replica (1 ms) |
-//! | `pause ID` / `resume ID` | stops the replica's process, while messages to it wait / continues it, and delivers these messages together |
+//! | `pause ID` | suspends the replica, and queues the messages to it |
+//! | `resume ID` | resumes a paused replica, and delivers the queued messages together |
 //! | `messages on\|off` | shows every delivered message, or only lost ones and the effects of the others |
 //! | `count` | shows the number of messages sent since the last count |
 //! | `status` | shows the state of every replica |
@@ -28,7 +30,7 @@
 //! | `delay FROM TO COUNT 5ms` | sets the delay of the next messages that are sent on that link |
 //! | `double FROM TO COUNT` | delivers the next messages that are sent on that link twice |
 //!
-//! Messages that no replica has sent: `forge FROM TO KIND [KEY=VALUE...] [FLAG...]`
+//! To inject a made-up message: `forge FROM TO KIND [KEY=VALUE...] [FLAG...]`
 //!
 //! | kind | keys and flags |
 //! | --- | --- |
@@ -38,13 +40,13 @@
 //! | `pre_vote`, `vote` | `index`, `at`: index and term of the last entry; `suspicion` |
 //! | `pre_vote_granted`, `vote_granted` | `index`, `at`: index and term of the last entry |
 //!
-//! For whole replicas only:
+//! Only for replicas with the key-value service:
 //!
 //! | command | effect |
 //! | --- | --- |
 //! | `put ID key=value... [client=C] [mid=M] [pad=BYTES]` / `get ID key [client=C]` | sends a client's request to that replica. Several puts arrive together. `pad` makes the values longer than shown |
 //!
-//! For consensus alone:
+//! Only for tests of the Raft layer alone:
 //!
 //! | command | effect |
 //! | --- | --- |
@@ -69,17 +71,19 @@ use crate::story::{HOP, Story};
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// The system that a script tests: either a whole replica or consensus alone.
+/// The system that a script tests: either the Raft layer alone, or a replica with the key-value service on top.
 pub(crate) trait Subject: Machine {
     /// Returns the test defaults from `pinned.rs`, with the comma-separated overrides in `changes` applied.
     fn options(changes: &str) -> Result<Self::Options>;
 
-    /// Wraps a Raft message for the system under test. `note` is the sender's piggybacked progress: (last applied
-    /// index, index up to which all puts have been answered).
+    /// Wraps a Raft message in the message type of the system under test.
+    ///
+    /// `note` holds two indices that the sender reports: how far it has applied the log, and how far the puts in the
+    /// log have been answered.
     fn letter(message: Message<Self::Command>, note: Option<(Index, Index)>) -> Self::Letter;
 
-    /// Creates a dummy command for a log entry that a test script injects. A put records which replica must answer the
-    /// client; `named` is that replica.
+    /// Creates a dummy command for a log entry that a script injects. If the command is a put, `named` is the replica
+    /// that must answer the client.
     fn command(name: &str, at: LogId, named: Id) -> Self::Command;
 
     /// Describes this replica's state, for the output of the script command `status`.

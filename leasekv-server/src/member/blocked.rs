@@ -28,8 +28,8 @@ struct Waiter {
 /// The blocking requests that wait for a change of their keys.
 #[derive(Debug, Default)]
 pub(super) struct Blocked {
-    /// For each connection, the queue position and arrival time of its latest blocking request. A request that blocks
-    /// again keeps both. Cancelling the request removes the entry.
+    /// The queue position and arrival time of each connection's latest blocking request. They are kept here so that a
+    /// request that wakes up but finds no data can return to its old place, with its old deadline.
     turns: BTreeMap<Connection, (Turn, Time)>,
     last_turn: Turn,
     waiters: BTreeMap<Turn, Waiter>,
@@ -37,8 +37,9 @@ pub(super) struct Blocked {
     by_timeout: BTreeSet<(Time, Turn)>,
     /// The keys that may have changed. Requests that are blocked on them must be checked again.
     changed: BTreeSet<KeyMark>,
-    /// The keys that an unblocked request, such as a `BLPOP`, is about to pop from. Each maps to the pop's expected log
-    /// index. Reads of these keys wait for the pop, because in Redis no read can come between the push and the pop.
+    /// The keys that a woken request, such as a `BLPOP`, is about to pop from, each with the pop's expected log index.
+    ///
+    /// Reads of these keys wait for the pop. In Redis, no read can run between a push and the pop that it triggers.
     pub popping: BTreeMap<KeyMark, Index>,
 }
 
@@ -60,10 +61,10 @@ impl Blocked {
         Some(self.remove(turn)?.0)
     }
 
-    /// Called after a command such as `BLPOP` has run. `is_empty` means that it found no data. In that case the request
-    /// is blocked, unless it was cancelled. Returns whether it is now blocked.
+    /// Handles the result of a command such as `BLPOP`. If the command found no data (`is_empty`) and has not been
+    /// cancelled, puts the request in the wait queue and returns `true`.
     pub(super) fn note_run(&mut self, request: Request, wait: Wait, is_empty: bool) -> bool {
-        // This request may not have popped all elements. So recheck the other requests that are blocked on its keys.
+        // The keys may still hold data, so recheck the other requests that are blocked on them.
         self.note_changes(wait.keys.iter().copied().map(Some));
         let Some(&(turn, since)) = self.turns.get(&request.connection).filter(|_| is_empty) else {
             return false;
@@ -112,8 +113,9 @@ impl Blocked {
         }
     }
 
-    /// Removes and returns the blocked requests that can be served now, oldest first. Requests that can no longer
-    /// succeed get an error reply.
+    /// Removes and returns the blocked requests for which data has arrived, oldest first.
+    ///
+    /// Also fails requests that have become invalid, such as an `XREADGROUP` whose consumer group was deleted.
     pub(super) fn take_ready(&mut self, keyspace: &Keyspace, replies: &mut Replies) -> Vec<Packed> {
         let (mut ready, mut failed) = (BTreeSet::new(), BTreeMap::new());
         let mut examined = BTreeSet::new();
@@ -121,9 +123,9 @@ impl Blocked {
             let (mut woken_by_group, mut unserved) = (BTreeMap::new(), None);
             for (_, turn) in self.by_key.range((key, 0)..=(key, Turn::MAX)) {
                 let Waiter { request, wait, .. } = &self.waiters[turn];
-                // In two cases, there is no need to look for data for this request:
-                // - This request waits on several keys, and the loop has already visited it for an earlier key.
-                // - An identical request has just found no data. This is common among idle workers of a job queue.
+                // Skip this request if:
+                // - it waits on several keys, and was already checked under another key, or
+                // - an identical request has just found no data (common among the idle workers of a job queue).
                 if wait.keys.len() > 1 && !examined.insert(*turn) || unserved == Some(&wait.request)
                 {
                     continue;

@@ -1,9 +1,9 @@
-//! Measures the commit latency, and chooses a lease duration to match.
+//! Measures the commit latency, and chooses a duration for the leader's lease to match.
 //!
 //! The duration is a trade-off:
 //! - A long lease prolongs outages. After a leader fails, nothing can be committed until its lease expires.
-//! - A short lease may be useless. It starts when an entry is created, but can be used only once that entry commits. If
-//!   it has expired by then, reads must wait for the log.
+//! - A short lease may expire before it can serve any reads. A lease is counted from the creation of a log entry, but
+//!   becomes usable only when that entry commits.
 
 use std::time::Duration;
 
@@ -29,7 +29,8 @@ impl Pace {
     /// Samples the commit latency, one entry at a time. Called at the end of each step.
     pub(super) fn measure(&mut self, consensus: &Consensus<Batch>) {
         let (log, now) = (consensus.log(), consensus.now());
-        // Do not measure the first commit of a term: it is delayed until the previous leader's lease expires.
+        // Measure only on a leader that has already committed in this term. The first commit would distort the average,
+        // because it waits for the previous leader's lease to expire.
         if !consensus.leads() || !consensus.is_up_to_date() {
             self.timed = None;
             return;
@@ -47,7 +48,7 @@ impl Pace {
 
     /// Chooses a lease duration for the measured commit latency. `present` is the current duration.
     ///
-    /// The duration should not oscillate. So the lease shrinks only if the new one would suffice at twice the latency.
+    /// To avoid flapping, a shorter duration is chosen only if it would be long enough even at twice the latency.
     pub(super) fn lease(
         &self,
         present: Duration,

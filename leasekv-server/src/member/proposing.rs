@@ -6,8 +6,8 @@ use super::{Leadership, Member};
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use leasekv::consensus::Time;
 
-/// To make keys expire, an idle leader appends entries that carry only a timestamp. This is the minimum interval
-/// between such entries, in milliseconds.
+/// The minimum interval between log entries that carry only a timestamp. An idle leader appends such entries because
+/// keys expire by the timestamps in the log, not by each member's clock.
 const MS_BETWEEN_TIMES: u64 = 1_000;
 
 impl Member {
@@ -34,8 +34,7 @@ impl Member {
                 for (request, args) in reads.each_read() {
                     self.serve(*request, &args);
                 }
-                // If a read finds an expired key, `serve` requeues the read until the key is removed. Removing a key
-                // takes a log entry, so propose one.
+                // A read that hit an expired key is back in the queue. Propose a log entry to delete that key.
                 if self.requests.gathered.needs_entry {
                     self.propose();
                 }
@@ -66,26 +65,25 @@ impl Member {
         may_lead_on && self.requests.proposed().len() < self.options.max_under_way
     }
 
-    /// Whether the log format will be upgraded as soon as this leader has committed its first entry. Requests wait for
-    /// the upgrade, because commands that need the new format would fail without it.
+    /// Whether a log format upgrade is waiting for this leader's first commit. Requests are held back meanwhile,
+    /// because they may need the new format.
     fn awaits_switch(&self) -> bool {
         self.log_time.version() < self.allowed_version && !self.must_switch()
     }
 
     /// Whether this leader must now append an entry that upgrades the log format.
     ///
-    /// A new leader first commits another entry, to confirm that it has a quorum. If it is the only voter, it upgrades
-    /// at once.
+    /// The upgrade waits until the leader is sure of its quorum: it has committed in this term, or is the only voter.
     pub(super) fn must_switch(&self) -> bool {
         matches!(self.leadership, Leadership::Leading(_))
             && self.log_time.version() < self.allowed_version
             && (self.consensus.is_up_to_date() || self.consensus.members().votes_alone())
     }
 
-    /// Whether this leader must create an entry to renew its lease. It must in either of these cases:
+    /// Whether this leader must append an entry to renew its lease. There are two reasons to renew:
     ///
-    /// - Clients are reading, and the lease ends soon. Without a new lease, their next reads would have to wait.
-    /// - No client has read for a few seconds. The leader then renews to check that it still has a quorum.
+    /// - Clients are reading, and less than half of the lease is left.
+    /// - The leader has been idle for a few seconds, and needs to find out whether it still has a quorum.
     fn must_renew(&self) -> bool {
         let lease = self.consensus.lease();
         let left = self.consensus.lease_left();
@@ -106,11 +104,11 @@ impl Member {
         self.must_inform_successor() || self.ends_at_ms().is_some_and(is_due)
     }
 
-    /// Keys expire by the timestamps in the log. Returns the deadline for logging the next timestamp, in milliseconds;
-    /// `None` if no key has a TTL.
+    /// The time at which the leader must next write a timestamp to the log, so that keys expire. `None` if no key has a
+    /// TTL.
     ///
-    /// A peer that has just restarted needs a timestamp soon. If it became leader without one, it would have to trust
-    /// its own wall clock.
+    /// Normally this is when the next key is due. It is sooner if a peer has seen no timestamp since restarting: if
+    /// elected, that peer would have to trust its own wall clock.
     fn ends_at_ms(&self) -> Option<u64> {
         let keyspace = &self.store.keyspace;
         let next_end_ms = keyspace.next_end_ms()?;

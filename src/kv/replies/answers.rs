@@ -1,41 +1,35 @@
-//! Decides which replica answers the client of a put. A put's log entry travels along a *route*: a chain of followers
-//! that forward it to each other. Normally the last replica on the route answers, not the leader.
+//! Decides which replica answers the client of a put.
 //!
-//! That replica is chosen because it is the first to see that a quorum holds the put. Also, it is normally a follower,
-//! so its failure causes no election.
+//! Unlike in standard Raft, this is normally a follower. A put's log entry is relayed along a chain of followers, so
+//! the last follower in the chain is the first to know that a quorum has the entry.
 //!
-//! If a replica fails, the others must know which answers may be missing. So each put's log entry names the one replica
-//! that has to answer it, the *answerer*.
+//! Each put's entry names the one replica that must answer, the *answerer*. If that replica fails, the others can
+//! therefore tell which answers may be missing.
 //!
 //! **Normal operation**
 //!
 //! - The answerer sends `ok` when it applies the put, even if the leader has changed by then.
-//! - Every message between replicas contains the sender's applied index. If the answerer has applied a put, it has
-//!   also answered it. So a new leader knows which puts have been answered.
-//! - A put is *settled* when its answerer is known to have applied it. While there are unsettled puts, new puts get the
-//!   same answerer, so that answers are sent in the order of the log.
+//! - Every message between replicas carries the sender's applied index. From these indices, even a new leader can tell
+//!   which puts have been answered. Such puts are called *settled*.
+//! - While there are unsettled puts, new puts get the same answerer, so that answers are sent in log order.
 //!
 //! **The answerer does not respond**
 //!
-//! - The leader repeatedly asks the answerer for its applied index. Once the answerer seems to have failed, the leader
-//!   sends it only heartbeats.
-//! - After a waiting time, the leader logs a `TakeOver`. When the leader applies this entry, it answers the puts itself.
-//! - A client can get two answers if the old answerer sent one just before it failed or was disconnected, and the leader
-//!   was not informed. To make this unlikely, the leader waits longer if many messages are being lost, and longest for
-//!   puts from before its term. `Timing` has these times.
-//! - When the old answerer is reachable again, it looks for a `TakeOver` in its log before it applies a put. If the
-//!   `TakeOver` is committed, the old answerer does not answer the put. If it is not committed yet, the old answerer
-//!   waits until this is decided.
+//! - The leader repeatedly asks the answerer for its applied index. After a timeout, the leader appends a `TakeOver`
+//!   entry. On applying that entry, the leader answers the puts itself.
+//! - A client gets two answers if the old answerer had already sent one without the leader's knowledge. To make this
+//!   unlikely, the timeout is longer if many messages are being lost, and longest for puts from earlier terms.
+//! - If the old answerer comes back, it does not answer puts that a committed `TakeOver` covers. If the `TakeOver` is
+//!   still uncommitted, the old answerer waits until that entry is either committed or overwritten.
 //!
 //! **The answerer restarts**
 //!
-//! - A replica answers a put only when the put is on its own stable storage. So after a restart, its log contains every
-//!   put that it has answered, but it does not know which ones it has answered. It answers no put in that log, and
-//!   reports them all to the others as *forgotten*.
-//! - The leader takes over forgotten puts without waiting. The restarted replica applies such a put only when the put
-//!   has been taken over, or is known to have been answered.
-//! - If the restarted replica itself becomes the leader, no other replica can take over its forgotten puts. It then
-//!   applies them without answering their clients.
+//! - A replica answers a put only once the put is on its own disk, but does not record the answer. So after a restart,
+//!   any put in its log may have been answered. It answers none of them, and reports them to its peers as *forgotten*.
+//! - The leader takes over forgotten puts at once. The restarted replica does not apply such a put until the put is
+//!   taken over or settled.
+//! - If the restarted replica itself becomes the leader, nobody can take over its forgotten puts. It applies them
+//!   without answering their clients.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -60,19 +54,20 @@ pub(in crate::kv) struct Replies {
     own: Id,
     taken: Taken,
     ledger: Ledger,
-    /// Each replica's applied index. For a peer, this is the value that it last reported.
+    /// The highest known applied index of each replica, including this one.
     applied: BTreeMap<Id, Index>,
-    /// The index up to which all puts have been answered. This knowledge may come from another replica.
+    /// A log index up to which the clients of all puts are known to have been answered.
     told_settled: Index,
-    /// The last log index that each restarted peer had when it restarted. The peer has forgotten which of the puts up
-    /// to that index it has answered.
+    /// For each restarted peer, the index at which its log ended at the restart. Followers answer clients too, but a
+    /// restarted peer cannot remember which puts up to this index it has answered.
     forgotten: BTreeMap<Id, Index>,
-    /// This replica's last log index when it restarted. It may already have answered any put up to this index.
+    /// The index at which this replica's log ended at its restart. Answers to clients are not recorded on disk, so the
+    /// replica cannot tell which puts up to this index it has answered.
     own_forgotten: Index,
     leads: bool,
     /// The index at which this replica's most recent term as leader began.
     opening: Index,
-    /// Whether more puts may have been answered since the last check. If not, `settle` skips its work.
+    /// Whether the unanswered puts need to be rechecked, for example because a replica's applied index has advanced.
     has_news: bool,
 }
 
@@ -96,18 +91,19 @@ impl Replies {
         self.applied.get(&id).copied().unwrap_or_default()
     }
 
-    /// All puts up to the returned index are known to have been answered, so the log may be compacted that far.
+    /// The index up to which all puts are known to have been answered. The log must not be compacted beyond it, because
+    /// answering a put requires the put's log entry.
     pub(in crate::kv) fn settled_through(&self) -> Index {
         let applied = self.applied_by(self.own);
         let first = self.ledger.first();
         first.map_or(applied, |index| index.previous().min(applied))
     }
 
-    /// Marks puts as settled, which means that their clients are known to have been answered.
+    /// Finds the puts whose clients are now known to have been answered, and marks them as *settled*.
     ///
-    /// Each put is assigned to one replica, which answers the client when it applies the put. So the leader checks that
-    /// replica's applied index. A follower cannot do that, because it may have missed a reassignment ([`TakeOver`]). It
-    /// waits to be told which puts are settled.
+    /// Each put is assigned to one replica, which answers the client on applying the put. The leader can therefore tell
+    /// from that replica's applied index. Followers may have missed a reassignment ([`TakeOver`]), so they only settle
+    /// puts that a peer reports as settled.
     fn settle(&mut self, leads: bool) {
         if !std::mem::take(&mut self.has_news) {
             return;
@@ -127,18 +123,20 @@ impl Replies {
         self.applied_by(duty.whose) >= duty.since
     }
 
-    /// Whether an uncommitted [`TakeOver`] entry would make another replica answer the put `item` in place of this one.
-    /// `since` is the index of the committed entry that told this replica to answer.
+    /// Whether this replica may be about to lose the job of answering the put `item`. That is so if the committed entry
+    /// at index `since` gave it the job, but an uncommitted [`TakeOver`] entry reassigns the job.
     fn is_contested(&self, item: &Item, since: Index, commit: Index) -> bool {
         let decided = item.duty_as_of(commit);
         decided.whose == self.own && decided.since == since && item.duty() != decided
     }
 
-    /// Whether this replica must wait before it answers the put `item`. The log entry at `since` made this replica
-    /// responsible for the answer. It must wait in three cases:
-    /// - That entry is not yet on this replica's disk.
-    /// - An uncommitted entry may make another replica responsible.
-    /// - This replica is not the leader, and may have answered before a restart. The leader will answer instead.
+    /// Whether this replica must delay its answer to the put `item`. `since` is the index of the entry that names this
+    /// replica as the one to answer: either the put itself or a `TakeOver`.
+    ///
+    /// The answer is delayed if:
+    /// - that entry is not on this replica's disk yet,
+    /// - an uncommitted `TakeOver` names another replica, or
+    /// - this replica is a follower and may have answered before a restart. The leader will then answer instead.
     fn is_item_open(
         &self,
         log: &Log<Command>,
@@ -155,11 +153,11 @@ impl Replies {
         is_due && !is_safe || self.is_contested(item, since, log.commit())
     }
 
-    /// Whether it is too late to answer the put at `index`.
+    /// Whether the put at `index` must go unanswered, because its `ok` could arrive after the `ok` of a newer put.
     ///
     /// Say a client puts `x = 1`, then `x = 2`, and both are committed. If the `ok` for `x = 1` arrived last, the
-    /// client would believe that `x` is 1. So `x = 1` gets no answer if `x = 2` is already answered, or if another
-    /// replica could answer it first.
+    /// client would believe that `x` is 1. That can happen if `x = 2` has already been answered, or if answering
+    /// `x = 2` is another replica's job.
     fn is_superseded(&self, index: Index, put: &Put, commit: Index) -> bool {
         let later = self.ledger.of_key(&put.key).rev();
         later
@@ -171,8 +169,8 @@ impl Replies {
             })
     }
 
-    /// Whether replica `from` may still owe a client the answer to a put. A put counts only if the log entry that made
-    /// `from` responsible has an index in `(after, through]`.
+    /// Whether replica `from` may still have puts to answer. Log entries assign each put to the replica that must
+    /// answer it; only assignments at indices in `(after, through]` are considered.
     fn is_owed(
         &self,
         consensus: &Consensus<Command>,
@@ -192,8 +190,8 @@ impl Replies {
         TakeOver { from, by, after }
     }
 
-    /// Removes and returns all pending puts that this replica appended as leader. Only tests use this, to inject a bug
-    /// (`RedirectInLimbo`).
+    /// Removes and returns all unfinished puts that this replica appended as leader. Used only for an injected bug, in
+    /// which a deposed leader redirects clients whose puts may still commit.
     pub(in crate::kv) fn forget_all(&mut self) -> Vec<Arc<Put>> {
         self.taken.take_all()
     }
@@ -208,7 +206,7 @@ impl Replies {
             told_settled,
             forgotten,
             own_forgotten,
-            // Skipped: `Service::fingerprint` already hashes whether this replica leads.
+            // Not hashed here, because `Service::fingerprint` covers it.
             leads: _,
             opening,
             has_news,
@@ -216,19 +214,20 @@ impl Replies {
         (forgotten, own_forgotten).hash(hasher);
         taken.fingerprint(hasher);
         ledger.fingerprint(hasher);
-        // All puts are answered up to each of these two indices, so only the higher one matters.
+        // Both indices mean "all puts up to here are answered", so hash only the higher one.
         let told_settled = self.settled_through().max(*told_settled);
         (applied, told_settled, has_news).hash(hasher);
-        // Only a leader uses `opening`, the first index of its term. On other replicas the value is stale, so skip it.
+        // Only a leader uses the index at which its term began, so leave it out of other replicas' hashes.
         leads.then_some(opening).hash(hasher);
     }
 }
 
 impl Replies {
-    /// Chooses the replica that will send the `ok` for the next put. To keep answers in order, it chooses the same
-    /// replica as for the last pending put.
+    /// The replica that should answer the client of the next put. To keep answers in order, this is the replica that is
+    /// assigned to the latest unanswered put.
     ///
-    /// Returns `None` if the leader is free to choose: no put is pending, or that replica has never responded to it.
+    /// Returns `None` if all puts are answered, or if the leader has never heard from that replica. The caller may then
+    /// choose any replica.
     pub(in crate::kv) fn answerer(
         &self,
         consensus: &Consensus<Command>,
@@ -252,29 +251,29 @@ impl Replies {
         self.has_news = true;
     }
 
-    /// Updates the table of unanswered puts after the log has changed. If the log was truncated, `truncated_after` is
-    /// the last surviving index; see [`Consensus::take_truncation`].
+    /// Updates the table of unanswered puts to match the log. After a truncation, pass the last surviving index as
+    /// `truncated_after`.
     pub(in crate::kv) fn follow(
         &mut self,
         consensus: &Consensus<Command>,
         truncated_after: Option<Index>,
     ) {
         self.leads = consensus.leads();
-        // `own_forgotten` is the index of the last entry from before the restart. Lower it if that entry was truncated.
+        // Entries that replace truncated ones are new, so this replica cannot have answered them before its restart.
         self.own_forgotten =
             truncated_after.map_or(self.own_forgotten, |kept| self.own_forgotten.min(kept));
         self.ledger.follow(consensus.log(), truncated_after);
         self.settle(consensus.leads());
     }
 
-    /// Records a restart from disk, with a log that ends at `last`. The puts through index `settled` are known to be
-    /// answered. The later ones may have been answered too, so this replica will not answer them.
+    /// Records that this replica has restarted with a log that ends at `last`. It will not answer the puts in that log,
+    /// because it may have done so before the restart. Those through index `settled` are known to be answered.
     pub(in crate::kv) fn start_again(&mut self, last: Index, settled: Index) {
         self.own_forgotten = last;
         self.told_settled = settled;
     }
 
-    /// Handles a peer's progress report: its applied index, and the index up to which all puts are answered.
+    /// Records what a peer reports: how far it has applied the log, and which puts it knows to be answered.
     pub(in crate::kv) fn hear(&mut self, from: Id, note: Note) {
         if note.settled > note.applied {
             return error!(
@@ -291,7 +290,8 @@ impl Replies {
         self.told_settled = self.told_settled.max(note.settled);
     }
 
-    /// Builds the progress report that this replica attaches to every peer message. It shows which puts are answered.
+    /// Builds the report that is attached to every message to a peer: how far this replica has applied the log, and
+    /// which puts it knows to be answered.
     pub(in crate::kv) fn note(&self) -> Note {
         let applied = self.applied_by(self.own);
         let has_passed = applied >= self.own_forgotten;
@@ -306,8 +306,8 @@ impl Replies {
         }
     }
 
-    /// Whether the committed entry at `index` must not be applied yet. Applying an entry can send an `ok` to a client,
-    /// and `is_item_open` decides whether it is too early for that.
+    /// Whether applying the committed entry at `index` must wait, because it would send a client an `ok` too early. For
+    /// example, a replica must not answer a put that is not on its own disk yet.
     pub(in crate::kv) fn is_open(&self, log: &Log<Command>, index: Index) -> bool {
         match log.entry(index).and_then(|entry| entry.command()) {
             None => false,
@@ -374,7 +374,7 @@ impl Replies {
     /// Records that a snapshot from the leader was installed. All entries in the snapshot now count as applied.
     pub(in crate::kv) fn installed(&mut self, log: &Log<Command>) {
         let base = log.base().index;
-        // Puts are compacted only after they have been answered. So nothing in the snapshot still needs an answer.
+        // A put enters a snapshot only after its client has been answered, so mark all puts through `base` as answered.
         self.told_settled = self.told_settled.max(base);
         self.applied.insert(self.own, base);
         self.has_news = true;
@@ -387,13 +387,14 @@ impl Replies {
         self.taken.take_overwritten(log)
     }
 
-    /// Returns the log index that must be applied before a get of `key` is served, or zero if the get need not wait.
-    /// The get must see the latest put to `key` in the log, because another replica may already have sent its `ok`.
+    /// The log index that must be applied before a get of `key` is served; zero if the get need not wait.
+    ///
+    /// The get waits for the latest put to `key`, even if that put looks uncommitted here. A follower can learn of the
+    /// commit before the leader does, and may already have told the put's client `ok`.
     pub(in crate::kv) fn needed_for_get(&self, key: &str) -> Index {
         let last = self.ledger.of_key(key).next_back();
         let last = last.map_or(Index::ZERO, |(index, _)| index);
-        // If the put is already applied, its index does not matter. Return zero, so that the model checker sees fewer
-        // distinct states.
+        // Always express "no need to wait" as zero, so that the model checker sees fewer distinct states.
         match last > self.applied_by(self.own) {
             true => last,
             false => Index::ZERO,
@@ -406,8 +407,8 @@ impl Replies {
         self.ledger.has_open(client, key)
     }
 
-    /// If the leader is waiting for a follower to answer puts, returns that follower and the index of the first such
-    /// put.
+    /// The follower to which the leader has delegated answering puts, and the index of the first put that this follower
+    /// may not have answered yet. `None` if the leader is not waiting for a follower's answers.
     pub(in crate::kv) fn awaited(
         &self,
         consensus: &Consensus<Command>,
@@ -420,8 +421,8 @@ impl Replies {
         Some((awaited, from))
     }
 
-    /// Lets the leader answer puts in place of a replica that has restarted or seems dead. Returns the [`TakeOver`]
-    /// entry that the leader must append first, or `None` if no such replica owes any answers.
+    /// Checks for a follower that should answer some puts, but has restarted or seems dead. If there is one, returns a
+    /// [`TakeOver`] command, which the leader must append in order to answer those puts itself.
     pub(in crate::kv) fn take_over(
         &self,
         consensus: &Consensus<Command>,
@@ -454,8 +455,7 @@ impl Replies {
                 time >= timing.answerer_return || self.ledger.len() > options.limits.max_unsettled;
             let after = match (is_too_long, is_gone) {
                 (true, _) => answered,
-                // The replica seems dead, so the leader answers this term's puts in its place. For puts from earlier
-                // terms, the leader keeps waiting until a longer timeout expires.
+                // The replica seems dead. Take over only the current term's puts: older puts have a longer timeout.
                 (false, true) => answered.max(self.opening),
                 (false, false) => continue,
             };
@@ -498,8 +498,8 @@ impl Replies {
     }
 }
 
-/// If a replica that should answer puts stops responding, the leader answers them after the returned delay. This
-/// applies to puts of the current term. Returns `None` while message loss could still explain the silence.
+/// How long the leader waits for a silent follower to answer puts of the current term, before answering them itself.
+/// `None` if there is no reason to suspect the follower yet, because message loss could explain the silence.
 fn patience(silence: Silence, timing: &Timing) -> Option<Duration> {
     let patience = match silence.may_have_heard {
         true => timing.answerer_doubt,

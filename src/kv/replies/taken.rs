@@ -1,8 +1,8 @@
-//! The puts that a replica appended while it was the leader, and whose outcome is still open.
+//! Tracks the puts that a replica appended as leader, until it knows whether they took effect.
 //!
-//! If such a put is overwritten in this replica's log, a later leader may still commit it (Raft's Figure 8). So the
-//! client cannot be redirected yet: a redirect promises that the put had no effect. The replica waits until a
-//! conflicting entry is *committed*.
+//! The client of a failed put is redirected, which promises that the put had no effect. Being overwritten in this
+//! replica's log does not make a put fail: a later leader may still have the put and commit it (Raft, Figure 8). A put
+//! has failed only once a conflicting entry is *committed*.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -23,19 +23,18 @@ impl Taken {
         self.0.len()
     }
 
-    /// Adds a put that has just been appended to the log at `at`.
+    /// Starts tracking a put that this replica has just appended to the log.
     pub(super) fn add(&mut self, at: LogId, put: &Arc<Put>) {
         let before = self.0.insert((at.index, at.term), Arc::clone(put));
         assert!(before.is_none(), "a place in the log is taken once a term");
     }
 
-    /// Call when the entry `at` is committed. If it is a put that this replica appended, removes and returns the put.
+    /// Stops tracking a put because its entry is committed. Returns the put, or `None` if none is tracked with this ID.
     pub(super) fn take_committed(&mut self, at: LogId) -> Option<Arc<Put>> {
         self.0.remove(&(at.index, at.term))
     }
 
-    /// Removes and returns the pending puts that were committed and are now part of a snapshot. Discards puts so old
-    /// that the log can no longer tell whether they were committed.
+    /// Removes and returns the puts that are included in the log's snapshot. Also drops puts that are too old to check.
     pub(super) fn take_covered(&mut self, log: &Log<Command>) -> Vec<Arc<Put>> {
         self.0.retain(|(index, _), _| !log.has_forgotten(*index));
         let base = log.base().index;
@@ -67,12 +66,12 @@ impl Taken {
             .collect()
     }
 
-    /// Removes and returns all puts. Used only by tests that inject the bug `RedirectInLimbo`.
+    /// Removes and returns all puts, even those that may still commit. Used only to inject a bug in tests.
     pub(super) fn take_all(&mut self) -> Vec<Arc<Put>> {
         std::mem::take(&mut self.0).into_values().collect()
     }
 
-    /// Hashes the puts for the model checker.
+    /// Hashes this state, so that the model checker can recognise states that it has already visited.
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
         self.0.hash(hasher);
     }

@@ -56,7 +56,8 @@ impl<C: Command> Entries<C> {
         Some(self.chains)
     }
 
-    /// Returns the entry at `index`. Logs may differ there, so `chain` identifies the log prefix that ends with it.
+    /// Looks up an entry by its index. Different logs can have different entries there, so `chain` says which log is
+    /// meant: it identifies the log's contents up to and including `index`.
     pub(super) fn find(&self, index: Index, chain: Chain) -> Option<&Entry<C>> {
         let here = self.seen.get(index.0 as usize - 1)?;
         let seen = here.iter().find(|seen| seen.chain == chain)?;
@@ -64,8 +65,8 @@ impl<C: Command> Entries<C> {
     }
 }
 
-/// The invariant checker's uncompacted copy of a replica's log. Each element holds an entry's term, and an ID of the
-/// log prefix that ends with this entry.
+/// The invariant checker's own, uncompacted copy of a replica's log. For each entry, it holds the term and a
+/// number that works like a hash of the log up to that entry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Mirror(Vec<(Term, Chain)>);
 
@@ -75,14 +76,13 @@ impl Mirror {
         Index(self.0.len() as u64)
     }
 
-    /// The term at `index`, and the ID of the log prefix that ends there; `None` if there is no entry.
+    /// The term of the entry at `index`, and a number that identifies the log's contents up to that entry.
     pub(super) fn at(&self, index: Index) -> Option<(Term, Chain)> {
         let place = index.0.checked_sub(1)?;
         self.0.get(place as usize).copied()
     }
 
-    /// Whether the checker's uncompacted copy of the log agrees with `log` at the compaction point. `true` if `log` was
-    /// never compacted.
+    /// Whether this copy contains the last entry that was compacted out of `log`. `true` if `log` was never compacted.
     pub(super) fn holds_base<C: Command>(&self, log: &Log<C>) -> bool {
         let base = log.base();
         let own = self.at(base.index).map(|(term, _)| term);

@@ -1,7 +1,7 @@
-//! Coverage events for the model checker. A search without violations means little if it never reached the interesting
-//! situations. So tests also require certain events to occur.
+//! Coverage events for the model checker. Finding no violation means little if the search never reached an interesting
+//! situation, so tests also require certain events to occur.
 //!
-//! Events are recorded outside the states, so they do not enlarge the state space.
+//! Events are not part of the model's state, so they do not enlarge the search.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,10 +37,11 @@ pub(crate) enum Event {
     /// The leader has delegated some client replies to a follower, which is now unreachable. The leader appends a
     /// `TakeOver` entry, so that it can send the replies itself.
     TookOver,
-    /// A replica applies a `TakeOver` entry. (Such an entry lets the leader answer clients in a follower's place.)
+    /// A replica applies a `TakeOver` entry, by which the leader takes back client replies that it had delegated to a
+    /// follower.
     AppliedTakeOver,
-    /// A `TakeOver` entry is truncated from a log. (Such an entry lets the leader answer clients in a follower's
-    /// place.)
+    /// A `TakeOver` entry is truncated from a log. The entry would have let the leader take back client replies that it
+    /// had delegated to a follower.
     LostTakeOver,
     /// A replica should answer the client of a committed put, but waits: an uncommitted `TakeOver` entry may give that
     /// job to another replica.

@@ -22,9 +22,9 @@ const FOUNDERS: [Id; 3] = [Id(0), Id(1), Id(2)];
 const NEW: Id = Id(3);
 /// The simulated time that passes in one [`Step::Wait`]. All other steps take almost no time.
 const WAIT: Duration = Duration::from_secs(600);
-/// A lease duration that runs out during one `Step::Wait`.
+/// A lease duration that runs out as soon as the model advances its clock by `WAIT`.
 const SHORT: Duration = Duration::from_secs(300);
-/// A lease duration that outlasts one `Step::Wait`, but not two.
+/// A lease duration that runs out only after the model has advanced its clock by `WAIT` twice.
 const LONG: Duration = Duration::from_secs(900);
 
 const ONE_LEADER: &str = "one leader in a term";
@@ -183,7 +183,7 @@ impl Cluster {
 
     fn campaign(&mut self, id: Id, voters: &[Id]) {
         self.replica(id).consensus.step_down();
-        // Try twice. If the candidate's term is out of date, the first attempt fails and only updates that term.
+        // Campaign twice. A candidate with an outdated term loses the first round, but learns the current term from it.
         for _ in 0..2 {
             self.exchange(id, |it| {
                 !matches!(it.message.body, Body::Append(_))
@@ -349,7 +349,7 @@ impl Model for Search {
         for replica in cluster.all() {
             let (id, others) = (replica.members().own(), replica.members().other_voters());
             steps.push(Step::Crash(id));
-            // Try every minimal quorum of the candidate's own configuration.
+            // Add one campaign for each set of voters that is just large enough to elect this replica.
             for chosen in (0..1_u32 << others.len())
                 .filter(|it| it.count_ones() as usize + 1 == replica.members().quorum())
             {

@@ -7,8 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The number of startups that a data directory remembers. Older ones can no longer help to detect an outdated copy of
-/// the directory.
+/// The maximum number of startups recorded in a data directory. Beyond that, the oldest record is dropped.
 pub const MAX_STARTS: usize = 200;
 
 /// The record of one run of the member's process.
@@ -42,7 +41,7 @@ impl Moment {
 /// replaced by an older copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// The number of old records that were dropped from `starts`.
+    /// The number of early startups that are no longer listed in `starts`.
     forgotten: u64,
     starts: Vec<Start>,
 }
@@ -64,7 +63,7 @@ impl History {
         }
     }
 
-    /// The current position in this history; `None` if the history is empty.
+    /// The data directory's current version stamp; `None` if no startup has been recorded.
     pub fn now(&self) -> Option<Moment> {
         let last = self.starts.last()?;
         Some(Moment {
@@ -74,7 +73,8 @@ impl History {
         })
     }
 
-    /// Whether this data directory has ever been in the state `moment`. Also `true` if `moment` is too old to check.
+    /// Whether `moment` is the current version of this data directory or one of its past versions. Also returns `true`
+    /// if `moment` is too old to check.
     pub fn includes(&self, moment: &Moment) -> bool {
         if moment.start <= self.forgotten {
             return true;

@@ -12,9 +12,9 @@ const REPLACE: &str = "start it with an empty directory, with --join and without
 pub enum Problem {
     /// The given peer has rejected this member's handshake, for the given reason.
     Refused(Id, Refusal),
-    /// This member's data directory is empty, although the given peer already has data.
+    /// This member's data directory is empty, but the given peer's is not.
     Empty(Id),
-    /// This member's data directory is empty, and the given peer has not reported yet whether it has data.
+    /// This member's data directory is empty, and it is not known yet whether the given peer's is empty too.
     Unknown(Id),
 }
 

@@ -34,22 +34,22 @@ pub(super) struct Node {
     pub(super) voters: usize,
     /// Whether the member has ever been the only voter.
     pub(super) was_alone: bool,
-    /// The metadata that `self.peers` has saved in the member's data directory.
+    /// The durable part of the member's metadata, such as what it knows about its peers.
     pub(super) kept: Kept,
-    /// Whether the member may talk to its peers. After a start, this is `false` until its metadata is synced to disk.
+    /// Whether the member may send messages. It may not until its startup has been recorded on disk.
     pub(super) may_speak: bool,
     /// Whether the disk was emptied or replaced by an old copy. The other members must refuse this member then.
     pub(super) has_forgotten: bool,
-    /// An outdated backup of the data directory, together with the metadata in that backup.
+    /// An old backup of the data directory: `(disk contents, the member's metadata)`.
     pub(super) copy: Option<(OldCopy<Batch>, Kept)>,
     /// A counter that increases whenever the member's process ends. Events scheduled under an older value are ignored.
     pub(super) life: u64,
     pub(super) clock: Clock,
     pub(super) day: TimeOfDay,
     pub(super) disk: Disk<Batch>,
-    /// The time of the disk's next event.
+    /// The time at which the simulated disk is next scheduled to run; `Duration::MAX` if it is idle.
     pub(super) disk_at: Duration,
-    /// The index of the last log entry at the member's start.
+    /// The last log index that the member found on disk at startup.
     restored: Index,
     /// Whether the member knows the cluster-wide time that is used for key expiry. Log entries carry this time, so a
     /// restarted member learns it from the first new entry.
@@ -94,7 +94,7 @@ impl Node {
         }
     }
 
-    /// Sets the time of day to a random value.
+    /// Gives this machine's wall clock a new random offset from the true time.
     pub(super) fn set_day(&mut self, rng: &mut Xoshiro256PlusPlus) {
         self.day.ahead_ms = wrong_by_ms(rng);
     }
@@ -104,7 +104,7 @@ impl Node {
         self.clock.shows(now)
     }
 
-    /// Passes everything that the member must store to the disk.
+    /// Submits the member's pending writes to the simulated disk.
     pub(super) fn store(&mut self, now: Duration, rng: &mut Xoshiro256PlusPlus) {
         let Some(member) = &mut self.member else {
             return;
@@ -124,7 +124,7 @@ impl Node {
         }
     }
 
-    /// Handles the disk's report that the metadata `kept` is now durable.
+    /// Called when the simulated disk has finished saving the member's metadata.
     pub(super) fn note_kept(&mut self, now: Duration, kept: &Kept) {
         self.kept.extend(kept.clone());
         self.peers.note_durable(self.clock.shows(now));
@@ -147,7 +147,7 @@ impl Node {
         self.peers.ids().filter(has_address).collect()
     }
 
-    /// Starts a member on this machine.
+    /// Installs `member` as the process that runs on this machine.
     pub(super) fn begin(&mut self, member: Member, peers: Peers, kept: Kept) {
         self.kept = kept;
         self.restored = member.consensus().log().last_index();
@@ -155,9 +155,10 @@ impl Node {
         self.member = Some(member);
     }
 
-    /// Whether this member would reject `peer` if `peer` restarted from an old backup. `copy` is the backup's metadata.
+    /// Whether this member would notice that `peer` was restored from an old backup, and reject it. `copy` is the
+    /// metadata in that backup.
     ///
-    /// Only this member's durable state counts, because a power loss could erase the rest.
+    /// Uses only what this member has on disk, so the result also holds after a power loss.
     pub(super) fn refuses(&self, peer: Id, copy: &Kept) -> bool {
         let start = |kept| {
             start_peers(
@@ -173,8 +174,8 @@ impl Node {
         answer.is_some_and(|answer| answer.refusal.is_some())
     }
 
-    /// Records whether the member has learned the cluster-wide time, which comes with any new log entry. Called after
-    /// each step of the member.
+    /// Records whether the member has seen a new log entry since startup. The timestamp in such an entry tells the
+    /// member which time to use for key expiry.
     pub(super) fn note_time(&mut self) {
         if let Some(member) = &self.member {
             let consensus = member.consensus();
@@ -183,7 +184,7 @@ impl Node {
         }
     }
 
-    /// Updates `voters` and `was_alone`. Called after each step of the member.
+    /// Records how many voters the member currently sees, and whether it has ever been the only voter.
     pub(super) fn note_voters(&mut self) {
         if let Some(member) = &self.member {
             let (members, log) = (member.consensus().members(), member.consensus().log());

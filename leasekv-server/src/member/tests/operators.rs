@@ -21,7 +21,7 @@ pub(super) const PAUSE: Duration = Duration::from_millis(40);
 #[derive(Default)]
 struct Operator {
     goal: Option<Goal>,
-    /// The latest reason why the requested membership change is not complete yet.
+    /// The reason why the operator's last attempt did not complete the membership change.
     reason: String,
 }
 
@@ -77,8 +77,8 @@ impl Operators {
         let (before, commit) = (log.configured_at(), log.commit());
         let has_committed = log.id_at(commit).is_some_and(|it| it.term == term);
         let outcome = member.pursue(goal, &node.peers);
-        // If the leader has changed the membership, check that Raft allows a change now. A premature change rarely
-        // causes visible damage, so the other checks would miss it.
+        // If the leader has just appended a membership change, check Raft's two preconditions for that. Violating them
+        // rarely causes visible damage, so no other check would notice.
         if member.consensus().log().configured_at() != before {
             if !has_committed {
                 cluster.break_promise(format!(
@@ -101,8 +101,8 @@ impl Operators {
         outcome
     }
 
-    /// Cancels all pending membership changes except `Join`. Called when a member loses its data directory, which may
-    /// make those changes impossible.
+    /// Makes the operators abandon their pending requests, except for requests to join. Call this when a member has
+    /// lost its data, because the requests might then never complete.
     pub(super) fn cancel_goals(&mut self) {
         for operator in &mut self.all {
             operator
