@@ -1,6 +1,6 @@
 //! The ID of a replica or client: four hexadecimal digits.
 //!
-//! The whole crate uses this type, so it must not depend on any code for replicas or clients.
+//! This module is used throughout the crate, and must not depend on replica or client code.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,10 +14,10 @@ pub struct Id(pub u16);
 impl Id {
     /// `FFFF` as a destination: all replicas except the sender.
     pub const BROADCAST: Id = Id(0xFFFF);
-    /// `FFFF` as a leader: the sender knows no leader.
+    /// The value of a message's leader field when the sender knows no leader.
     pub const UNKNOWN: Id = Id(0xFFFF);
 
-    /// Whether this is `FFFF`, which identifies no replica or client.
+    /// Whether this is the reserved ID `FFFF`, which no replica or client may have.
     pub fn is_unknown(self) -> bool {
         self == Self::UNKNOWN
     }

@@ -27,9 +27,9 @@ pub struct Message<C> {
 /// The content of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Body<C> {
-    /// Entries from the leader. Without entries, it is a heartbeat (Raft §5.3).
+    /// Raft's `AppendEntries` request, which also serves as the heartbeat (Raft §5.3).
     Append(Append<C>),
-    /// The response to an append. If followers forwarded the append to each other, one response covers them all.
+    /// The response to an append.
     AppendResponse(AppendResponse),
     /// A part of the leader's snapshot, for a follower that needs entries which the leader has removed (Raft §7).
     Snapshot(SnapshotPart),
@@ -43,12 +43,12 @@ pub enum Body<C> {
     Vote(VoteRequest),
     /// The response to a vote request.
     VoteResponse(VoteResponse),
-    /// Leadership transfer: tells the receiver to start an election immediately (Ongaro's thesis §3.10). By sending it,
-    /// the leader gives up its lease.
+    /// Tells the receiver to start an election immediately, for a leadership transfer (Ongaro's thesis §3.10). A leader
+    /// gives up its lease when it sends this message.
     TimeoutNow,
 }
 
-/// Entries from the leader for one follower, or for several that forward the append from one to the next.
+/// Raft's `AppendEntries` request. Unlike in standard Raft, the leader can ask followers to forward it along a chain.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Append<C> {
     /// The log ID of the entry before `entries`.
@@ -57,20 +57,21 @@ pub struct Append<C> {
     pub entries: Vec<Entry<C>>,
     /// The leader's commit index.
     pub commit: Index,
-    /// Whether the receiver must respond even if the append succeeds.
+    /// Whether the leader wants a response. If not, the follower may accept the append silently, which saves a message.
     pub response_wanted: bool,
-    /// Whether followers must wait for the leader's commit index. Set while an old leader may still hold a lease.
+    /// Whether followers are forbidden to commit on their own, because an old leader may still hold a lease.
     ///
-    /// Otherwise followers take a shortcut that standard Raft lacks. An append collects acknowledgements as it is
-    /// forwarded from follower to follower. A follower that sees a quorum of them commits at once.
+    /// Unlike in standard Raft, followers need not always wait for the leader's commit index. They forward an append
+    /// along a chain, each adding its acknowledgement, and commit as soon as they see a quorum.
     pub deferred: bool,
-    /// Whether the leader suspects that it has lost its quorum. If so, followers do not take this message as proof of a
-    /// working leader.
+    /// Whether the leader suspects that it has lost its quorum. If so, this message does not reset the follower's
+    /// election timer.
     pub in_doubt: bool,
-    /// The followers to which this append must still be forwarded, in order. The last one responds to the leader on
-    /// behalf of the whole chain.
+    /// The followers that get this append after the receiver, in order. Each follower forwards the append to the next,
+    /// and the last one responds to the leader for all of them.
     pub route: Vec<Id>,
-    /// The acknowledgements or rejections of the followers that have forwarded this append.
+    /// The acknowledgements and rejections collected so far. An append can travel along a chain of followers, and each
+    /// adds its result before forwarding.
     pub receipts: Vec<Receipt>,
     /// When the leader sent this append, by its own clock. Followers echo the value in their response. This lets the
     /// leader measure the round-trip time, even after a resend.
@@ -81,13 +82,13 @@ pub struct Append<C> {
 /// follower then sends one response for the whole chain.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AppendResponse {
-    /// One acknowledgement or rejection from each follower that the append passed through, in order. Empty if the
-    /// append was from an old term.
+    /// Each follower's acknowledgement or rejection. There are several if the append was forwarded from follower to
+    /// follower, and none if the append was from an old term.
     pub receipts: Vec<Receipt>,
-    /// The follower's commit index. Unlike in standard Raft, it may be ahead of the leader's. An append collects
-    /// acknowledgements as followers forward it, so a follower can be the first to see a quorum.
+    /// The follower's commit index, which can be ahead of the leader's. Unlike in standard Raft, followers pass their
+    /// acknowledgements along a chain, and commit on their own when they see a quorum.
     pub commit: Index,
-    /// `sent_at` of the append that this message responds to.
+    /// The time at which the leader sent the append, echoed so that the leader can measure the round trip.
     pub sent_at: Time,
 }
 
@@ -110,16 +111,16 @@ pub enum AppendOutcome {
     Matched(Index),
     /// Raft's consistency check failed: the follower's log does not contain the entry `Append::previous`.
     Refused {
-        /// The index of `previous` in the rejected append (Raft's `prevLogIndex`).
+        /// The log index at which the consistency check failed (Raft's `prevLogIndex`).
         previous: Index,
         /// The last entry of the follower's log that may match the leader's.
         hint: LogId,
     },
 }
 
-/// A part of a snapshot. A snapshot is a sequence of numbered items, and each part carries a range of them.
+/// One part of a snapshot transfer. A snapshot is a sequence of numbered items, and each part carries a range of them.
 ///
-/// An empty part that starts beyond the last item is a probe: it asks how much the follower has received.
+/// To ask how much the follower has received, the leader sends an empty part with `start` past the snapshot's end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SnapshotPart {
     /// The last log entry that the snapshot covers.
@@ -128,18 +129,19 @@ pub struct SnapshotPart {
     pub start: u64,
     /// The exclusive end of this part's range of item numbers.
     pub end: u64,
-    /// The first entry of each recent term, so that the follower can look up the terms of compacted entries
-    /// ([`Spans`](super::spans::Spans)). Only the last part has this list, so `Some` marks the end of the snapshot.
+    /// `Some` only in the snapshot's last part. Lists the first log entry of each recent term, so that the follower can
+    /// look up the terms of compacted entries.
     pub whole: Option<Vec<LogId>>,
-    /// The cluster membership as of the snapshot, if recorded. Only the last part carries it.
+    /// The cluster configuration as of the snapshot. `Some` only in the last part, and only if the snapshot covers a
+    /// configuration entry.
     ///
     /// This field is encoded separately, after the message, so that older releases can still decode the message.
     #[serde(skip)]
     pub configuration: Option<Box<Configuration>>,
-    /// Whether the leader suspects that it has lost its quorum. If so, followers do not take this message as proof of a
-    /// working leader.
+    /// Whether the leader suspects that it has lost its quorum. If so, this message does not reset the follower's
+    /// election timer.
     pub in_doubt: bool,
-    /// The encoded items.
+    /// The snapshot data in this part: the items `start..end`, encoded.
     #[serde(with = "bytes")]
     pub items: Vec<u8>,
     /// The time on the leader's clock at which it sent this part.
@@ -151,9 +153,9 @@ pub struct SnapshotPart {
 pub struct SnapshotResponse {
     /// The last log entry that the snapshot covers.
     pub last: LogId,
-    /// The number of items that the follower has received without a gap.
+    /// The number of snapshot items received so far, counted up to the first missing one.
     pub have: u64,
-    /// `sent_at` of the part that this message responds to.
+    /// The time at which the leader sent the snapshot part, echoed back unchanged.
     pub sent_at: Time,
 }
 
@@ -162,8 +164,8 @@ pub struct SnapshotResponse {
 pub struct VoteRequest {
     /// The last entry of the candidate's log.
     pub last: LogId,
-    /// Whether the candidate has evidence that the leader has failed. A voter normally refuses pre-votes for a while
-    /// after hearing from the leader. With this flag, it grants them sooner.
+    /// Whether the candidate has evidence that the leader has failed. Voters refuse pre-votes for a while after hearing
+    /// from the leader, and this flag shortens that period.
     pub leader_suspected: bool,
 }
 

@@ -1,57 +1,56 @@
 //! Classic Raft bugs that tests can switch on, to prove that the simulation detects each of them. They are compiled in
 //! only with the `mistakes` feature.
 
-/// A known bug from implementations of Raft or of leader leases.
+/// A deliberate bug in Raft or in leader leases, which a test can switch on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
-    /// Counting replicas to commit an entry of an older term (Raft's Figure 8).
+    /// Injected bug: the leader commits an entry of an older term by counting its replicas (Raft's Figure 8).
     CommitOlderTerms,
-    /// Voting twice in a term.
+    /// Injected bug: a replica votes twice in a term.
     VoteTwice,
-    /// Voting for a candidate whose log is less up to date than the voter's.
+    /// Injected bug: a replica votes for a candidate whose log is less up to date than its own.
     NoUpToDateCheck,
-    /// Truncating the log after the last entry of an append, although there is no conflict.
+    /// Injected bug: a follower deletes its entries beyond the end of an append, even without a conflict.
     TruncateMatching,
-    /// Committing immediately after an election, although the old leader may still have a lease.
+    /// Injected bug: a new leader commits without waiting for the old leader's lease to expire.
     NoDeferral,
-    /// Leaving no margin for clock drift when waiting for the old leader's lease to expire.
+    /// Injected bug: a new leader ignores clock drift when it waits for the old leader's lease to expire.
     NoDriftMargin,
-    /// Measuring the lease from when a quorum acknowledges an entry, instead of from when the leader created the entry.
+    /// Injected bug: the leader measures its lease from when an entry was acknowledged, instead of from when it was
+    /// created.
     LeaseFromAnswer,
-    /// Committing on a follower before a quorum has the entry. (Unlike in standard Raft, followers can see each other's
-    /// acknowledgements and commit by themselves.)
+    /// Injected bug: a follower commits an entry on its own without having seen acknowledgements from a quorum.
     RouteIsNoQuorum,
-    /// Granting every pre-vote.
+    /// Injected bug: a replica grants every pre-vote.
     NoPreVoteRefusal,
-    /// Losing the arrival times of entries during log compaction. A new leader needs those times to tell when the old
-    /// leader's lease expires.
+    /// Injected bug: log compaction forgets when the entries arrived. A new leader needs those times to tell when the
+    /// old leader's lease expires.
     HeldSinceLost,
-    /// Installing a snapshot although the local log is already ahead of it.
+    /// Injected bug: a follower installs a snapshot although its log is already further ahead.
     InstallOverNewer,
-    /// Reading the clock before receiving messages instead of after. If the process pauses in between, an expired lease
-    /// still looks valid. This mistake is made in the event loop, outside the consensus module.
+    /// Injected bug: the event loop reads the clock before receiving messages instead of after. If the process pauses
+    /// in between, an expired lease still looks valid.
     ClockReadTooEarly,
-    /// Sending votes and vote requests before the term and the vote are on stable storage.
+    /// Injected bug: a replica sends votes and vote requests before its term and vote are durable.
     VoteBeforeSync,
-    /// Confirming an append before its entries are on stable storage.
+    /// Injected bug: a follower acknowledges entries before they are durable.
     ReceiptBeforeSync,
-    /// Counting the leader's own copy of an entry before it is on stable storage.
+    /// Injected bug: the leader counts its own copy of an entry towards a quorum before that copy is durable.
     LeaderCountsUnsynced,
-    /// Treating the entries on disk as very old after a restart. A new leader uses the entries' age to tell when the
-    /// old leader's lease expires, so it would commit too early.
+    /// Injected bug: a leader that restarts carries on as the leader, and assumes that it still has a lease.
     LeaseSurvivesRestart,
-    /// Treating the entries on disk as very old after a restart. If the replica then becomes leader, it wrongly
-    /// concludes that the old leader's lease has expired, and commits too early.
+    /// Injected bug: a restarted replica treats the entries on its disk as very old. If it becomes leader, it concludes
+    /// from their age that the old leader's lease has expired, and commits too early.
     RestoredTooOld,
-    /// Counting acknowledgements from learners towards a quorum.
+    /// Injected bug: the leader counts acknowledgements from learners towards a quorum.
     LearnersCount,
-    /// Changing the configuration before an entry of the leader's own term is committed.
+    /// Injected bug: the leader changes the configuration before it has committed an entry of its own term.
     ChangeBeforeOwnCommit,
-    /// Changing the configuration before the previous change is committed.
+    /// Injected bug: the leader changes the configuration before the previous change is committed.
     OverlappingChanges,
-    /// Applying an increase of the lease duration too early: before the log entry with the new setting is committed.
+    /// Injected bug: a longer lease duration takes effect before the log entry that sets it is committed.
     LongerLeaseTooEarly,
-    /// Applying a decrease of the lease duration too late: when the log entry with the new setting is committed,
-    /// instead of when it is appended.
+    /// Injected bug: a shorter lease duration takes effect only when its log entry is committed, instead of when it is
+    /// appended.
     ShorterLeaseTooLate,
 }

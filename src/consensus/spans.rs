@@ -2,8 +2,8 @@
 
 use super::types::{Index, LogId, Term};
 
-/// The maximum number of terms in [`Spans`]. Beyond that, the oldest term is dropped. The list is sent along with a
-/// snapshot's last chunk, and both must fit into one message.
+/// The maximum number of terms for which the first entry is remembered. Older terms are forgotten, because the list
+/// must fit into one message together with a snapshot's last part.
 pub const MAX_SPANS: usize = 32;
 
 /// The ID of the first entry of each recent term, in ascending order. For example, if term 2 starts at index 5 and term
@@ -39,7 +39,7 @@ impl Spans {
         &self.0
     }
 
-    /// Adds the log's next entry to the list if it is the first one of its term.
+    /// Records the term of entry `id`. Entries must be recorded in log order.
     pub(super) fn note(&mut self, id: LogId) {
         if self.0.last().is_some_and(|first| first.term == id.term) {
             return;
@@ -50,8 +50,8 @@ impl Spans {
         self.0.push(id);
     }
 
-    /// The term of the entry at `index`; `None` if the entry is older than all recorded terms. `index` must not be
-    /// beyond the last entry passed to `note`.
+    /// The term of the entry at `index`; `None` if the entry is too old to be remembered. `index` must not be beyond
+    /// the last recorded entry.
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
         let behind = self.0.partition_point(|first| first.index <= index);
         Some(self.0.get(behind.checked_sub(1)?)?.term)

@@ -1,4 +1,4 @@
-//! The content of datagrams to a replica.
+//! What a replica can receive in a datagram: a client's request, or a message from another replica.
 
 use crate::id::Id;
 use crate::kv::Request;
@@ -20,7 +20,7 @@ pub enum Incoming {
         from: Id,
         /// The receiver, or [`Id::BROADCAST`] if the message is addressed to all replicas.
         to: Id,
-        /// The Raft message, plus a note on which puts have already been acknowledged to their clients.
+        /// The message.
         letter: Letter,
     },
 }

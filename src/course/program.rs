@@ -12,7 +12,8 @@ use super::memory::InProcess;
 use crate::consensus::Storage;
 use crate::replica::Options;
 
-/// The maximum value of the option `max_append_bytes` on macOS, where a datagram has at most 9,216 bytes.
+/// The size limit for the entries in one append on macOS, in bytes. A datagram there holds at most 9,216 bytes, and the
+/// rest of the message needs room too.
 const MACOS_APPEND_BYTES: usize = 6_000;
 
 /// Runs the program according to its command line and environment.

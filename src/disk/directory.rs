@@ -1,7 +1,6 @@
-//! An open replica directory: makes batches durable, writes snapshots, and removes the part of the log that a snapshot
-//! replaces.
+//! A replica's open data directory: appends to the log, writes snapshots, and removes obsolete files.
 //!
-//! Every call that makes something durable waits for the disk. [`super::writer`] does this in a thread of its own.
+//! These calls block while the disk syncs. Use [`super::writer`] to run them on a background thread.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -23,16 +22,16 @@ use super::real::RealFiles;
 use super::settings::Settings;
 use super::snapshot::{self, Unfinished};
 
-/// The maximum size of a newly created, empty log, in bytes.
+/// An upper bound on the file size of a newly created, empty log, in bytes.
 ///
-/// Recovery uses this limit if the directory has no header file. An empty log means that the header was not written
-/// yet. A longer log means that the header was lost, because data is only written after the header.
+/// Recovery uses it to judge a directory whose header file is missing. If the log is this small, a crash merely
+/// interrupted the directory's creation. If the log is larger, the directory is damaged.
 const MAX_NEW_LOG_BYTES: usize = 64;
 
 /// The state recovered when a directory is opened. Entries and snapshots are delivered separately, as [`Found`] items.
 #[derive(Debug, Default)]
 pub struct Recovered {
-    /// The last hard state that was written, if any.
+    /// The most recently stored term and vote, if any.
     pub hard_state: Option<HardState>,
     /// The caller's own metadata, stored with [`Batch::keep`]. Holds the latest value for each key.
     pub kept: BTreeMap<u8, Vec<u8>>,
@@ -43,7 +42,7 @@ pub struct Recovered {
 /// The part of the log that stays valid after a new snapshot was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValidLog {
-    /// The entries after the snapshot stay valid, because the snapshot was taken from this log.
+    /// The entries beyond the snapshot's last index are kept, because the snapshot matches this log.
     EntriesBehind,
     /// The whole log is discarded. The snapshot came from another replica, and the snapshot's last entry is not in this
     /// log.
@@ -76,13 +75,12 @@ pub struct Directory<F: Files> {
 }
 
 impl Directory<RealFiles> {
-    /// Opens a replica's directory, or creates it. The stored snapshot and log entries are passed to the callback
-    /// `take`. If `take` returns an error, opening fails.
+    /// Opens or creates a replica's directory, and passes the stored snapshot and log entries to the callback `take`.
     ///
     /// # Errors
     ///
-    /// If another process uses the directory, if it belongs to another replica, if it is damaged, if `take` refuses it,
-    /// or if the file system reports an error.
+    /// If the directory is in use by another process, belongs to another replica, or is damaged. Also if `take` or the
+    /// file system returns an error.
     pub fn open(
         path: &Path,
         whose: DirectoryOwner,
@@ -94,12 +92,13 @@ impl Directory<RealFiles> {
 }
 
 impl<F: Files> Directory<F> {
-    /// Like [`open`](Self::open), but with any implementation of [`Files`]. Nothing else may use these files.
+    /// Like [`open`](Self::open), but on any file system, such as a simulated one. The caller must ensure exclusive
+    /// access to `files`.
     ///
     /// # Errors
     ///
-    /// If the directory belongs to another replica, if it is damaged, if `take` refuses it, or if the file system
-    /// reports an error.
+    /// If the directory belongs to another replica or is damaged. Also if the callback `take` or the file system
+    /// returns an error.
     pub fn open_in(
         files: F,
         whose: DirectoryOwner,
@@ -155,8 +154,7 @@ impl<F: Files> Directory<F> {
     ///
     /// # Errors
     ///
-    /// If this or an earlier change failed. It is then unknown whether the batches are durable, and nothing more can be
-    /// written.
+    /// If the file system reports an error. The batches may or may not be durable then, and all further writes fail.
     ///
     /// # Panics
     ///
@@ -211,12 +209,12 @@ impl<F: Files> Directory<F> {
         Ok(())
     }
 
-    /// Raises the directory's format version, so that older releases refuse to open it. Call this before writing
-    /// anything that they cannot read. Does nothing if the version is already high enough.
+    /// Raises the directory's format version to at least `format`. Call this before writing data in that format, so
+    /// that releases that cannot read the data refuse to open the directory.
     ///
     /// # Errors
     ///
-    /// If this or an earlier change failed. Nothing more can be written then.
+    /// If the file system reports an error. After one such error, all further writes fail too.
     ///
     /// # Panics
     ///
@@ -234,7 +232,7 @@ impl<F: Files> Directory<F> {
     ///
     /// # Errors
     ///
-    /// If this or an earlier change failed. Nothing more can be written then.
+    /// If the file system reports an error. After one such error, all further writes fail too.
     pub fn move_to_cluster(&mut self, cluster: u128) -> Result<(), Failure> {
         self.whose.cluster = cluster;
         self.format = LATEST_FORMAT;
@@ -245,7 +243,7 @@ impl<F: Files> Directory<F> {
     ///
     /// # Errors
     ///
-    /// If this or an earlier change failed. Nothing more can be written then.
+    /// If the file system reports an error. After one such error, all further writes fail too.
     ///
     /// # Panics
     ///
@@ -266,7 +264,7 @@ impl<F: Files> Directory<F> {
     ///
     /// # Errors
     ///
-    /// If this or an earlier change failed. Nothing more can be written then.
+    /// If the file system reports an error. After one such error, all further writes fail too.
     ///
     /// # Panics
     ///
@@ -280,7 +278,7 @@ impl<F: Files> Directory<F> {
     ///
     /// # Errors
     ///
-    /// If this or an earlier change failed. Nothing more can be written then.
+    /// If the file system reports an error. After one such error, all further writes fail too.
     ///
     /// # Panics
     ///
@@ -295,7 +293,7 @@ impl<F: Files> Directory<F> {
     ///
     /// # Errors
     ///
-    /// If this or an earlier change failed. Nothing more can be written then.
+    /// If the file system reports an error. After one such error, all further writes fail too.
     ///
     /// # Panics
     ///
@@ -327,7 +325,7 @@ impl<F: Files> Directory<F> {
     ///
     /// # Errors
     ///
-    /// If this or an earlier change failed. Nothing more can be written then.
+    /// If the file system reports an error. After one such error, all further writes fail too.
     pub fn give_up_snapshot(&mut self) -> Result<(), Failure> {
         match self.unfinished.take() {
             Some(unfinished) => self.access.remove(&snapshot::temporary(unfinished.index)),
@@ -349,10 +347,9 @@ impl<F: Files> Directory<F> {
         self.segments.back().expect("there is one")
     }
 
-    /// Extends the last segment's file to at least `bytes` bytes.
+    /// Extends the last log segment's file to at least `bytes` bytes.
     ///
-    /// The file grows in large steps, so that most writes do not change its length. A sync takes a third less time if
-    /// the file system has no new length to store.
+    /// The file grows in large steps, because a sync takes a third less time when the file's length has not changed.
     fn make_room(&mut self, bytes: u64) -> Result<(), Failure> {
         if bytes > self.file_bytes {
             self.file_bytes = bytes.next_multiple_of(self.access.settings.room_bytes());
@@ -386,7 +383,7 @@ impl<F: Files> Directory<F> {
     ///
     /// # Errors
     ///
-    /// If this or an earlier change failed. Nothing more can be written then.
+    /// If the file system reports an error. After one such error, all further writes fail too.
     pub fn remove_one(&mut self) -> Result<bool, Failure> {
         if let [oldest, _, ..] = self.snapshots[..] {
             self.access.remove(&names::snapshot(oldest))?;
@@ -481,11 +478,11 @@ fn check_owner<F: Files>(access: &Access<F>, whose: DirectoryOwner) -> Result<u3
     Ok(format)
 }
 
-/// Makes the recovered log durable, and truncates a torn write at its end. Returns the last segment's file. Call this
-/// before relying on the log: recovery may have read data that was only in the page cache.
+/// Cuts any torn write off the recovered log, and makes the rest durable: recovery may have read data that was only in
+/// the page cache. Returns the last segment's file.
 ///
-/// A sync alone is not enough. If the previous process's last sync failed, the kernel has marked the unwritten pages as
-/// clean. So this function writes the last frame again before it syncs. All earlier frames are already durable.
+/// The log's last write is repeated before the sync. If the previous process failed to sync that write, the kernel has
+/// marked its pages as clean, and a sync alone would skip them. All earlier writes are already durable.
 fn secure<F: Files>(access: &mut Access<F>, log: &Log) -> Result<Handle<F::File>, Failure> {
     let segment = log.segments.last().expect("there is one");
     let mut file = access.open(&names::segment(segment.number))?;

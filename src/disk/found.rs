@@ -1,9 +1,9 @@
-//! Opening a data directory yields these items: first the newest snapshot, then the log.
+//! The items that are read when a data directory is opened: first the newest snapshot, then the log.
 //!
-//! The data is handed on immediately and not kept here, so opening a directory needs little memory of its own.
+//! They are streamed to a callback, so they need not all be in memory at once.
 
-/// The maximum size of a snapshot chunk in files from earlier releases. A chunk of exactly this size may have been cut
-/// in the middle of an item, and continue in the next chunk.
+/// The size at which older releases split long snapshot chunks. In their files, a chunk of exactly this size may be
+/// incomplete, with the rest in the next chunk.
 pub const CUT_PIECE_BYTES: usize = 1 << 20;
 /// The maximum length of the caller's data that is stored with a snapshot, in bytes.
 pub const MAX_EXTRA_BYTES: usize = 1 << 16;
@@ -11,7 +11,7 @@ pub const MAX_EXTRA_BYTES: usize = 1 << 16;
 /// A snapshot or log item, read from the data directory while it is being opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found<'a> {
-    /// The header of the newest snapshot. The snapshot's data follows as `Piece`s, and then the log after the snapshot.
+    /// The header of the newest snapshot. It is delivered first, before the snapshot's data and the log entries.
     Snapshot(&'a About),
     /// The next chunk of snapshot data, with the same boundaries as when it was written. Exception: in files from
     /// earlier releases, chunks longer than [`CUT_PIECE_BYTES`] are split.

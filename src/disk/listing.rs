@@ -12,9 +12,9 @@ pub(super) struct Listing {
     pub(super) has_header: bool,
     /// The numbers of the log segments, in ascending order.
     pub(super) segments: Vec<u64>,
-    /// The indices of the snapshots, in ascending order.
+    /// The last log index that each snapshot covers, in ascending order.
     pub(super) snapshots: Vec<u64>,
-    /// The names of unfinished files.
+    /// The names of temporary files, such as a partly written snapshot.
     pub(super) temporary: Vec<String>,
     /// The names of files that do not belong to this program. They are left alone.
     pub(super) others: Vec<String>,

@@ -1,4 +1,4 @@
-//! A replica's stable storage: a directory with a log, a hard state and snapshots.
+//! A replica's stable storage: a directory with its log, term, vote and snapshots.
 //!
 //! Data that was reported as durable survives any crash. This module does not interpret entries and snapshots, and
 //! must never depend on consensus, keys and values, or sockets. `docs/disk.md` describes the file format, the

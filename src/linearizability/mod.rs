@@ -89,7 +89,7 @@ pub fn check_within(operations: &[Operation], max_states_per_key: u64) -> Outcom
 /// The indices of the operations, grouped by key. The keys are in the order of their first operation.
 struct Groups {
     members: Vec<usize>,
-    /// For each key, the offset in `members` at which its operations end.
+    /// The end offset of each key's group in the vector above.
     ends: Vec<usize>,
 }
 
@@ -135,7 +135,7 @@ impl Groups {
 #[derive(Default)]
 struct Register<'a> {
     operations: Vec<RegisterOperation>,
-    /// The index in the history of each operation in `operations`.
+    /// For each of these operations, its index in the full history.
     origins: Vec<usize>,
     numbers: HashMap<&'a str, u32>,
 }

@@ -7,15 +7,14 @@ use std::time::Duration;
 pub struct Options {
     /// The strategy for sending new entries.
     pub plan: Plan,
-    /// The maximum number of routes along which the leader sends the same batch of entries. A route is a chain of
-    /// followers that forward the batch. Larger batches use more routes: one per entry, up to this limit. In a cluster
-    /// of five, two routes reach all followers.
+    /// The maximum number of routes (chains of followers that forward entries) used at once. A batch of n entries is
+    /// sent in full along up to n routes. In a cluster of five, two routes reach all followers.
     ///
-    /// A limit of 1 fails the university course's tests. They require a minimum number of messages as proof of
-    /// replication.
+    /// This program must pass a university course's tests, which demand a minimum number of messages as proof of
+    /// replication. A limit of 1 sends too few.
     pub burst_routes: u32,
-    /// The latency that an extra message must save to be worth sending; see `worth.rs`. For example, with a price of
-    /// 150 ms, a retry that costs two messages must be expected to save 300 ms. With 0, every retry is sent.
+    /// How much latency one extra message must save to be worth sending. At 150 ms, for example, the leader sends a
+    /// retry that takes two messages only if it expects to save 300 ms. At 0, every retry is sent.
     pub message_price: Duration,
     /// How many recent replication attempts the leader uses to estimate the failure rate. Model checkers set this to 0,
     /// which makes the leader assume that every attempt succeeds.

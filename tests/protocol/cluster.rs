@@ -1,5 +1,5 @@
-//! A cluster of machines on one simulated network, each with a clock. Scripts and random tests drive it. It checks
-//! nothing itself.
+//! A simulated cluster for scripted and randomized tests: machines with their own clocks and disks, joined by a
+//! network. Checking the results is left to the tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use leasekv::id::Id;
 use crate::disk::Disk;
 use crate::machine::{Machine, Outputs};
 
-/// A machine with its disk and its clock.
+/// One simulated host: the state machine under test, with a disk and a clock.
 pub(crate) struct Node<M: Machine> {
     pub(crate) machine: M,
     pub(crate) disk: Disk<M::Command>,
@@ -56,7 +56,7 @@ type Call<M> = Box<dyn FnOnce(&mut M, Time)>;
 /// message.
 pub(crate) type Arriving<'a, M> = dyn FnMut(Duration, Id, Id, &<M as Machine>::Letter) -> bool + 'a;
 
-/// An event that is due at a machine.
+/// An event that is scheduled for delivery to a machine.
 pub(crate) enum Parcel<M: Machine> {
     Letter {
         from: Id,
@@ -70,7 +70,7 @@ pub(crate) enum Parcel<M: Machine> {
     },
 }
 
-/// The result of a step of one machine.
+/// The outputs that machine `id` produced in one round of processing its inputs and timers.
 pub(crate) struct Step<M: Machine> {
     pub(crate) id: Id,
     pub(crate) outputs: Outputs<M>,
@@ -92,7 +92,8 @@ pub(crate) struct Cluster<M: Machine> {
     sent: u64,
     weather: Weather,
     pub(crate) cut: BTreeSet<(Id, Id)>,
-    /// The machine that has received input but not processed it yet. It first gets all other input that is due now.
+    /// The machine that has unprocessed input, if any. Processing is put off so that inputs that arrive at the same
+    /// instant form one batch.
     pending: Option<Id>,
     /// The completed disk writes, as `(time, machine, write number)`. A test may clear this list.
     pub(crate) synced: Vec<(Duration, Id, u64)>,
@@ -146,8 +147,8 @@ impl<M: Machine> Cluster<M> {
         node.lives = life;
     }
 
-    /// Kills a machine. Only its first `parts` unsynced changes survive. Each snapshot, truncation, log entry or hard
-    /// state counts as one change.
+    /// Kills a machine. Of its unsynced disk changes, only the first `parts` survive. A change is one snapshot,
+    /// truncation, log entry, or update of the term and vote.
     pub(crate) fn crash(&mut self, id: Id, parts: usize) {
         let node = self.node(id);
         node.alive = false;
@@ -197,7 +198,7 @@ impl<M: Machine> Cluster<M> {
         living.map(|(&id, _)| id).collect()
     }
 
-    /// Creates an event that is due when the duration `after` has passed.
+    /// Schedules an event for machine `to`, with a delay of `after`.
     pub(crate) fn post(&mut self, after: Duration, to: Id, parcel: Parcel<M>) {
         self.sent += 1;
         let place = (self.now + after, self.sent);
@@ -231,13 +232,13 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    /// Cuts all links to a machine.
+    /// Cuts a machine's incoming links. The machine can still send.
     pub(crate) fn deafen(&mut self, id: Id) {
         let links = self.nodes.keys().map(|&other| (other, id));
         self.cut.extend(links);
     }
 
-    /// The time of the next event or deadline.
+    /// The next time at which an event is delivered or a machine's timer fires.
     fn next_at(&self) -> Option<Duration> {
         let arrival = self.network.keys().next().map(|&(at, _)| at);
         let deadline = self.next_deadline().map(|(at, _)| at);

@@ -72,13 +72,13 @@ pub use replies::{Answer, Connection};
 pub use requests::Request;
 pub use store::run_without_replies;
 
-/// The number of request bytes after which `advance` stops applying entries. This keeps each call short. The next call
-/// follows immediately and applies more.
+/// Roughly how many bytes of committed requests are applied per iteration of the event loop. The limit keeps a large
+/// backlog from stalling the loop.
 const APPLIED_AT_ONCE: usize = 1 << 20;
 /// The retry interval for the leadership transfer during a shutdown. The successor is usually elected within this time.
 const HANDOVER_PATIENCE: Duration = Duration::from_millis(30);
 
-/// The error for a write while too many members are low on disk space. Redis uses this text when its disk is full.
+/// The error for a write that is refused for lack of disk space. The text is the same as in Redis.
 const DISK_FULL: Error =
     Error::constant("MISCONF Errors writing to the AOF file: No space left on device");
 const MEMORY_FULL: Error =
@@ -89,8 +89,8 @@ const LOADING: Error = Error::constant("LOADING Redis is loading the dataset in 
 /// The state that a restarted member reads from its directory.
 pub type Memory = opening::Memory<Batch, Keyspace>;
 
-/// The membership to use until the log contains a configuration. `addresses` lists the cluster's initial members. If
-/// `id` is not among them, it is joining later and gets an empty membership.
+/// The membership to use until the log contains a configuration. For an initial member of the cluster, this is everyone
+/// in `addresses`. For a member that joins later, and so is not listed there, the membership is empty.
 pub fn founders(id: Id, addresses: &BTreeMap<Id, String>) -> Members {
     let peers: Vec<Id> = addresses.keys().copied().filter(|it| *it != id).collect();
     match addresses.contains_key(&id) {
@@ -124,22 +124,22 @@ pub struct Member {
     lacks_disk: bool,
     /// The latest version of the log format that all members can read.
     allowed_version: u32,
-    /// A log format version to upgrade to even if some members have not confirmed that they support it. Replacing a
-    /// dead member may need an upgrade, and that member would never confirm.
+    /// The log format version to upgrade to without waiting for every member to confirm support. A membership change
+    /// that needs a newer format sets this, so that a dead member cannot block its own replacement.
     required_version: u32,
     /// The highest log format version among the entries that are on disk or on their way there.
     stored_version: u32,
-    /// Whether a read was answered since the last entry was proposed.
+    /// Whether a read was answered since the last entry was proposed. If so, the leader renews its lease early.
     has_readers: bool,
     /// The time of the next attempt to transfer the leadership; `None` unless this member is shutting down or being
     /// removed. While it is set, new writes wait for the next leader.
     resigns_at: Option<Time>,
-    /// The time at which this leader steps down even without a successor. Set while it is being removed from the
-    /// cluster.
+    /// The deadline for handing over the leadership, if this leader is being removed from the cluster. At the deadline
+    /// it steps down even if no other member has taken over.
     steps_down_at: Option<Time>,
 }
 
-/// The leadership from this member's point of view. It decides how requests are handled.
+/// Who leads the cluster, as far as this member knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leadership {
     /// This member leads in the given term and serves clients.
@@ -237,8 +237,8 @@ impl Member {
         })
     }
 
-    /// Handles a Raft message from a peer. `now` must not be earlier than the message's arrival, because the safety of
-    /// leader leases depends on this time.
+    /// Handles a Raft message from a peer. Read the clock for `now` only after the message has arrived. With an earlier
+    /// time, this member could wrongly conclude that the leader's lease has expired.
     pub fn receive(&mut self, now: Time, from: Id, message: Message<Batch>) {
         self.consensus.receive(now, from, message);
     }
@@ -248,8 +248,8 @@ impl Member {
         self.consensus.durable(now, number);
     }
 
-    /// Records that the connection from `peer` has broken. If `peer` is the leader, this member assumes that it has
-    /// failed, and starts an election sooner.
+    /// Records that the connection from `peer` has broken. Losing the leader's connection makes this member start an
+    /// election sooner.
     pub fn lost(&mut self, now: Time, peer: Id) {
         self.consensus.set_clock(now);
         self.log_time.note_loss(&self.consensus, peer);
@@ -259,8 +259,8 @@ impl Member {
         }
     }
 
-    /// Passes the current consensus state to `peers`, and reads back the other members' versions, disk space and
-    /// addresses. Must be called before each [`advance`](Self::advance).
+    /// Exchanges state with `peers`, the local record of the other members' versions, disk space and addresses. Call
+    /// this before each [`advance`](Self::advance).
     pub fn consult(&mut self, now: Time, peers: &mut Peers) {
         self.consensus.set_clock(now);
         peers.follow(&self.consensus);
@@ -301,7 +301,8 @@ impl Member {
     /// Only the leader enforces the limits. Reads always pass. So do writes that delete or expire keys, because they
     /// free space.
     pub fn refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
-        // Transactions and `ONCE` (an at-most-once wrapper) need memory only if the commands inside them do.
+        // Only commands that can add data are refused. For a wrapper such as `EXEC` or `ONCE`, check the commands
+        // inside it.
         let needs_memory = |spec: &Spec, args: &[&[u8]]| {
             let (spec, args) = spec.inner(args);
             spec.needs_memory(args)
@@ -332,8 +333,8 @@ impl Member {
     /// Handles a client's request. If the request [may block](Spec::may_block), the event loop must hold back the
     /// connection's later requests until this one is answered.
     pub fn ask(&mut self, request: Request, args: &[&[u8]]) {
-        // Refresh `leadership` before serving the request. A leader can skip this for writes, because they are only
-        // queued here. `advance` refreshes `leadership` before it appends them to the log.
+        // Check who leads before serving the request. A write on the leader can skip the check: the write is only
+        // queued here, and `advance` checks before appending it to the log.
         if !(request.writes() && matches!(self.leadership, Leadership::Leading(_))) {
             self.consensus.set_clock(request.arrived_at);
             self.follow_leadership();
@@ -344,7 +345,7 @@ impl Member {
         self.serve(request, args);
     }
 
-    /// Serves requests that were blocked, as if they had just arrived.
+    /// Retries blocking requests, such as `BLPOP`, as if they had just arrived.
     fn wake(&mut self, blocked: Vec<Packed>) {
         for (request, args) in blocked {
             let (args, _) = unpack(&args).expect("it was packed here");
@@ -366,8 +367,8 @@ impl Member {
         }
     }
 
-    /// Depending on `leadership`, answers a request, queues it for the next log entry, holds it until a leader is
-    /// known, or redirects the client.
+    /// Dispatches a request: answers it, queues it for the next log entry, redirects it to the leader, or holds it
+    /// until there is a working leader.
     fn serve(&mut self, request: Request, args: &[&[u8]]) {
         // A read must not be answered before earlier requests of its connection.
         let may_read = !request.writes()
@@ -404,8 +405,8 @@ impl Member {
         }
     }
 
-    /// Whether `read` must wait because a blocked client, such as a `BLPOP`, is about to pop from one of its keys. In
-    /// Redis, the push and that pop are atomic, so a read must not run between them.
+    /// Whether `read` must wait for a pending pop from one of its keys. When a push wakes a blocked client such as a
+    /// `BLPOP`, Redis runs the pop at once. So no read may see the state between the push and the pop.
     fn is_popped(&self, read: &Request, args: &[&[u8]]) -> bool {
         let popping = &self.requests.blocked.popping;
         !popping.is_empty()
@@ -417,8 +418,9 @@ impl Member {
                 .any(|key| popping.contains_key(&key))
     }
 
-    /// Returns the `MOVED` error for a command inside `MULTI`, so that the client is redirected at once rather than at
-    /// `EXEC`. Returns `None` if this member leads, or no leader is known.
+    /// Returns a `MOVED` error that sends the client to the leader; `None` if this member leads or knows no leader.
+    ///
+    /// Use this for commands inside `MULTI`, so that the redirect does not have to wait for `EXEC`.
     pub fn redirect(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
         match self.leadership {
             Leadership::Following(leader) => Some(self.moved(leader, spec, args)),
@@ -468,8 +470,9 @@ impl Member {
             });
     }
 
-    /// Processes the inputs since the last call, and everything that is due at `now`. `wall_ms` is the time of day in
-    /// milliseconds since 1970. It may be wrong, and it may jump.
+    /// Handles expired timers, applies committed entries, and proposes the queued writes.
+    ///
+    /// `wall_ms` is the system clock's Unix time in milliseconds. That clock is allowed to be wrong or to jump.
     pub fn advance(&mut self, now: Time, wall_ms: u64) {
         self.consensus.advance(now);
         let clock = self.store.keyspace.clock();
@@ -499,14 +502,14 @@ impl Member {
         self.hand_over();
         self.pace.measure(&self.consensus);
         self.consensus.flush(now);
-        // Update `leadership` again, because `flush` can make a leader suspect that it has lost its quorum.
+        // Check again who leads: during the flush, a leader may have begun to suspect that it has lost its quorum.
         self.follow_leadership();
         self.freshness.note(&self.consensus, self.is_behind());
         self.assert_invariants();
     }
 
-    /// Updates `leadership` from the Raft state. If it has changed, retries the waiting requests that are not in the
-    /// log yet. For example, they may now be redirected to a new leader.
+    /// Checks whether the leader, or its ability to serve clients, has changed. If so, dispatches the waiting requests
+    /// again, except those that are already in the log.
     fn follow_leadership(&mut self) {
         let (consensus, term) = (&self.consensus, self.consensus.term());
         let leadership = match consensus.leader() {
@@ -558,8 +561,8 @@ impl Member {
                     Some(group) => self.store.run(batch, &group, now_ms, &mut self.requests),
                     None => {
                         run_without_replies(&mut self.store.keyspace, batch);
-                        // While catching up after a restart, this member replays old `PUBLISH` commands. Do not deliver
-                        // their messages: the clients may have subscribed only later.
+                        // While catching up after a restart, this member replays old `PUBLISH` commands. Drop their
+                        // messages, which may predate the current subscriptions.
                         if self.age(self.consensus.now()).is_none() {
                             self.store.keyspace.channels().messages.clear();
                         }
@@ -587,8 +590,8 @@ impl Member {
         self.log_time.ms_at(self.consensus.now())
     }
 
-    /// If this leader is resigning, transfers the leadership as soon as [that is possible](Self::can_hand_over).
-    /// Retries until another member leads.
+    /// Starts or retries the leadership transfer if this leader is resigning. A leader that is being removed from the
+    /// cluster simply steps down if the transfer takes too long.
     fn hand_over(&mut self) {
         let now = self.consensus.now();
         if self
@@ -606,16 +609,16 @@ impl Member {
         }
     }
 
-    /// Whether this leader is ready to hand over the leadership. It must have answered all logged requests. It must
-    /// also have logged a recent timestamp, which the next leader needs for key expiry.
+    /// Whether this leader has finished its work before a leadership transfer: it has answered all requests in its log,
+    /// and has logged the current time so that the next leader expires keys punctually.
     fn can_hand_over(&self) -> bool {
         self.leadership.term().is_some()
             && self.requests.proposed().len() == 0
             && !self.must_inform_successor()
     }
 
-    /// Whether this leader must log the current time before it hands over the leadership. The next leader counts time
-    /// from the last timestamp in the log. If that timestamp is stale, keys could expire late.
+    /// Whether this leader must log the current time before it hands over the leadership. The next leader's clock for
+    /// key expiry resumes from the last logged time, so an old value would make keys expire late.
     fn must_inform_successor(&self) -> bool {
         let consensus = &self.consensus;
         let has_peers = !consensus.members().votes_alone();
@@ -640,7 +643,7 @@ impl Member {
         );
     }
 
-    /// The latest time at which [`advance`](Self::advance) must be called next.
+    /// The time at which to call [`advance`](Self::advance) again if no input arrives first.
     pub fn deadline(&self) -> Time {
         let now = self.consensus.now();
         if self.is_behind() || self.must_switch() && self.can_propose() {
@@ -680,7 +683,7 @@ impl Member {
         Some(write)
     }
 
-    /// Returns the newest snapshot if it was not returned before. The event loop stores it in addition to the log.
+    /// Returns the newest snapshot, for the event loop to write to disk. Each snapshot is returned only once.
     pub fn snapshot_to_store(&mut self) -> Option<Snapshot> {
         self.consensus.snapshot_to_store()
     }
@@ -699,8 +702,8 @@ impl Member {
         self.requests.bytes() < self.options.max_gathered_bytes
     }
 
-    /// Whether this member can stop after [`resign`](Self::resign): it does not lead, and has no replies left to
-    /// send. A member without peers only needs to have answered all requests.
+    /// Whether an [orderly shutdown](Self::resign) is complete, so that the process can exit. The member must have no
+    /// replies left to send. Unless it is the only voter, it must also have stopped leading.
     pub fn has_resigned(&self) -> bool {
         let is_alone = self.consensus.members().votes_alone();
         let is_done = self.requests.proposed().len() == 0 && self.requests.replies.is_empty();
@@ -712,7 +715,7 @@ impl Member {
         self.consensus.members().own()
     }
 
-    /// The state of consensus.
+    /// This member's Raft state.
     pub fn consensus(&self) -> &Consensus<Batch> {
         &self.consensus
     }
@@ -728,21 +731,20 @@ impl Member {
         self.store.keyspace.clock().version()
     }
 
-    /// The minimum format version that the data directory must have. An older format could not store this member's
-    /// [`writes`](Self::writes) and [snapshots](Self::snapshot_to_store). The value never decreases.
+    /// The format version that the data directory needs in order to store this member's log and snapshots. The value
+    /// never decreases.
     pub fn disk_format(&self) -> u32 {
         // Log version 1 needs directory format 2, version 2 needs format 3, and so on.
         self.stored_version.max(self.version()) + 1
     }
 
-    /// Whether this member has an entry or a snapshot in version 2 or later of the log format. If so, it can never
-    /// return to version 1.
+    /// Whether this member's log has been upgraded beyond format version 1. The upgrade cannot be undone.
     pub fn has_switched(&self) -> bool {
         self.stored_version.max(self.version()) > FIRST_VERSION
     }
 
-    /// An upper bound on how far this member's data lags behind the leader's at `now`; `None` if it has not caught up
-    /// since it started.
+    /// An upper bound on how stale this member's data is at `now`. `None` after a start, until the member has caught up
+    /// with the leader.
     pub fn age(&self, now: Time) -> Option<Duration> {
         self.freshness.age(&self.consensus, now)
     }

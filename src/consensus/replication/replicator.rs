@@ -59,7 +59,7 @@ impl Replicator {
         }
     }
 
-    /// Adds and removes followers after the leader has appended a configuration.
+    /// Updates the list of followers after a membership change.
     pub(in crate::consensus) fn follow_members<C: Command>(&mut self, core: &Core<C>) {
         self.followers.retain(|(id, _)| core.members.is_peer(*id));
         for (place, &peer) in core.members.peers().iter().enumerate() {
@@ -106,8 +106,8 @@ impl Replicator {
         self.commits_from
     }
 
-    /// The index of the last entry that a quorum has. This counts the leader's own copy even if it is not synced yet.
-    /// So the result may decide what to send, but never what to commit.
+    /// The index of the last entry that a quorum has, counting the leader's copy even if it is not durable yet. Never
+    /// use this index to commit.
     pub(in crate::consensus) fn held_by_quorum<C: Command>(&self, core: &Core<C>) -> Index {
         self.reached_with(core, core.log.last_index())
     }
@@ -142,8 +142,8 @@ impl Replicator {
         late.min(timing.overdue()).max(timing.retry_min)
     }
 
-    /// The time at which the leader will suspect that it is cut off. That happens once it has waited `quorum_doubt` for
-    /// a quorum to respond. `None` if a quorum has already responded.
+    /// The time at which the leader will suspect that it is cut off, unless a quorum responds first. `None` if a quorum
+    /// has already responded.
     pub(in crate::consensus) fn doubts_from<C: Command>(&self, core: &Core<C>) -> Option<Time> {
         let due = self.voters(core);
         let due = due.map(|progress| progress.contact.awaiting.unwrap_or(Time::NEVER));
@@ -187,9 +187,8 @@ impl Replicator {
             let due = self
                 .followers()
                 .filter(|(_, progress)| core.now >= self.heartbeat_at(core, progress, resends));
-            // A heartbeat asks for a response as long as any sent entries are unacknowledged. Asking once is not
-            // enough: the follower may respond before its disk sync, and the acknowledgement after the sync may be
-            // lost.
+            // Keep asking for a response until the follower has acknowledged all entries sent to it. Asking once is not
+            // enough: the follower may respond before it has synced them, and its later acknowledgement may be lost.
             let wanted = |progress: &Progress| {
                 let lacks_receipt = resends && progress.sent_through > progress.matched;
                 lacks_receipt || progress.owes_response() || is_far_behind(core, progress)
@@ -216,10 +215,10 @@ impl Replicator {
         heartbeats.min().unwrap_or(none)
     }
 
-    /// Sends one append along `route`, a chain of followers in which each forwards it to the next.
+    /// Sends an append to the first follower in `route`. Each follower then forwards the append to the next.
     ///
-    /// The append starts at the first entry that any of these followers is known to lack. If they lack nothing, it is a
-    /// heartbeat. `response_wanted` must be `true` if the route has more than one follower.
+    /// The append starts at the first entry that any of them is known to lack, or is a heartbeat if there is none.
+    /// `response_wanted` must be `true` if the route has more than one follower.
     pub(in crate::consensus) fn send_along<C: Command>(
         &mut self,
         core: &mut Core<C>,
@@ -293,10 +292,10 @@ impl Replicator {
         core.send(id, Body::Snapshot(part));
     }
 
-    /// Handles an append response. Returns a new commit index for the leader to adopt, or 0 if there is none.
+    /// Updates the followers' progress from an append response.
     ///
-    /// Followers may forward an append along a chain, and the last one responds for all. That follower learns before
-    /// the leader that a quorum has the entries, so its commit index can be ahead of the leader's.
+    /// Unlike in standard Raft, a follower can see a quorum of acknowledgements and commit before the leader does.
+    /// Returns the follower's commit index if the leader should adopt it, and 0 otherwise.
     pub(in crate::consensus) fn on_response<C: Command>(
         &mut self,
         core: &mut Core<C>,
@@ -374,20 +373,18 @@ impl Replicator {
         }
     }
 
-    /// Records that follower `id` is unaware of this leader: it has sent a pre-vote request, or a request with an old
-    /// term. Instead of a rejection, the leader will send an append, which also delivers any missing entries.
+    /// Schedules an append to follower `id`, to tell it who leads. Call this when the follower sends a pre-vote request
+    /// or a request with an old term.
     pub(crate) fn note_seeks_leader(&mut self, id: Id) {
         if let Some(progress) = self.find_mut(id) {
             progress.contact.seeks_leader = true;
         }
     }
 
-    /// Checks `told`, the commit index that a follower has reported. Returns `told` if the leader can adopt it. Returns
-    /// zero if it is outdated or impossible, for example because the entry was never sent to a quorum.
+    /// Validates `told`, a follower's commit index. Unlike in standard Raft, followers see each other's
+    /// acknowledgements and can commit before the leader does.
     ///
-    /// Unlike in standard Raft, a follower can commit before the leader. Followers forward an append along a chain, and
-    /// each adds its acknowledgement. So the last follower can see a quorum of acknowledgements that the leader never
-    /// receives.
+    /// Returns `told` if it is ahead of the leader's commit index and plausible, and 0 otherwise.
     fn committed_as_told<C: Command>(&self, core: &Core<C>, from: Id, told: Index) -> Index {
         if told <= core.log.commit() {
             return Index::ZERO;
@@ -422,7 +419,8 @@ impl Replicator {
         let Replicator {
             followers,
             commits_from,
-            // Not hashed: round-trip times only affect the retry timeout (`patience`), which is hashed below.
+            // The model checker need not tell states apart by round-trip times. They only affect the retry timeout,
+            // which is hashed below.
             round_trips: _,
         } = self;
         for (_, progress) in followers {

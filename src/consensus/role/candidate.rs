@@ -2,9 +2,8 @@
 //!
 //! There are two departures from Raft:
 //! - A pre-candidate with a quorum waits a moment for the remaining responses. It withdraws if another replica is the
-//!   leader or has a longer log. This preserves uncommitted entries that have reached only one follower, as happens
-//!   when followers forward entries to each other. Safety does not depend on the wait: no candidate can win without all
-//!   committed entries.
+//!   leader or has a longer log. Electing the longest log saves uncommitted entries, which clients would otherwise have
+//!   to send again. Committed entries are safe with or without this wait.
 //! - If two pre-candidates receive each other's requests, one of them becomes a follower again, so that they do not
 //!   split the votes.
 //!
@@ -33,8 +32,8 @@ use crate::id::Id;
 /// The state of a campaign for votes or pre-votes.
 #[derive(Clone, Debug)]
 struct Campaign {
-    /// The replicas that have granted their vote or pre-vote, including this one. A replica that may have lost its
-    /// state leaves itself out, because it may already have voted for another candidate.
+    /// The replicas that have granted their vote or pre-vote. The candidate counts itself, unless it may have lost its
+    /// stored state and so forgotten an earlier vote.
     supporters: Vec<Id>,
     /// The replicas that have responded.
     answered: Vec<Id>,
@@ -121,15 +120,16 @@ impl Campaign {
     }
 }
 
-/// A replica in the pre-vote phase: it asks whether it could win an election, without raising its term. So a replica
-/// that returns from a partition does not depose the leader.
+/// A replica in the pre-vote phase: it asks whether it could win an election before raising its term. This keeps a
+/// partitioned replica from running up its term and deposing the leader once the partition heals.
 #[derive(Clone, Debug)]
 pub(crate) struct PreCandidate {
     campaign: Campaign,
-    /// Whether a response in this pre-vote round has shown a longer log than this replica's.
+    /// Whether another replica has reported a longer log in this pre-vote round. If so, this replica does not stand for
+    /// election.
     outdone: bool,
-    /// The real votes from this replica's last election, which timed out. The term has not changed since, so late votes
-    /// may still complete the quorum.
+    /// The votes that this replica collected as a candidate, if its election timed out and it fell back to pre-votes.
+    /// The term is still the same, so late votes can complete the quorum.
     votes: Vec<Id>,
 }
 
@@ -163,8 +163,8 @@ impl PreCandidate {
         let is_request_due = core.timers.take_end(Timer::Request, now);
         let has_quorum = self.campaign.has_quorum(core) && !self.outdone;
         if is_request_due && has_quorum {
-            // A quorum has granted the pre-vote, so do not resend the request. But keep the retry timer running. A late
-            // response with a longer log would cancel this round, and the timer must then start the next one.
+            // A quorum has granted the pre-vote, so there is nothing to resend. Restart the retry timer anyway: this
+            // replica may yet give way to one with a longer log, and would then need another round.
             core.timers
                 .start(Timer::Request, now + self.campaign.retry_delay);
         } else if is_request_due {
@@ -172,8 +172,8 @@ impl PreCandidate {
             if self.campaign.answered.len() + 1 < core.members.quorum() {
                 self.campaign.slow_down(core);
             }
-            // Start another pre-vote round. If this replica was giving way to one with a longer log, stop doing so:
-            // that replica has had enough time to campaign.
+            // Start a fresh pre-vote round. Stop waiting for a replica with a longer log to take the lead: it has had
+            // enough time.
             self.campaign.answered.clear();
             self.outdone = false;
             self.ask(core);
@@ -188,7 +188,8 @@ impl PreCandidate {
         response: VoteResponse,
     ) -> Option<Transition> {
         self.campaign.record(from, response);
-        // If the responder has a longer log, leave the election to that replica. It will start its own campaign.
+        // Unlike in standard Raft, give way to any replica with a longer log, so that its extra entries survive. That
+        // replica will start its own campaign.
         self.outdone |= response.last > core.log.last();
         self.stand_if_heard_out(core)
     }
@@ -201,9 +202,8 @@ impl PreCandidate {
         from: Id,
         response: VoteResponse,
     ) -> Option<Transition> {
-        // Ignore late votes if the log has an entry of this term, because another replica has then already won. The
-        // winner may have changed the membership. Under the new membership, our votes might be a quorum too, and the
-        // term would have two leaders.
+        // A log entry of this term proves that another replica has won the election, so stop counting votes. If the
+        // winner has changed the membership, our votes could form a second quorum and give the term two leaders.
         let is_decided = core.log.last().term == core.term;
         if is_decided || self.votes.is_empty() || !response.granted || self.votes.contains(&from) {
             return None;
@@ -233,8 +233,8 @@ impl PreCandidate {
         is_ahead && voter::suffices(core, request.last)
     }
 
-    /// Becomes a candidate if a quorum has granted the pre-vote, no responder has a longer log, and the wait for
-    /// further responses is over.
+    /// Becomes a candidate if the pre-vote has succeeded. A quorum of grants is not enough: this replica also waits
+    /// briefly for the other voters, and gives way if any has a longer log.
     pub(crate) fn stand_if_heard_out<C: Command>(&mut self, core: &Core<C>) -> Option<Transition> {
         if !self.campaign.has_quorum(core) || self.outdone || !self.has_heard_all(core) {
             return None;
@@ -246,8 +246,8 @@ impl PreCandidate {
         })
     }
 
-    /// Whether to stop waiting for pre-vote responses: all voters have responded, or the wait has timed out. A shorter
-    /// timeout applies if the leader seems dead and only one response is missing, presumably the leader's.
+    /// Whether all voters have responded to the pre-vote, or have had enough time to. If the leader seems dead and just
+    /// one response is missing, the wait is shorter, because that response is presumably the leader's.
     fn has_heard_all<C: Command>(&self, core: &Core<C>) -> bool {
         let peers = core.members.other_voters().len();
         let answered = self.campaign.answered.len();
@@ -291,8 +291,8 @@ impl Candidate {
         core.is_newcomer &= core.log.last() != LogId::default();
         core.vote_for(core.own());
         info!("standing for election in term {}", core.term);
-        // If votes are stored on disk, also ask the voters that did not grant the pre-vote. They may just have been
-        // busy with a disk write, and may grant the real vote.
+        // Without disks, it is enough to ask the voters that granted the pre-vote. With disks, ask all voters: some may
+        // have withheld the pre-vote only because they were busy writing.
         let voters = match core.options.storage {
             Storage::Stable => core.members.other_voters(),
             Storage::Memory => voters,
@@ -340,8 +340,8 @@ impl Candidate {
         self.lead_with_quorum(core)
     }
 
-    /// Handles a pre-vote response that arrives after the real election has begun. Only records the sender's last log
-    /// ID.
+    /// Handles a pre-vote response that arrives after the election has begun. Remembers where the sender's log ends, so
+    /// that replication can start there if this replica wins.
     pub(crate) fn on_pre_vote_response(&mut self, from: Id, response: VoteResponse) {
         let known = &mut self.campaign.known;
         known.entry(from).or_insert(response.last);

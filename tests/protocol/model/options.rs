@@ -13,7 +13,7 @@ use crate::pinned;
 pub(crate) const TICK: Duration = Duration::from_millis(1);
 /// Just under one `TICK`, so a timer with this duration fires at the next tick.
 const ALMOST: Duration = Duration::from_micros(900);
-/// Far less than one `TICK`, so a timer with this duration fires at the next tick even with random jitter.
+/// A timeout so short that it expires at the model's next clock tick, even with random jitter added.
 const MOMENT: Duration = Duration::from_nanos(1);
 
 /// Options that make every timer fire at the next `TICK`, whatever its random jitter.
@@ -23,7 +23,7 @@ pub(crate) fn coarse() -> Options {
         lease: MOMENT,
         max_clock_drift_ppm: 0,
         heartbeat_interval: Duration::from_micros(250),
-        // With jitter, this is at most 900 µs, so the timer always fires at the next 1 ms tick.
+        // Random jitter stretches these 600 µs to at most 900 µs, so the timer always fires at the next 1 ms tick.
         election_timeout: Duration::from_micros(600),
         first_election_timeout: ALMOST,
         leaderless_patience: Duration::from_micros(450),
@@ -77,15 +77,15 @@ pub(crate) fn leased() -> Options {
     options
 }
 
-/// Options with which one append contains all entries that a follower lacks.
+/// Options that let the leader send all of a follower's missing entries in one append.
 pub(crate) fn batched() -> Options {
     let mut options = coarse();
     options.consensus.limits.max_append_entries = 512;
     options
 }
 
-/// Some puts are answered by a follower. If that follower is silent, the leader answers instead. These options make the
-/// leader wait one tick longer if the put is from an earlier term.
+/// Options that make the leader slower to stand in for a silent follower. Unlike in standard Raft, followers reply to
+/// some puts. Here, the leader waits two ticks instead of one before it replies to an earlier term's put itself.
 pub(crate) fn patient() -> Options {
     let mut options = batched();
     options.kv.timing.answerer_return = TICK + ALMOST;

@@ -105,7 +105,7 @@ fn a_version_is_used_once_all_members_have_said_that_they_read_it() {
     assert_eq!(one.peers.version(), FIRST_VERSION);
     assert!(three.link(&mut one));
     assert_eq!(one.peers.version(), 2);
-    // Member 3 comes back running the old release 3f83848, which sends no handshake.
+    // Member 3 reconnects without a handshake, as an old release would.
     assert_eq!(one.peers.greet(Id(3), None), None);
     assert_eq!(one.peers.version(), FIRST_VERSION);
     let alone = Peers::start(
@@ -139,7 +139,7 @@ fn an_older_copy_is_refused_and_knows_why() {
     let refused = Problem::Refused(Id(1), Refusal::OldCopy);
     assert_eq!(refused_by(&old), Some(refused));
     assert!(!old.link(&mut one), "it is not forgotten");
-    // Restart member 1. It must still reject member 2 running on the old backup, and accept it with its current data.
+    // Even after a restart, member 1 must refuse member 2's old backup and accept member 2's current directory.
     one.keep(after(5));
     let mut one = Member::start(1, &one.kept, 4).with_log();
     let mut old = Member::start(2, &copy, 5).with_log();
@@ -149,8 +149,8 @@ fn an_older_copy_is_refused_and_knows_why() {
     assert_eq!(refused_by(&two), None);
 }
 
-/// Member 2 is started from an old backup by mistake. Member 3 accepts it, having never seen its newer state. Then
-/// member 2 gets its up-to-date directory back. Member 3 must accept that too.
+/// Member 2 is started from an old backup by mistake, and member 3 cannot tell. When member 2 returns with its
+/// up-to-date directory, member 3 must still accept the connection.
 #[test]
 fn the_latest_directory_is_welcome_also_where_an_older_copy_was_accepted_before() {
     for is_refused_first in [false, true] {
@@ -187,9 +187,8 @@ fn a_member_takes_part_once_all_that_it_reaches_have_accepted_it() {
     assert!(one.peers.takes_part(NOW));
 }
 
-/// A handshake reports how far the sender's disk writes have got, so that peers can detect a restored backup. A delayed
-/// handshake reports an outdated position, but must not be mistaken for a backup. Such delays happen because each
-/// direction has its own connection.
+/// A handshake carries a counter that grows as the sender writes to disk. An outdated counter normally means that the
+/// sender was restored from a backup. Here the handshake was merely delayed, so it must be accepted.
 #[test]
 fn an_introduction_that_arrives_late_is_no_older_copy() {
     let mut one = Member::start(1, &Kept::new(), 1).with_log();
@@ -202,8 +201,8 @@ fn an_introduction_that_arrives_late_is_no_older_copy() {
     assert_eq!(answer.expect("it is new").refusal, None);
 }
 
-/// A leader must refuse a member whose log lacks an entry that it has acknowledged. This detects a restored backup that
-/// is too recent for the other checks to notice.
+/// If a member has lost an entry that it once acknowledged, the leader must refuse its connection. This catches a
+/// restore from even a very recent backup.
 #[test]
 fn a_leader_refuses_a_member_that_lacks_what_it_has_acknowledged() {
     let mut leader = Member::start(1, &Kept::new(), 1).with_log();
@@ -234,8 +233,8 @@ fn empty_members_do_not_found_a_cluster_beside_one_with_data() {
     let refused = Problem::Refused(Id(1), Refusal::Emptied);
     assert_eq!(refused_by(&two), Some(refused));
     assert!(!two.peers.may_found(after(10)));
-    // Member 2 now knows that member 1 has data, which a new cluster would lose. So member 2 must not bootstrap one,
-    // even if member 1 becomes unreachable and member 2 restarts.
+    // Member 2 now knows that member 1 has data. Bootstrapping a new cluster would lose that data. So member 2 must
+    // not bootstrap, even after it restarts and finds member 1 unreachable.
     two.peers.note_link(one.id, Link::Absent);
     assert!(!two.peers.may_found(after(10)));
     two.keep(after(10));
@@ -287,8 +286,8 @@ fn room_is_lacking_if_a_member_is_short_of_it_and_no_majority_has_some() {
         has_log: true,
         lacks_room,
     };
-    // `own` and `others` say whose disk is full; `None` is an unreachable peer. `is_lacking` is the expected result:
-    // whether the cluster is out of space.
+    // The columns: whether member 1's disk is full; whether each peer's disk is full (`None` if unreachable); whether
+    // the cluster should count as out of space.
     for (own, others, is_lacking) in [
         (false, [None, None], false),
         (false, [Some(false), None], false),

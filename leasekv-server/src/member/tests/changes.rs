@@ -24,7 +24,8 @@ fn members_come_and_go_whatever_breaks() {
     assert_kept(0..4, &changing(5));
 }
 
-/// Set the environment variable `SEEDS=A..B` to choose the seeds. Add `MEMBERS=N` to choose the initial cluster size.
+/// Runs many simulations with random membership changes. The environment variable `SEEDS=A..B` selects the seeds. Add
+/// `MEMBERS=N` to set the initial cluster size.
 #[test]
 #[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
 fn thousands_of_seeds_with_changes() {

@@ -21,12 +21,12 @@ pub(super) struct Plan {
     pub(super) lease: Option<Duration>,
     /// Whether there are random faults.
     pub(super) has_faults: bool,
-    /// Whether the cluster starts with a log format that allows membership changes. If `has_faults` is set too, the run
-    /// makes random membership changes.
+    /// Whether membership changes are enabled from the start. A run with random faults then also changes the membership
+    /// at random.
     pub(super) has_changes: bool,
     /// Whether a wrong reply to a follower read (on a `READONLY` connection) fails the test.
     pub(super) judges_followers: bool,
-    /// Whether clients take locks.
+    /// Whether clients also use keys as distributed locks.
     pub(super) has_locks: bool,
     /// Whether events are printed.
     pub(super) is_told: bool,
