@@ -1,5 +1,7 @@
-//! Tests of a replica's directory on a real disk: only its owner may open it, only one process at a time may use it,
-//! and everything durable survives when a process is killed.
+//! Tests of a replica's data directory on a real disk:
+//! - No other replica can open the directory.
+//! - Only one process at a time can use it.
+//! - Synced data survives when the process is killed.
 #![cfg(feature = "disk")]
 
 use std::fs;
@@ -22,7 +24,7 @@ const WHOSE: DirectoryOwner = DirectoryOwner {
     cluster: 0xABC,
     replica: Id(3),
 };
-/// The environment variable with which a test tells another process the path of the directory.
+/// The environment variable that tells a test's child process which data directory to use.
 const DIRECTORY_VARIABLE: &str = "LEASEKV_TEST_DIRECTORY";
 
 /// The contents of a directory.
@@ -185,7 +187,7 @@ fn other_process(test: &str, directory: &Path) -> Command {
     command
 }
 
-/// The directory that this process was started with; `None` if it was not started by [`other_process`].
+/// In a child process started by [`other_process`], returns the data directory to use. Otherwise returns `None`.
 fn given() -> Option<std::path::PathBuf> {
     std::env::var_os(DIRECTORY_VARIABLE).map(Into::into)
 }

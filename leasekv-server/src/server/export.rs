@@ -44,12 +44,13 @@ pub fn identity(directory: &Path) -> io::Result<String> {
 
 /// Handles the two forms of [`COMMAND`]:
 ///
-/// - `LEASEKV.DUMP DIRECTORY id` checks that `id` is the [`identity`] (device and inode) of the data directory.
+/// - `LEASEKV.DUMP DIRECTORY id` lets the client check that it has reached the right server. The command fails unless
+///   `id` is the [`identity`] of this server's data directory.
 /// - `LEASEKV.DUMP KEYS n` exports all keys as Redis commands of at most `n` bytes each. The reply is a series of bulk
 ///   strings that ends with an empty one.
 ///
-/// Returns whether an export is starting. If so, the caller must take the connection out of the event loop. Returns
-/// `None` for any other command.
+/// Returns `None` for any other command. `Some(true)` means that an export is starting, so the caller must take the
+/// connection out of the event loop.
 pub fn answer(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Option<bool> {
     if !args[0].eq_ignore_ascii_case(COMMAND.as_bytes()) {
         return None;
@@ -88,8 +89,8 @@ fn begin(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
     export.ok_or(Error::constant("ERR too many dumps are under way"))
 }
 
-/// If the client has requested an export, starts a thread that sends it. The caller must have removed the connection
-/// from [`Connections`](super::connections::Connections).
+/// If the client has requested an export, starts a thread that sends the keys. The caller must have removed the
+/// connection from [`Connections`](super::connections::Connections).
 pub fn send(connection: Connection, registry: &Registry) {
     let Connection {
         remote: Remote::Client(client),

@@ -12,5 +12,5 @@ pub mod recovery;
 
 /// The internal Redis command that asks a server to list or change the cluster's members.
 const COMMAND: &str = "LEASEKV.MEMBER";
-/// The prefix of errors after which the request should be retried.
+/// An error reply with this prefix tells the client to retry its membership request.
 const TRY_AGAIN: &str = "TRYAGAIN ";

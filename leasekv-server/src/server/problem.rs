@@ -8,17 +8,16 @@ use leasekv::id::Id;
 /// The reason why a member cannot serve up-to-date keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Problem {
-    /// This member may have lost data, so it must not take part in Raft. There are two cases:
-    /// - A peer has rejected this member.
-    /// - This member's data directory is empty, but a peer has data or has not yet said whether it does.
+    /// This member must not take part in Raft, for one of two reasons:
+    /// - A peer has rejected it for having lost data, or for no longer belonging to the cluster.
+    /// - Its data directory is empty, and it cannot rule out that it has lost data.
     NotAdmitted(peers::Problem),
-    /// This member has joined a cluster, and has no data yet.
+    /// This member is new to the cluster, and is waiting for the leader to send it the data.
     Joining,
-    /// No leader is known. If a majority is unreachable, the field may name a likely cause: a peer that has lost its
-    /// data and must not vote.
+    /// No leader is known. The ID, if any, names a peer that is missing from the quorum because it has lost its data.
     NoLeader(Option<Id>),
-    /// This member is the leader, but cannot reach a majority. The field may name a likely cause: a peer that has lost
-    /// its data and must not vote.
+    /// This member is the leader, but cannot reach a majority. The ID, if any, names a peer that is missing from the
+    /// quorum because it has lost its data.
     NoMajority(Option<Id>),
     /// This member is a follower that has not caught up with its leader, so its data may be stale.
     Behind,
@@ -40,7 +39,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Prints recovery advice for the operator about a member that has lost its data. Prints nothing if the ID is `None`.
+/// The member that has lost its data, if any. Displays as recovery advice for the operator.
 struct Missed(Option<Id>);
 
 impl fmt::Display for Missed {

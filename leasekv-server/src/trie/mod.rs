@@ -20,16 +20,17 @@ use std::sync::Arc;
 
 use leaf::Leaf;
 
-/// A trie element. Each element contains its own key. Unused slots are filled with `default()`, so that function
-/// should not allocate.
+/// An element of the trie. Each element contains its own key.
+///
+/// `default()` should not allocate, because leaves fill their spare capacity with default items.
 pub trait Item: Clone + Default {
     /// The key under which the trie stores this item.
     fn key(&self) -> &[u8];
 
-    /// Loads the item's reference count into the CPU cache. The return value is meaningless.
+    /// Reads the item's reference count to load it into the CPU cache. The return value is meaningless.
     ///
-    /// Touching many items before cloning them is several times faster. Cloning updates the count atomically, so its
-    /// cache misses happen one at a time. The misses of plain reads overlap.
+    /// Cloning many items is several times faster if this is first called on all of them. The CPU can overlap the cache
+    /// misses of plain reads, but not those of atomic increments.
     fn touch(&self) -> u64;
 }
 
@@ -52,7 +53,7 @@ pub struct Trie<T> {
     root: Node<T>,
 }
 
-/// The position of a key, or the position where it would be inserted. It is invalid after any change of the trie.
+/// The position of a key, or its insertion point if the key is absent. Any change to the trie invalidates a `Place`.
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
     hash: u64,
@@ -81,7 +82,7 @@ enum Node<T> {
 #[derive(Clone, Debug)]
 struct Branch<T> {
     nodes: Arc<[Node<T>]>,
-    /// The number of items in all nodes below, which is more than [`MIN_BRANCH`].
+    /// The number of items in this subtree. Always greater than [`MIN_BRANCH`].
     len: u32,
 }
 
@@ -167,7 +168,7 @@ impl<T: Item> Trie<T> {
         place.at == Err(node.len())
     }
 
-    /// The item at a position; `None` if the key does not exist.
+    /// Returns the item at `place`, or `None` if `place` is vacant.
     pub fn get(&self, place: &Place) -> Option<&T> {
         let at = place.at.ok()?;
         Some(&self.leaf(place.hash).leaf.entries()[at].item)
@@ -322,7 +323,7 @@ impl<T: Item> Node<T> {
         item
     }
 
-    /// Frees the last leaf. Returns whether any leaves are left.
+    /// Does one step of freeing this subtree: drops its rightmost leaf. Returns whether another step is needed.
     fn dismantle(&mut self) -> bool {
         match self {
             Node::Leaf(leaf) => leaf.touch_items(),

@@ -10,8 +10,8 @@ use crate::server::Redis;
 
 const SEQUENCES: u64 = 2000;
 const SCRIPTS: usize = 10;
-/// The prelude of each test script. It defines `show`, a `tostring` that omits memory addresses, because they vary
-/// between runs.
+/// The prelude of each test script. Its function `show` is like `tostring`, but never prints a memory address, which
+/// would vary between runs.
 const START: &str = "math.randomseed(7) local a,b,c=1,'x',{} \
     local function show(v) local t=type(v) return (t=='table' or t=='function' or t=='userdata') and t or tostring(v) end\n";
 /// The maximum number of differences that a failed test shows.
@@ -271,7 +271,7 @@ fn literals(kind: char) -> &'static [&'static str] {
 fn expand(form: &str, depth: usize, chance: &mut Xoshiro256PlusPlus, to: &mut String) {
     let bytes = form.as_bytes();
     for (place, character) in form.char_indices() {
-        // A capital letter in a word, such as `KEYS`, stands for itself.
+        // A capital letter is not a placeholder if it is part of a word such as `KEYS`.
         let is_word = |at: Option<usize>| {
             at.and_then(|at| bytes.get(at))
                 .is_some_and(|byte| byte.is_ascii_alphanumeric())
@@ -451,7 +451,7 @@ pub(crate) fn compare(protocol: Protocol) {
                     String::from_utf8_lossy(&ours),
                     String::from_utf8_lossy(&theirs),
                 ));
-                // Our data may now differ from Redis' data, so later replies cannot be compared.
+                // The script may also have written different data to the two stores, so skip the rest of this seed.
                 break;
             }
         }

@@ -69,7 +69,7 @@ fn bytes(place: &Path) {
     const KEYS: u64 = 20_000;
     let measure = |options: &str, name: &str, puts: u64| {
         let mut cluster = Cluster::new(options, Some(&place.join(name)));
-        // Warm up until the replicas write snapshots continuously.
+        // Warm up, so that the measurement covers only the steady state.
         cluster.serve(64, puts, KEYS);
         let (before, snapshots) = (written(), cluster.snapshots);
         cluster.serve(64, puts, KEYS);

@@ -15,10 +15,10 @@ use crate::verdict::samples::Sweep;
 /// The maximum number of seeds in a rerun command that is suggested to the user.
 const MAX_SEEDS: usize = 50;
 
-/// A failed run.
+/// A failed run that will be repeated to check that it is reproducible.
 #[derive(Debug)]
 pub struct Failed {
-    /// The task for repeating the run: a copy of the original, but with no output files.
+    /// The run's settings, such as its config and seed. Output files are turned off.
     pub task: Task,
     /// The digest of the run's trace.
     pub digest: u64,
@@ -46,11 +46,12 @@ pub fn commands(sweeps: &[Sweep]) -> String {
     }
 }
 
-/// Repeats failed runs with the same seeds. Returns a line for each run whose trace was not the same the second time.
+/// Checks that failed runs are reproducible, by repeating them with the same seeds. Returns one line of text for each
+/// run whose trace has changed.
 ///
 /// # Errors
 ///
-/// An error message in one line, if a run cannot be made.
+/// A one-line message, if the simulator cannot execute a run.
 pub fn play(failed: Vec<Failed>, how: How<'_>, stage: &mut Stage<'_>) -> Result<String, String> {
     let how = How {
         show_notes: false,

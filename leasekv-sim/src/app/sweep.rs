@@ -1,7 +1,7 @@
 //! Runs a config with many seeds in virtual time, on all processors.
 //!
-//! An error does not stop the other runs. Violations of Raft's invariants, wrong answers and panics are recorded with
-//! the seed that repeats the run.
+//! If a run breaks a Raft invariant, gives a wrong answer or panics, the failure is recorded with its seed, and the
+//! other runs continue.
 
 use std::sync::Arc;
 

@@ -4,8 +4,8 @@
 //! {"simple-1": 5, "crash-3": 10, "default": 2}
 //! ```
 //!
-//! `default` applies to all unlisted tests. If there is no `default`, every test must be listed. This catches misspelt
-//! names.
+//! `default` applies to all unlisted tests. Without `default`, an unlisted test is an error, so a misspelt test name
+//! gets noticed.
 
 use std::collections::BTreeMap;
 
@@ -40,11 +40,11 @@ impl Points {
         }
     }
 
-    /// The points of a test.
+    /// Returns how many points `test` is worth.
     ///
     /// # Errors
     ///
-    /// If the file names neither the test nor a default.
+    /// If the test is not listed and there is no default.
     pub fn of(&self, test: &str) -> Result<f64, String> {
         let points = self.0.get(test).or_else(|| self.0.get(DEFAULT));
         points

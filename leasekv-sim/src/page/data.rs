@@ -26,15 +26,15 @@ const FIRST: Budget = Budget {
     states: 60_000,
     output_bytes: 1_000_000,
 };
-/// An oversized HTML page is shrunk by omitting messages. The shrinking stops at about this many messages.
+/// Once an HTML page is down to about this many messages, it is not shrunk further, even if it is still too large.
 const LEAST_MESSAGES: usize = 1_000;
 /// The minimum number of bytes that remain of a truncated datagram.
 const MIN_CUT_BYTES: usize = 64;
 /// The maximum number of message types that are shown separately. A third-party replica may send any number of types.
 const MAX_KINDS: usize = 24;
-/// The length at which the name of a message type is truncated. A third-party replica may send names of any length.
+/// The HTML page shows at most this many characters of a message type's name.
 const MAX_KIND_CHARACTERS: usize = 32;
-/// The shared label for the message types that exceed the limit `MAX_KINDS`.
+/// If there are too many message types to show, the rarest are grouped under this label.
 const OTHER_KINDS: &str = "(other types)";
 
 #[derive(Serialize)]
@@ -76,11 +76,11 @@ struct Messages<'a> {
     /// Each message's index in the full trace. Filled only if the HTML page omits some messages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     number: Vec<usize>,
-    /// Each message's Raft term, or -1 if it has none. Left empty if the replicas report their terms to the simulator
-    /// themselves.
+    /// Each message's Raft term, or -1 if it has none. This column is a fallback, filled only if the trace has no
+    /// replica states to take the terms from.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     term: Vec<i64>,
-    /// Maps a message between replicas to the client requests that it mentions by message ID.
+    /// For each replica-to-replica message, the client requests whose message IDs appear in it.
     related: BTreeMap<usize, Vec<usize>>,
     data: Vec<Cow<'a, RawValue>>,
 }
@@ -103,7 +103,7 @@ struct States<'a> {
     replica: Vec<i32>,
     causes: Vec<Option<Vec<usize>>>,
     change: Vec<Cow<'a, StateChange>>,
-    /// Whether most replica state changes were omitted to keep the HTML page small. The trace still has them all.
+    /// Whether this table was reduced to changes of role, term, vote and leader, to keep the HTML page small.
     thinned: bool,
 }
 
@@ -311,11 +311,11 @@ fn kinds<'a>(messages: &[&'a Message]) -> (Vec<String>, HashMap<&'a str, usize>)
     (names, number_of)
 }
 
-/// Finds the client requests whose message IDs occur in a datagram, and returns their indices. `by_mid` maps each
-/// message ID to its index.
+/// Returns the indices of the client requests that a datagram mentions. `by_mid` maps a request's message ID to the
+/// request's index.
 fn related(datagram: &str, by_mid: &HashMap<&str, usize>) -> Vec<usize> {
     let mut found: Vec<usize> = Vec::new();
-    // Splitting at quotes is enough to find a message ID: it has only letters and digits, so JSON never escapes it.
+    // No JSON parser is needed: message IDs are alphanumeric, so they appear unescaped between quotes.
     for text in datagram.split('"') {
         if let Some(attempt) = by_mid.get(text)
             && !found.contains(attempt)
@@ -353,8 +353,8 @@ fn shortened(data: &RawValue, cut: usize) -> Cow<'_, RawValue> {
     Cow::Owned(to_raw_value(&short).expect("a text can be written"))
 }
 
-/// Builds the HTML page's table of replica state changes. If there are more than `limit`, it keeps only changes of
-/// role, term, vote and leader.
+/// Builds the HTML page's table of replica state changes. If `states` is longer than `limit`, only changes of role,
+/// term, vote and leader are included.
 fn states<'a>(
     states: &'a [State],
     party: &impl Fn(Id) -> i32,

@@ -12,8 +12,8 @@
 //! | [`time`] | times in files |
 //! | [`ended`] | all data about a finished run |
 //!
-//! The simulation and its real-time and virtual-time drivers fill in these records. This module must not depend on that
-//! code, on the verdict or on the output, and must never influence a run.
+//! This module must not depend on the code that fills in, judges or prints these records. It must never influence a
+//! run.
 
 pub mod ended;
 pub mod history;

@@ -24,8 +24,8 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Builds a recording from a run's messages (`journal`) and state changes. The callback
-    /// `peer(sender, receiver, payload)` must encode a message between replicas as JSON.
+    /// Builds a recording from a run's messages and state changes. Replica-to-replica messages are converted to JSON by
+    /// calling `peer(sender, receiver, payload)`.
     pub fn new<P>(
         journal: Journal<P>,
         states: Vec<State>,
@@ -45,8 +45,7 @@ impl Recording {
     }
 }
 
-/// Parses a datagram as JSON. If it is invalid, returns its text as a JSON string. For example, Python may write `NaN`,
-/// which is not valid JSON.
+/// Returns a datagram as a JSON value. A datagram that is not valid JSON is wrapped in a JSON string.
 pub fn raw(bytes: &[u8]) -> Box<RawValue> {
     let text = String::from_utf8_lossy(bytes);
     // A trace record must fit on one line. So store multi-line JSON as a string, which escapes the line breaks.

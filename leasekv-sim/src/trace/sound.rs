@@ -1,6 +1,4 @@
-//! Validates the records of a trace, so that the rendering code can assume they are consistent.
-//!
-//! Replicas can report their internal state during a run. These reports are validated before they enter the trace.
+//! Validates the records of a trace, so that the rendering code can rely on their consistency.
 
 use std::collections::HashMap;
 
@@ -24,11 +22,11 @@ impl Logs {
         Logs(replicas.into_iter().map(|id| (id, 0)).collect())
     }
 
-    /// Validates a replica's state report, and updates the length of that replica's log.
+    /// Validates a replica's state report. If the report is valid, records the new length of the replica's log.
     ///
     /// # Errors
     ///
-    /// A description of the problem and of what was expected. The length is then unchanged.
+    /// A description of the problem and of what was expected.
     pub fn follow(&mut self, state: &State) -> Result<(), String> {
         let Some(length) = self.0.get_mut(&state.replica) else {
             return Err(unknown("replica", state.replica));
@@ -71,7 +69,8 @@ pub fn message(message: &Message) -> Result<(), String> {
     }
 }
 
-/// Checks that a fault names only replicas of this run. For a partition, `majority` must be a valid index into `sides`.
+/// Checks that the replicas named in a fault exist. For a network partition, also checks that the side marked as the
+/// majority exists.
 ///
 /// # Errors
 ///

@@ -26,7 +26,7 @@ pub struct Report {
     pub seed: u64,
     /// The run's duration.
     pub lasted: Duration,
-    /// `false` if the run was interrupted, for example by Ctrl-C. A run that ended early by itself counts as complete.
+    /// `false` only if the run was interrupted from outside, for example by Ctrl-C.
     pub complete: bool,
     /// The replica that the simulator believed to be the leader when the run ended, or [`Id::UNKNOWN`].
     pub leader: Id,
@@ -109,7 +109,7 @@ impl Report {
         self.causes.first().filter(|_| failed)
     }
 
-    /// Whether the run is complete and has passed by the university course's rules.
+    /// Whether the run has a passing verdict and was not interrupted.
     pub fn passed(&self) -> bool {
         self.complete && self.verdict.passed()
     }

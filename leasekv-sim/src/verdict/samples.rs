@@ -18,11 +18,12 @@ pub struct Sample {
     pub values: [Option<f64>; 4],
     /// The grade for each metric (bonus, full, partial or no credit), in the order of [`Metric::ALL`].
     pub tiers: [Tier; 4],
-    /// The grades that an ideal implementation would have earned in this run, in the order of [`Metric::ALL`].
+    /// The best grades that any implementation could have earned given this run's faults, in the order of
+    /// [`Metric::ALL`].
     pub reachable: [Tier; 4],
     /// Whether the run passed under the university course's rules and broke no consensus invariant.
     pub passed: bool,
-    /// Why the run failed: the root cause if it is known, or else a likely cause. Empty if there is neither.
+    /// The best available explanation of why the run failed. Empty if none was found.
     pub why: String,
     /// The first broken invariant, wrong answer or non-linearizable history in the run, if any.
     pub violation: Option<String>,
@@ -30,11 +31,11 @@ pub struct Sample {
     pub doomed: u64,
     /// The median, the 99th percentile and the maximum of the time from a request's first attempt to its `ok`.
     pub request_latency: Option<[Duration; 3]>,
-    /// For each killed leader, the time until another replica acknowledged a put.
+    /// The length of each failover: the time from killing a leader until another replica acknowledged a put.
     pub outages: Vec<Duration>,
-    /// The run as a line of JSON, if it was requested.
+    /// The run's results as one line of JSON. `None` unless the simulator needs them for its output.
     pub json: Option<String>,
-    /// The history that the clients saw, if it was requested.
+    /// The clients' requests and answers. `None` unless the user asked for a history file.
     pub history: Option<Vec<HistoryEvent>>,
 }
 
@@ -54,7 +55,7 @@ pub struct Sweep {
     pub config: String,
     /// The metrics' thresholds for bonus, full and partial credit, in the order of [`Metric::ALL`].
     pub benchmarks: [[f64; 3]; 4],
-    /// The command that repeats a run, without the seed.
+    /// The shell command for repeating one of the runs. A seed option must still be appended.
     pub command: String,
     /// The conditions under which the runs were made.
     pub way: Way,
@@ -146,8 +147,8 @@ impl Sweep {
         counts
     }
 
-    /// The average distance between a run's grade for `metric` and the best possible grade. The scale is bonus, full,
-    /// partial, none. For example, the distance from bonus to partial is 2.
+    /// Returns by how many grade levels the runs missed the best possible grade for `metric`, on average. The levels
+    /// are bonus, full, partial and no credit.
     pub fn lost_tiers(&self, metric: usize) -> f64 {
         let lost = |sample: &Sample| lost_tiers(sample.tiers[metric], sample.reachable[metric]);
         let sum: u64 = self

@@ -12,7 +12,7 @@ use super::report::Report;
 pub struct Violation {
     /// The name of the broken invariant. Invariants from the Raft paper keep the paper's names.
     pub promise: &'static str,
-    /// The time since the start of the run.
+    /// The time of the violation, measured from the start of the run.
     pub time: Duration,
     /// A description of the violation, including the replicas and log positions involved.
     pub what: String,
@@ -25,8 +25,8 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Describes a run's first violation, if any. If the run broke a consensus invariant, pass it as `broken`: it takes
-/// priority over the errors in `report`.
+/// Describes what a run violated, if anything. Reports the first of these that applies: a broken consensus invariant
+/// (`broken`), an incorrect message or answer, a history that is not linearizable.
 pub fn violation(report: &Report, broken: Option<&Violation>) -> Option<String> {
     if let Some(broken) = broken {
         return Some(broken.to_string());

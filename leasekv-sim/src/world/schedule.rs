@@ -1,10 +1,10 @@
 //! The schedule of a run: the times of the client requests, of events such as faults, and of the end.
 //!
-//! A request and an event may be due at the same time. The university course's simulator keeps Unix times as floats, so
-//! rounding errors decide which comes first. This module uses the same arithmetic to get the same order. In an exact
-//! tie, the request comes first.
+//! If a request and an event are due at the same time, their order depends on the config:
 //!
-//! If the config sets `punctual`, there are no rounding errors, and the event comes first.
+//! - By default, the order matches that of the Python simulator on which this one is modelled. Both keep Unix times
+//!   as floats, so rounding errors decide. If the floats are equal, the request comes first.
+//! - With `punctual`, times are exact, and the event comes first.
 //!
 //! This module must not depend on what a request or an event does, nor on any clock.
 
@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use crate::config::Config;
 
-/// The simulated Unix time at which every run starts, in seconds. It serves only to give `f64` times realistic rounding
-/// errors. These are the same for any value from 2^30 to 2^31 (the years 2004 to 2038).
+/// A made-up Unix time for the start of every run, in seconds. It makes our `f64` times round like real Unix times. Any
+/// date from 2004 to 2038 (2^30 to 2^31 seconds) would give the same rounding.
 const START: f64 = 1.8e9;
 
 /// An item of the schedule: a request, an event, or the end of the run.
@@ -43,14 +43,15 @@ pub struct Schedule {
 /// The method by which the times of requests are calculated.
 #[derive(Clone, Debug)]
 enum Times {
-    /// Each request's time is the previous one plus a step, with floating-point rounding, as in the course's simulator.
+    /// Each request's time is the previous request's time plus `step`. Rounding errors accumulate on purpose, to match
+    /// the Python simulator on which this one is modelled.
     Added {
         /// The time of the next request.
         next: f64,
         /// The time between two requests.
         step: f64,
     },
-    /// Exact times: each is computed directly from the request's number, so rounding errors do not add up.
+    /// Each request's time is computed directly from its sequence number, so rounding errors do not accumulate.
     Punctual {
         start_wait: Duration,
         lifetime: Duration,
@@ -124,8 +125,7 @@ impl Schedule {
         next
     }
 
-    /// Removes and returns the next request or event, if its time has come. The end of the run is also returned, but
-    /// never removed.
+    /// Removes and returns the next item, if it is due. Once the run is over, every call returns `Due::End`.
     pub fn take_due(&mut self, now: Duration) -> Option<Due> {
         let (time, due) = self.next;
         if time > now {
@@ -146,8 +146,8 @@ impl Schedule {
     }
 }
 
-/// Converts a Unix time to the time since the start of the run. This preserves the order of any two times, because a
-/// `Duration` is more precise (1 ns) than a Unix time in an `f64` (238 ns).
+/// Converts a Unix time to the time since the start of the run. Distinct times stay distinct, because a `Duration` has
+/// a finer resolution than an `f64` of this size.
 fn since_start(time: f64) -> Duration {
     Duration::from_secs_f64((time - START).max(0.0))
 }
@@ -180,7 +180,7 @@ mod tests {
         }))
     }
 
-    /// Request 2 and event 0 are both due at 3 s. (The event's `time` is 2 s, and counts from a `start_wait` of 1 s.)
+    /// The tie is between request 2 and event 0, which are both due 3 s into the run.
     #[test]
     fn of_what_coincides_the_request_comes_first_and_in_a_punctual_run_the_event() {
         let first = [(3, Due::Request(2)), (3, Due::Event(0))];
@@ -204,8 +204,8 @@ mod tests {
         }
     }
 
-    /// The times must have the same rounding errors as in the university course's Python simulator. The expected values
-    /// were computed in Python: start at `1.8e9 + 5`, and add `30 / requests` for each request.
+    /// Request times must be rounded exactly as in the Python simulator on which this one is modelled. The expected
+    /// values were computed in Python: start at `1.8e9 + 5`, and add `30 / requests` for each request.
     #[test]
     fn times_are_added_up_and_rounded_as_the_program_does() {
         let of = |requests: u32, number: u32| {
@@ -222,8 +222,9 @@ mod tests {
         assert_eq!(of(500, 250), 19_999_985_695);
     }
 
-    /// Checks the university course's 17 configs. If an event and a request are due at the same time, the request must
-    /// come first. Otherwise they must be at least 19 ms apart, so that rounding cannot swap them.
+    /// Checks two things for the 17 configs of the standard test suite:
+    /// - If a request and an event are due at the same time, the request comes first.
+    /// - All other requests are at least 19 ms away from any event, so rounding cannot change their order.
     #[test]
     fn at_every_tie_of_the_seventeen_the_request_comes_first() {
         let mut ties = Vec::new();

@@ -121,8 +121,8 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// To earn a grade, a value must be strictly better than the threshold. So a bar exactly at the threshold must be drawn
-/// on the worse side of the line. This includes a chart's last or only bar.
+/// A value equal to a grade's threshold does not earn that grade. So the chart must draw the value's bar on the worse
+/// side of the threshold line.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn bars_stand_on_the_right_side_of_thresholds() {

@@ -223,8 +223,7 @@ impl Browser {
         self.drawn();
     }
 
-    /// Scrolls an element into view. Returns the position on the screen of the point (`x`, `y`), which is given
-    /// relative to the element's upper left corner.
+    /// Scrolls an element into view, and converts an offset from its top left corner to viewport coordinates.
     fn place(&self, selector: &str, (x, y): (f64, f64)) -> (i64, i64) {
         let at = self.run(&format!(
             "const e = document.querySelector({selector:?}); e.scrollIntoView({{block: 'center'}}); \
@@ -250,7 +249,7 @@ impl Browser {
         self.pointer(json!([{"type": "pointerMove", "duration": 0, "x": x, "y": y}]));
     }
 
-    /// Drags the mouse from a point of an element to the right, by this number of pixels.
+    /// Presses the mouse button at `point` within an element, and drags `by` pixels to the right.
     pub(crate) fn drag(&self, selector: &str, point: (f64, f64), by: i64) {
         let (x, y) = self.place(selector, point);
         self.pointer(json!([
@@ -308,7 +307,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // This request ends the browser. If only the driver was killed, the browser would keep running.
+        // Close the browser first, because killing the driver would leave the browser running.
         let _ = self.agent.delete(&self.base).call();
         let _ = self.driver.kill();
         let _ = self.driver.wait();

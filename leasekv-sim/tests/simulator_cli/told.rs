@@ -144,7 +144,7 @@ fn cores_in_virtual_time_say_what_they_think_with_its_time_and_their_names() {
             *first_commits.entry(format!("{who} {term}")).or_default() += 1;
         }
     }
-    // There were three leaders, each with a term of its own. Each of them logs its first commit once.
+    // The run has three successive leaders. Each must print "first commit of term" exactly once.
     assert_eq!(first_commits.len(), 3, "{first_commits:?}");
     assert!(
         first_commits.values().all(|times| *times == 1),
@@ -207,7 +207,7 @@ fn the_configs_to_begin_with_each_teach_one_thing_and_are_passed() {
         assert!(text.contains(purpose), "{text}");
     }
     assert_eq!(found, 5);
-    // The configs must also pass with real processes. Run them in parallel.
+    // Run the five beginner configs again, this time with real processes instead of virtual time.
     let runs: Vec<_> = ["election", "put", "get", "loss", "dead-follower"]
         .iter()
         .map(|name| {
@@ -221,7 +221,7 @@ fn the_configs_to_begin_with_each_teach_one_thing_and_are_passed() {
         let output = run.wait_with_output().unwrap();
         assert_eq!(output.status.code(), Some(0), "{}", stdout(&output));
     }
-    // The `election` config must fail if the replicas never elect a leader.
+    // Replicas that never elect a leader must fail the `election` test.
     let bench = Bench::new(json!({}));
     let election = configs().join("start/election.json");
     fs::copy(election, bench.path("short.json")).unwrap();

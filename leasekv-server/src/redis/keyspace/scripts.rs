@@ -57,8 +57,8 @@ impl Keyspace {
         self.databases.get(database).visits.load(Ordering::Relaxed)
     }
 
-    /// Returns the extra work that a command causes, for example by visiting all keys or copying a long value. The work
-    /// is measured in steps, and counts towards the calling script's limit.
+    /// Returns the size-dependent part of a command's cost, such as for visiting all keys or copying a long value. The
+    /// cost is in steps, of which a script may use only a limited number.
     fn steps(&self, database: usize, spec: &Spec, args: &[&[u8]]) -> usize {
         let items = self.databases.get(database);
         match spec.command {
@@ -68,7 +68,8 @@ impl Keyspace {
                 let bytes: usize = values
                     .map(|item| match item.collection() {
                         None => item.bytes(),
-                        // In older log formats, the size of a list also counts towards the script's work limit.
+                        // Older versions of the Raft log format charge a script for the size of a list. Old log entries
+                        // must replay under the old rules.
                         Some(all @ Collection::List(list))
                             if self.clock().version() < TYPES_VERSION =>
                         {

@@ -52,7 +52,7 @@ pub(super) fn number(lua: &Lua, value: &Value) -> Option<f64> {
     }
 }
 
-/// Returns the text of a string or a number.
+/// Converts a Lua string or number to text. Returns `None` for other types.
 pub(super) fn text(value: &Value) -> Option<Text> {
     match value {
         Value::String(text) => Some(Text::Lua(text.as_bytes())),

@@ -1,4 +1,4 @@
-//! Writes numbers as C's `printf` does. It gives the same text on all processors and with all C libraries.
+//! A Rust implementation of `printf`'s number formats, so that scripts get the same text on every platform.
 
 use std::fmt::Write as _;
 
@@ -101,7 +101,8 @@ impl Options {
                 (false, false) => "inf",
                 (false, true) => "INF",
             };
-            // The sign of a NaN depends on the processor. Always write a minus sign, which matches x86.
+            // All servers must produce the same text, but a NaN's sign depends on the processor. So always write
+            // `-nan`, as on x86.
             return self.pad(number.is_nan() || number < 0.0, "", name, false);
         }
         let size = number.abs();

@@ -23,10 +23,10 @@ pub(super) struct Flags {
     pub(super) may_write: bool,
 }
 
-/// Parses a script's `#!` line. Returns its flags, and the script with that line blanked.
+/// Parses a script's `#!` line. Returns the flags, and the script with that line left empty.
 ///
 /// # Errors
-/// If the line is invalid. The text is the same as in Redis.
+/// If the line is invalid. The error messages match those of Redis.
 pub(super) fn read(text: &[u8]) -> Result<(Flags, Cow<'_, [u8]>), Error> {
     if !text.starts_with(b"#!") {
         let flags = Flags {

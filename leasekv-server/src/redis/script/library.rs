@@ -50,7 +50,8 @@ const SHARED: [&str; 11] = [
     "unpack",
     "xpcall",
 ];
-/// The instruction limit for reusing a Lua state. If a script runs more instructions, the state is discarded.
+/// A Lua state is not reused after a script that ran more instructions than this. Such a script may have recursed
+/// deeply, which would change the recursion limit for later scripts.
 const MAX_KEPT_INSTRUCTIONS: u32 = 10_000;
 /// The memory limit for reusing a Lua state, in bytes. Garbage collection is off, so a state grows with each script.
 const MAX_KEPT_BYTES: usize = 4 << 20;
@@ -63,7 +64,8 @@ pub(super) type Function = fn(&Arguments<'_>, &Host) -> Result<MultiValue>;
 /// The state shared by all Rust functions that Lua code can call.
 #[derive(Default)]
 pub(super) struct Host {
-    /// The Raft log's format version. It determines how much of a script's execution budget a Redis command uses up.
+    /// The Raft log's format version. Versions differ in how much of a script's execution budget `redis.call` uses, and
+    /// an old log entry must replay under the old rules.
     pub(super) version: u32,
     pub(super) budget: Budget,
     pub(super) random: Random,
@@ -71,7 +73,8 @@ pub(super) struct Host {
     pub(super) protocol: Cell<Protocol>,
     /// The settings of `cjson`.
     pub(super) json: Cell<json::Settings>,
-    /// Temporary storage for `b` while a script evaluates `a .. b` or `a ^ b`. See `operands`.
+    /// The right operand of a `..` or `^` in progress. We implement these operators as two metamethod calls, and the
+    /// first call saves the operand here for the second.
     operand: Cell<Option<Value>>,
     /// The error that has ended the script.
     failure: RefCell<Option<Failure>>,
@@ -89,7 +92,7 @@ pub(super) struct Failure {
 pub(super) struct Machine {
     lua: Lua,
     host: Rc<Host>,
-    /// The functions of `library.lua`.
+    /// The table of helper functions that the file `library.lua` defines.
     library: Table,
     /// The global variables that all scripts share, such as `string`.
     globals: Table,
@@ -141,12 +144,12 @@ const PARTS: &[(&str, Function)] = &[
     }),
 ];
 
-/// Returns both operands of `a .. b` or `a ^ b`, once they are known. This takes two calls.
+/// Collects the operands of `a .. b` or `a ^ b` over two calls.
 ///
-/// The module `operators` rewrites `a .. b` as `a .. joint .. b`, where `joint` is a helper value with our metamethods.
-/// Lua evaluates that from the right:
+/// To intercept these operators, we rewrite the script: `a .. b` becomes `a .. joint .. b`, where `joint` is an object
+/// whose metamethods call this function. Lua evaluates the expression from the right:
 ///
-/// 1. For `joint .. b`, this function saves `b` and returns `None`. The metamethod must then return `joint`.
+/// 1. For `joint .. b`, this function saves `b` and returns `None`. The metamethod must return `joint`.
 /// 2. For `a .. joint`, this function returns `(a, b)`.
 fn operands(args: &Arguments, host: &Host) -> Option<(Value, Value)> {
     let (left, right) = (args.get(1).clone(), host.operand.take());
@@ -156,7 +159,7 @@ fn operands(args: &Arguments, host: &Host) -> Option<(Value, Value)> {
     right.map(|right| (left, right))
 }
 
-/// Runs the operator `..`.
+/// Our replacement for Lua's `..` operator. It charges the result's length to the script's execution budget.
 fn join(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let Some((left, right)) = operands(args, host) else {
         return args.get(1).into_lua_multi(args.lua);
@@ -173,7 +176,7 @@ fn join(args: &Arguments, host: &Host) -> Result<MultiValue> {
     args.lua.create_string(joined)?.into_lua_multi(args.lua)
 }
 
-/// Runs the operator `^`.
+/// Our replacement for Lua's `^` operator. It rounds the same way on every processor.
 fn power(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let Some((left, right)) = operands(args, host) else {
         return args.get(1).into_lua_multi(args.lua);
@@ -430,10 +433,11 @@ impl Machine {
         }
     }
 
-    /// Compiles a script, or takes it from the cache. The caller must set the function's environment before running it.
+    /// Returns a script as a compiled Lua function, from the cache if possible. The caller must still set the
+    /// function's table of globals.
     ///
     /// # Errors
-    /// Lua's description of the problem if the script cannot be compiled.
+    /// The compiler's message, if the script does not compile.
     pub(super) fn compiled(&self, text: &[u8]) -> std::result::Result<mlua::Function, Thrown> {
         if let Some(script) = self.scripts.borrow().get(text) {
             return self
@@ -452,10 +456,11 @@ impl Machine {
         Ok(script)
     }
 
-    /// Whether this Lua state can be reused for the next script, which saves the cost of creating a new one.
+    /// Whether this Lua state can be reused for the next script. It cannot in two cases:
     ///
-    /// A reused state must behave exactly like a new one. But after a deep recursion, Lua lets later scripts recurse
-    /// deeper. So the state is reused only if the script ran too few instructions to recurse deeply.
+    /// - The last script ran long enough that it may have recursed deeply. Lua would then let later scripts recurse
+    ///   deeper than in a new state, so servers could get different results.
+    /// - The state uses too much memory.
     pub(super) fn is_like_new(&self) -> bool {
         self.host.budget.instructions() <= MAX_KEPT_INSTRUCTIONS
             && self.lua.used_memory() <= MAX_KEPT_BYTES

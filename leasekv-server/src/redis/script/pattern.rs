@@ -27,7 +27,7 @@ pub(super) enum Capture {
 pub(super) struct Match {
     pub(super) start: usize,
     pub(super) end: usize,
-    /// The captures of the pattern, without the whole match.
+    /// One result for each parenthesized group in the pattern.
     pub(super) captures: Vec<Capture>,
 }
 
@@ -171,7 +171,7 @@ impl Search<'_> {
                 if self.pattern.get(end) == Some(&b'^') {
                     end += 1;
                 }
-                // The first character belongs to the set, even if it is `]`.
+                // Find the closing `]`. A `]` directly after `[` or `[^` is a literal character.
                 loop {
                     match self.pattern.get(end) {
                         None => return Err(malformed("malformed pattern (missing ']')")),
@@ -284,7 +284,7 @@ impl Search<'_> {
         Ok(None)
     }
 
-    /// Matches a back-reference at `place`, and returns its length.
+    /// Matches a back-reference such as `%1` against the text at `place`. Returns the number of bytes matched.
     fn repeated(&self, place: usize, digit: u8) -> Result<Option<usize>, Thrown> {
         let number = usize::from(digit - b'0').checked_sub(1);
         let capture = number.and_then(|number| self.captures.get(number));

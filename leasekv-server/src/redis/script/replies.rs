@@ -12,7 +12,7 @@ use crate::redis::reply::{Protocol, Reply};
 
 /// The maximum nesting depth of tables in a script's result.
 const MAX_DEPTH: usize = 100;
-/// A script may run only a limited number of steps. Converting one value between RESP and Lua counts as this many.
+/// The number of steps charged to a script's execution budget for converting one value between RESP and Lua.
 const PART_STEPS: usize = 10;
 
 /// Creates `{err = text}`, the Lua form of an error reply.
@@ -44,7 +44,7 @@ pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &Budget) -> Result<Va
         b'+' => Ok(Value::Table(status_table(lua, line)?)),
         b'-' => {
             let table = error_table(lua, line)?;
-            // Set this field only for compatibility. Redis uses it internally, but scripts can see it.
+            // Redis adds this field to its error tables. We do not use the field, but scripts can see it.
             table.raw_set("ignore_error_stats_update", true)?;
             Ok(Value::Table(table))
         }
@@ -114,10 +114,10 @@ pub(super) struct Writer<'a, 'b> {
 }
 
 impl Writer<'_, '_> {
-    /// Writes the result of a script as Redis does.
+    /// Encodes a script's return value as a RESP reply.
     ///
     /// # Errors
-    /// If the result is nested too deeply, is too large, or has a map or set with a table or function as a key.
+    /// If the value is too large or too deeply nested. Also if a map key or set member is a table or a function.
     pub(super) fn write(&mut self, value: &Value) -> Result<()> {
         self.budget.spend(PART_STEPS)?;
         match value {

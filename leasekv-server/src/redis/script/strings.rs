@@ -1,4 +1,4 @@
-//! Lua's `string` library. A script may do only a limited amount of work, and creating a string counts as work.
+//! Lua's `string` library, reimplemented so that its work is charged to the script's execution budget.
 
 use mlua::{IntoLuaMulti, MultiValue, Result, Value};
 
@@ -337,7 +337,7 @@ fn format(args: &Arguments, host: &Host) -> Result<MultiValue> {
                 host.budget.make(text.len())?;
                 match options.precision.is_none() && text.len() >= 100 {
                     true => text.to_vec(),
-                    // As in Lua, `%s` stops at a zero byte if the string is under 100 bytes or a precision is given.
+                    // Standard Lua formats this case with C's `sprintf`, which stops at the first zero byte.
                     false => options.text(first_part(&text)),
                 }
             }

@@ -10,9 +10,9 @@ use crate::server::Shared;
 const OUT_OF_RANGE: Error =
     Error::constant("ERR value is out of range, value must between -2147483648 and 2147483647");
 
-/// Returns the number of databases that clients can select. Only database 0 is available in two cases:
-/// - The store was created as a cluster. Redis Cluster has the same limit.
-/// - The log still uses format version 1, for compatibility with the previous release.
+/// Returns the number of databases that clients can select. The number is 1 if either of these holds:
+/// - The store was created as a cluster. Redis Cluster also has only one database.
+/// - The Raft log still uses format version 1, for compatibility with the previous release.
 pub(super) fn count(shared: &Shared) -> usize {
     match !has_databases(shared) || is_held_back(shared) {
         true => 1,
@@ -20,8 +20,8 @@ pub(super) fn count(shared: &Shared) -> usize {
     }
 }
 
-/// Returns the mode that is reported to clients. A single server reports `standalone`, because some clients do not send
-/// `SELECT` to a server in the mode `cluster`.
+/// Returns the server mode for `INFO` and `HELLO`. A single server reports `standalone`, because some clients refuse to
+/// send `SELECT` to a cluster.
 pub(super) fn mode(shared: &Shared) -> &'static str {
     match is_cluster(shared) {
         true => "cluster",
@@ -34,8 +34,8 @@ fn is_cluster(shared: &Shared) -> bool {
     !members.votes_alone() || !members.peers().is_empty()
 }
 
-/// Whether the store supports several databases. It does if it was created as a single server, even if other members
-/// have joined since.
+/// Whether the store was created as a single server, and therefore supports several databases. Later membership changes
+/// make no difference.
 fn has_databases(shared: &Shared) -> bool {
     let node = &shared.node;
     match node.member.consensus().log().configuration() {

@@ -1,7 +1,9 @@
-//! `member recover`: makes a stopped member the only member of a new cluster, after a majority was lost.
+//! `member recover`: when a cluster has lost its majority, turns a stopped member into a new one-member cluster.
 //!
-//! The directory first gets a new cluster ID, so that the former members can never connect again. Then its log gets a
-//! configuration without them. If the command is interrupted in between, it can be repeated.
+//! The command changes the member's data directory in two steps, and can be rerun if interrupted between them:
+//!
+//! 1. It sets a new cluster ID, so that the other members can never connect again.
+//! 2. It appends a configuration entry that removes the other members.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -16,10 +16,11 @@ use leasekv::course::state::{LINE_START, StateChange};
 /// The maximum number of state reports in a run's trace. Later reports are dropped.
 const MAX_LINES: usize = 2_000_000;
 
-/// A state report as `(process, arrival time, text)`. A text of `None` means that the process has just started.
+/// A line in which a replica reports its Raft state, as `(process, arrival time, text)`. An entry with no text marks a
+/// restart.
 type Line = (Life, Duration, Option<String>);
 
-/// Identifies one process of a replica: `number` goes up with each restart. Each process has its own clock.
+/// One incarnation of a replica. Each restart increments `number`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Life {
     replica: usize,
@@ -32,7 +33,7 @@ pub(in crate::drivers) struct StateLines {
     lines: Arc<Mutex<Vec<Line>>>,
 }
 
-/// The destination for the reports of one replica's process.
+/// A handle for recording the Raft state reports that one replica process prints.
 #[derive(Clone, Debug)]
 pub struct StateSender {
     life: Life,
@@ -40,7 +41,7 @@ pub struct StateSender {
 }
 
 impl StateSender {
-    /// If `line` is a state report, records it and returns `true`.
+    /// Records a line of the replica's stderr if it is a report of Raft state. Returns `false` for ordinary output.
     pub(in crate::drivers) fn take(&self, came: Duration, line: &str) -> bool {
         let Some(text) = line.strip_prefix(LINE_START) else {
             return false;
@@ -102,7 +103,7 @@ impl StateLines {
                     let read = serde_json::from_str(&text);
                     told.extend(read.ok().map(|read| (life, came, read)));
                 }
-                // The replica has restarted. If it reported a state before, reset that state in the trace.
+                // The replica has restarted. Add a reset, so that the trace stops showing the old process's state.
                 None if told.iter().any(|(it, ..)| it.replica == life.replica) => {
                     states.push(State::of_new_life(roster.replica(life.replica), came));
                 }

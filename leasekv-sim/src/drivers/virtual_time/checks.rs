@@ -13,7 +13,7 @@ use leasekv::replica::Output;
 
 /// The invariant checks of one run.
 pub(super) struct Checks {
-    /// Whether replicas are checked after each step, sync and restart.
+    /// Whether to check the consensus invariants. If so, they are checked after each step, disk sync and restart.
     all_steps: bool,
     promises: Promises,
     violation: Option<Violation>,

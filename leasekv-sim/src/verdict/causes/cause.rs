@@ -27,7 +27,7 @@ pub struct Cause {
     pub hint: bool,
     /// The pieces of evidence, in chronological order.
     pub evidence: Vec<Evidence>,
-    /// The number of pieces of evidence that were left out because there are too many.
+    /// The number of items omitted from `evidence` to keep that list short.
     pub left_out: u64,
     /// The relevant lines of a replica's output, such as its last lines before a crash.
     #[serde(skip_serializing_if = "Vec::is_empty")]

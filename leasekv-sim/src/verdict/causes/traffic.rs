@@ -4,17 +4,17 @@ use super::cause::{Cause, Evidence, Seen, list, milliseconds, plural, seconds};
 use crate::record::observed::SeenType;
 use leasekv::text::printable;
 
-/// A leader counts as silent once it has sent nothing for this many milliseconds.
+/// A leader change is blamed on missing heartbeats only if the old leader sent nothing for this many milliseconds.
 const SILENT_MS: u128 = 50;
-/// Two symptoms can occur by chance, so they are reported only after this many occurrences:
-/// - Two replicas both claim to be the leader.
-/// - A leader seems silent, in a network that loses messages.
+/// Some symptoms also occur now and then in a healthy run, such as two replicas both claiming to lead. Such a symptom
+/// is reported only if it occurs at least this many times.
 const OFTEN: usize = 3;
 /// A replica that prints at least this many bytes is reported for excessive output.
 const MUCH_PRINTED_BYTES: u64 = 5_000_000;
 /// A traffic spike is reported only if the busiest second has at least this many messages.
 const STORM_MESSAGES: u64 = 2_000;
-/// A traffic spike is reported only if the peak message rate is at least this many times the average request rate.
+/// A traffic spike is reported only if `peak messages per second / average client requests per second` is at least this
+/// high.
 const STORM_MESSAGES_PER_REQUEST: f64 = 20.0;
 /// The report of a message storm lists at most this many message types.
 const SHOWN_TYPES: usize = 3;
@@ -140,7 +140,7 @@ pub(super) fn silent_leader(seen: &Seen<'_>) -> Option<Cause> {
     let silent = silent.filter(|it| it.silence.as_millis() >= SILENT_MS);
     let silent: Vec<_> = silent.collect();
     let first = silent.first()?;
-    // Do not blame the leader if slow disks or lost messages could explain its silence.
+    // A correct leader can also seem silent: while it waits for its disk, or now and then if messages are lost.
     if seen.config.has_disks() || seen.config.drops > 0.0 && silent.len() < OFTEN {
         return None;
     }
@@ -161,8 +161,8 @@ pub(super) fn silent_leader(seen: &Seen<'_>) -> Option<Cause> {
     Some(Cause::hint("silent_leader", text).shown_by(evidence, silent.len() as u64))
 }
 
-/// Finds replicas that may be slowed down by printing too much. The diagnosis counts as certain only if the run failed
-/// and such a replica left requests unanswered.
+/// Reports replicas that print so much that it may slow them down. This is marked as a definite cause if the run failed
+/// and such a replica left requests unanswered, and as a likely cause otherwise.
 pub(super) fn prints_without_end(seen: &Seen<'_>) -> Option<Cause> {
     let loud = seen.observed.replicas.iter();
     let loud = loud.filter(|it| it.printed.bytes >= MUCH_PRINTED_BYTES);

@@ -76,8 +76,7 @@ impl Stage {
         ))
     }
 
-    /// Tells the simulation who the leader is, through the `leader` field of a dummy message. That message counts in
-    /// the run's statistics.
+    /// Announces `leader` to the simulation by sending a dummy message, which adds one to the run's message count.
     fn elect(&mut self, leader: Id) {
         let from = self.simulation.roster.replica_index(leader).unwrap_or(0);
         self.send(from, leader, Body::Unicast(0, 0));

@@ -64,7 +64,8 @@ fn bound(arg: &[u8], is_end: bool) -> Result<EntryId, Error> {
     }
 }
 
-/// Finds a stream and one of its groups. `context` is appended to the error message.
+/// Looks up the stream `key` and its consumer group `name`. If either is missing, returns a `NOGROUP` error that ends
+/// with `context`.
 fn find_group<'a>(
     items: &'a Items,
     key: &[u8],
