@@ -1,5 +1,6 @@
-//! Runs replicas as processes, and routes their datagrams in place of the course's simulator. A test that uses this
-//! module defines a function `replica`, which returns the command that starts a replica.
+//! A minimal stand-in for the simulator: runs replicas as processes, and forwards their datagrams.
+//!
+//! A test that uses this module must define a function `replica`, which returns the command that starts a replica.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::ErrorKind;
@@ -15,7 +16,7 @@ pub(crate) const CLIENT: &str = "0020";
 /// A timeout that is long enough for the slowest machine. Only a failing test reaches it.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Running replicas. Each one sends and receives through a socket of its own, as under the course's simulator.
+/// A cluster of replica processes, with one UDP socket per replica through which the test relays its messages.
 pub(crate) struct Net {
     pub(crate) replicas: Vec<Child>,
     pub(crate) sockets: Vec<UdpSocket>,
@@ -110,8 +111,8 @@ impl Net {
         for_clients
     }
 
-    /// Sends a request until a replica answers with `ok`, and returns that answer. Follows redirects as the course's
-    /// clients do. Resends after a timeout, because a full socket buffer may have dropped the request.
+    /// Sends a request, follows redirects, and returns the `ok` answer. Resends after a timeout, because a full socket
+    /// buffer may have dropped the request.
     pub(crate) fn ask(&mut self, mut request: Value) -> Value {
         let deadline = Instant::now() + PATIENCE;
         let mut to = "0000".to_owned();

@@ -86,8 +86,8 @@ fn puts(keys: u64, until: Until) -> Load {
     }
 }
 
-/// Waits for the servers to finish their background work, and syncs the disk. Otherwise one server's pending writes
-/// would slow down the other server's startup.
+/// Waits until background work is done and the disk is synced, so that leftover writes do not slow down the next
+/// measurement.
 fn settle() {
     thread::sleep(REST);
     // Ignore errors. The benchmark also works without `sync`, just less precisely.
@@ -114,7 +114,7 @@ fn waits(system: &mut System, table: &mut Table) {
         match (before, system.writes_snapshot(0)) {
             (true, true) => with.push(longest),
             (false, false) => without.push(longest),
-            // A snapshot started or ended during this sample, so discard the sample.
+            // Discard the sample: a snapshot was in progress for only part of it.
             _ => {}
         }
     }

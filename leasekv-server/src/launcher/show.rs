@@ -106,7 +106,8 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
             let state = state(server, &seen);
             let rate = |name| {
                 let more = seen.number(name).saturating_sub(last.number(name));
-                // A rate needs data from the previous poll. Missing data shows up as a term of 0.
+                // A counter's rate can only be computed if the previous poll succeeded. After a failed poll, the term
+                // reads as 0.
                 let is_known = last.number("term") > 0;
                 if is_known {
                     (more as f64 / seconds).round()
@@ -134,8 +135,10 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
     }
 }
 
-/// Formats a server's address, process ID, role and term. When stdout is not a terminal, each change of this text
-/// prints a new line, so the text must not include fast-changing values.
+/// Formats a server's address, process ID, role and term.
+///
+/// Keep fast-changing values out of this text: when stdout is redirected, a new line is printed every time the text
+/// changes.
 fn state(server: &mut Server, seen: &Seen) -> String {
     let (number, address, process) = (server.number, server.address, server.process());
     let begin = format!("{number}  {address}  process {process}");

@@ -11,8 +11,8 @@ use super::table::Kind::{Connection, Read, Write};
 use super::table::{Command, Kind, Run, Spec};
 use super::types::{Hash, Set, SortedSet};
 
-/// A template for the `Spec` of a command that the keyspace or the server runs directly. Such a command cannot use an
-/// ordinary handler function, because handlers see only the keys of one database.
+/// A template for the `Spec` of a command without a handler function. A handler can access only the keys of one
+/// database, so commands that need more are built into the keyspace or the server.
 const fn special(command: Command, kind: Kind) -> Spec {
     let version = match kind {
         Connection => FIRST_VERSION,
@@ -43,7 +43,7 @@ const fn write(function: Writer) -> Spec {
     }
 }
 
-/// The plain `EXEC` that clients send. `EXEC_WRITES` and `EXEC_READS` are its internal forms.
+/// The `EXEC` command that a client sends to run its transaction.
 const EXEC: Spec = Spec {
     name: "exec",
     command: Exec,
@@ -62,7 +62,7 @@ const EXEC: Spec = Spec {
     summary: "Run the commands since MULTI as one",
 };
 
-/// `WATCH`, as clients send it.
+/// The `WATCH` command that a client sends before a transaction.
 const WATCH: Spec = Spec {
     name: "watch",
     command: Watch,
@@ -81,8 +81,8 @@ const WATCH: Spec = Spec {
     summary: "Let the next EXEC run nothing if one of these keys changes before",
 };
 
-/// The form of `WATCH` that is stored in the log. A random request ID follows the keys: `watch KEY ... ID`. See
-/// [`transaction`](super::transaction).
+/// The internal form of `WATCH`, which goes through the Raft log like a write: `watch KEY ... ID`. The ID is random,
+/// and lets the client's transaction refer to this watch later.
 pub static WATCH_WRITE: Spec = Spec {
     kind: Write,
     arity: -3,

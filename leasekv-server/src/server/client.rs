@@ -12,7 +12,7 @@ use leasekv::consensus::Time;
 /// The reply to a request that was refused because the clients' unread replies take too much memory.
 const NO_ROOM: Error =
     Error::constant("ERR not run: clients must read their replies first (--max-buffers)");
-/// Error replies for refused requests are written to the output in batches of at most this many.
+/// The maximum number of "not run" errors that are added to a connection's output buffer at once.
 const REFUSED_AT_ONCE: usize = 10_000;
 
 /// The state of a client's connection.
@@ -32,7 +32,7 @@ pub struct Client {
     pub redirected_since: Option<Time>,
     /// The commands since `MULTI`; `None` outside a transaction.
     pub transaction: Option<Box<Transaction>>,
-    /// The client's active `WATCH` requests, already encoded. They become part of its next
+    /// The client's active `WATCH` requests, serialized for inclusion in its next
     /// [transaction](crate::redis::transaction).
     pub watches: Vec<u8>,
     /// The number of the selected database.
@@ -47,23 +47,24 @@ pub struct Client {
     pub last: (&'static str, Time),
     /// A pending export of the whole keyspace to this client. It is sent after all earlier replies.
     pub export: Option<Export>,
-    /// The unanswered requests, oldest first, as `(request, n)`. Once the request is answered, the next `n` bytes of
-    /// the buffer `later` can be sent too.
+    /// The unanswered requests, oldest first. Replies must be sent in order, so a request can hold up the finished
+    /// replies that directly follow it. The `usize` is the size of those replies in bytes.
     asked: VecDeque<(Asked, usize)>,
-    /// The sum of the `reply_bytes` of all requests in `asked`.
+    /// The estimated total size of the replies to all unanswered requests.
     expected_bytes: usize,
-    /// An upper bound on the size of any pending write. It helps to estimate reply sizes: a `GET` that is pipelined
-    /// after a large `SET` may return that large value.
+    /// An upper bound on the size of any unanswered write. Used to estimate reply sizes, because a pipelined read may
+    /// return the value that is being written.
     longest_write: Longest,
-    /// Replies that are ready, but must be sent after the reply to a request in `asked`.
+    /// Finished replies that are held back until an earlier request has been answered.
     later: Vec<u8>,
-    /// The number of bytes at the beginning of `later` that were already moved to the output.
+    /// The read position in the buffer of held-back replies (`later`).
     taken: usize,
-    /// The number of refused requests still waiting for their error reply. They are newer than everything in `asked`.
+    /// The number of requests that were refused for lack of memory and still need an error reply. These are always the
+    /// client's most recent requests.
     refused: usize,
 }
 
-/// A client request that waits for its reply from the local Raft member.
+/// A client request that was passed to the Raft layer and has not been answered yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asked {
     /// The time at which the request arrived.
@@ -76,10 +77,10 @@ pub struct Asked {
     pub reply_bytes: usize,
 }
 
-/// An upper bound on the largest value in a FIFO queue, updated in constant time.
+/// Tracks an upper bound on the values in a FIFO queue, in constant time and space.
 ///
-/// The queue is split into an older and a newer part, and only each part's maximum is stored. New values join the newer
-/// part. Once the older part is drained, the newer part becomes the older one.
+/// Think of the queue as an older part, from which values are popped, and a newer part, to which they are pushed. Only
+/// the maximum of each part is stored. When the older part runs out, the newer part takes its place.
 #[derive(Clone, Copy, Debug, Default)]
 struct Longest {
     /// The number of values left in the older part of the queue.
@@ -135,12 +136,12 @@ impl Client {
         }
     }
 
-    /// The number of requests that wait for a reply from the local Raft member.
+    /// The number of this client's requests that the Raft layer has not answered yet.
     pub fn waiting(&self) -> usize {
         self.asked.len()
     }
 
-    /// The length of the client's unanswered blocking request, if there is one.
+    /// If the client is waiting in a blocking request such as `BLPOP`, returns that request's size in bytes.
     pub fn blocking_bytes(&self) -> Option<usize> {
         self.asked.back()?.0.blocking_bytes
     }
@@ -155,7 +156,7 @@ impl Client {
         self.longest_write.bound()
     }
 
-    /// Whether the replies to all requests were written to the output.
+    /// Whether every request has been answered. The replies may still be in the connection's output buffer.
     pub fn is_answered(&self) -> bool {
         self.asked.is_empty() && self.refused == 0
     }
@@ -184,8 +185,7 @@ impl Client {
         self.asked.push_back((asked, 0));
     }
 
-    /// Writes a reply, keeping replies in request order. If an earlier request is still unanswered, the reply waits in
-    /// `later`. Otherwise it goes straight to the output.
+    /// Replies to the client's newest request. The reply is held back until all earlier requests have been answered.
     pub fn reply(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
         let Some((_, following)) = self.asked.back_mut() else {
             return write(&mut Reply::new(self.protocol, output.end()));
@@ -195,8 +195,8 @@ impl Client {
         *following += self.later.len() - before;
     }
 
-    /// Sends a Pub/Sub message to the client. The message never overtakes a reply that is already computed, but it may
-    /// overtake replies that are not computed yet.
+    /// Sends a Pub/Sub message to the client. If finished replies are being held back, the message is queued behind
+    /// them. Otherwise it is written at once, even if some requests are still unanswered.
     pub fn message(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
         match self.later.len() == self.taken {
             true => write(&mut Reply::new(self.protocol, output.end())),
@@ -204,8 +204,8 @@ impl Client {
         }
     }
 
-    /// Answers the oldest unanswered request: writes `reply` to the output, then the replies that were queued behind
-    /// it. Returns that request, or `None` if there is none.
+    /// Writes the reply to the oldest unanswered request, followed by any finished replies that this request was
+    /// holding up. Returns the request, or `None` if all were already answered.
     pub fn answer(&mut self, reply: &[u8], output: &mut Output) -> Option<Asked> {
         let (asked, following) = self.asked.pop_front()?;
         self.expected_bytes -= asked.reply_bytes;
@@ -230,7 +230,8 @@ impl Client {
         self.refused += 1;
     }
 
-    /// Whether further requests must be refused, because an earlier refused request has no reply yet.
+    /// Whether a refused request is still waiting for its error reply. If so, new requests must be refused too, to keep
+    /// the replies in order.
     pub fn is_refused(&self) -> bool {
         self.refused > 0
     }

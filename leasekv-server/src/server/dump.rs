@@ -17,8 +17,8 @@ use std::io::{BufWriter, Write};
 use super::settings::Settings;
 use requests::Export;
 
-/// Writes all keys as they were at one moment. If a server runs, this includes every write that was acknowledged before
-/// the call.
+/// Dumps a consistent snapshot of all keys into `to`. A dump from a running server includes every write that was
+/// acknowledged before this call.
 ///
 /// # Errors
 ///

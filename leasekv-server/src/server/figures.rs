@@ -47,7 +47,7 @@ impl Figures {
         histogram.observe(after.as_secs_f64());
     }
 
-    /// Records the time until a write to the disk was durable.
+    /// Records how long a disk write took to become durable.
     pub fn note_sync(&self, after: Duration) {
         self.syncs.observe(after.as_secs_f64());
     }

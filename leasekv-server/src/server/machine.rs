@@ -1,5 +1,5 @@
-//! Settings of the operating system: TCP keepalive, thread priority, the limit of open files, and a signal when the
-//! parent process ends.
+//! Helpers that call the operating system to enable TCP keepalive, lower a thread's priority, raise the open-file
+//! limit, and stop the server when its parent process exits.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -63,7 +63,7 @@ pub fn allow_clients(clients: usize) -> usize {
     fewer
 }
 
-/// Requests that the system sends SIGTERM to this process when its parent process ends.
+/// Arranges for this process to receive SIGTERM when its parent process exits.
 ///
 /// # Errors
 ///

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::settings::Settings;
 use super::tls;
 
-/// The limit for a reply line or a bulk string that is read into memory, in bytes. Valid replies stay below it.
+/// The maximum size of a reply that is read into memory, in bytes.
 const MAX_BYTES: u64 = 16 << 10;
 
 /// The reason why a request has failed.

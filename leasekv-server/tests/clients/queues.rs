@@ -1,7 +1,8 @@
-//! Runs job queues with their own workers while leaders are killed.
+//! Tests third-party job queue libraries against a cluster whose leader is killed repeatedly.
 //!
-//! Each file in `queues` is a program that gets the members' ports. With `ROLE=producer` it reads numbers from stdin,
-//! adds a job for each, and prints `added N` or `failed N`. With `ROLE=worker` it prints `ran N` for each job.
+//! The directory `queues` holds a program for each library. Each program gets the cluster's ports and a role:
+//! - `ROLE=producer`: reads numbers from stdin, enqueues a job for each, and prints `added N` or `failed N`.
+//! - `ROLE=worker`: runs the jobs one at a time, and prints `ran N` for each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
@@ -21,8 +22,8 @@ use crate::{path_of, runs};
 /// The number of jobs that the test enqueues as one batch.
 const JOBS: usize = 10;
 
-/// A job queue library, and its expected behaviour when a worker loses its connection. Workers run one job at a time.
-/// `docs/clients.md` explains why jobs are lost or repeated.
+/// A job queue library, and how it is expected to behave when a worker loses its connection. Some libraries lose or
+/// repeat jobs; `docs/clients.md` explains why.
 #[derive(Clone, Copy)]
 struct Library {
     package: &'static str,
@@ -107,7 +108,7 @@ fn jobs_outlive_leaders(library: Library) {
     cluster.leader();
     let mut queue = Queue::new(library, &cluster);
 
-    // The leader fails while jobs wait for a worker. Every library must run each of them once.
+    // Kill the leader while jobs are queued and no worker has started yet. Each job must still run exactly once.
     queue.add(JOBS);
     let leader = cluster.leader();
     cluster.kill(leader);
@@ -152,8 +153,8 @@ impl Library {
         self.example.ends_with(".py")
     }
 
-    /// Builds the `PYTHONPATH` for this library. For each inherited `DIR`, Python searches `DIR/for-PACKAGE` first.
-    /// That lets libraries use different versions of the same dependency.
+    /// Returns the current `PYTHONPATH` with `DIR/for-PACKAGE` inserted before each entry `DIR`. These subdirectories
+    /// let each library have its own versions of its dependencies.
     fn python_path(&self) -> OsString {
         let shared = env::var_os("PYTHONPATH").unwrap_or_default();
         let paths = env::split_paths(&shared)
@@ -303,8 +304,8 @@ impl Queue {
         })
     }
 
-    /// Waits until `holds` returns `true`. If the producer or the worker exits meanwhile, the test fails. The exception
-    /// is a library with `Restart::IfEnded`: its worker is restarted.
+    /// Waits until the jobs satisfy the condition `holds`. Restarts a worker that exits, if that is expected for this
+    /// library. Any other exit of the worker or the producer fails the test.
     fn wait(&mut self, what: &str, holds: impl Fn(&Jobs) -> bool) -> Jobs {
         wait_until(what, || {
             assert!(!self.producer.has_ended(), "the producer has ended");

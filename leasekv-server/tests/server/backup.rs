@@ -210,7 +210,8 @@ fn the_files_of_a_server_that_has_ended_are_read_and_not_changed() {
     let running = printed(dump(&cluster, 0, 1, &[]));
     cluster.kill(0);
     let before = files(&cluster.data(0));
-    // Dumping a stopped server must not need the password file, which may vanish when a system service stops.
+    // Dumping a stopped server must work without the password file. A service manager may provide that file only while
+    // the server runs.
     let words = ["--password-file", "/none/such"];
     assert!(by_key(&printed(dump(&cluster, 0, 1, &words))) == by_key(&running));
     assert!(files(&cluster.data(0)) == before, "something was changed");

@@ -10,7 +10,7 @@ use crate::addresses::free_addresses;
 use crate::client::Value;
 use crate::cluster::{Cluster, wait_until};
 
-/// A cluster of three members. Restarted members report their state over HTTP.
+/// A cluster of three members, and an HTTP address for each member's readiness check.
 struct Three {
     cluster: Cluster,
     http: Vec<SocketAddr>,
@@ -38,7 +38,7 @@ impl Three {
         });
     }
 
-    /// Starts a stopped member with an HTTP port that reports its state.
+    /// Restarts a stopped member with its HTTP endpoint enabled.
     fn restart(&mut self, place: usize) {
         let http = self.http[place].to_string();
         self.cluster.restart_with(place, &["--http", &http]);
@@ -88,8 +88,8 @@ fn copy(from: &Path, to: &Path) {
     assert!(copied.expect("it runs").success());
 }
 
-/// Without persistent volumes, a rolling update restarts each member with an empty directory. The first two members
-/// must not bootstrap a new cluster while the third one still has data.
+/// Two of three members restart with empty directories, as in a rolling update without persistent volumes. They must
+/// not bootstrap a new cluster, because the third member still has data.
 #[test]
 fn two_emptied_members_found_no_cluster_beside_one_with_data() {
     for _ in 0..3 {
@@ -114,7 +114,7 @@ fn two_emptied_members_found_no_cluster_beside_one_with_data() {
             survivor,
             "is refused, because it has lost its latest directory",
         );
-        // The keys can still be restored from the remaining directory.
+        // The keys can still be recovered by dumping the one member that was not wiped.
         three.cluster.terminate(survivor);
         let dump = String::from_utf8(three.cluster.dump(survivor)).expect("a text");
         assert!(dump.contains("\r\na\r\n"), "{dump}");

@@ -15,7 +15,7 @@ use std::process::{Command, ExitCode};
 use serde_json::Value;
 
 const TESTS: [&str; 2] = ["crash-3", "advanced-1"];
-/// The measured replicas: classes in `replica.py`, each with one deliberate mistake.
+/// The names of the classes in `replica.py` to measure. Each implements a replica with one deliberate bug.
 const MISTAKES: [&str; 3] = ["EarlyAnswers", "QuorumOfTwo", "VotesForAnybody"];
 
 /// Failure statistics from running one test repeatedly.

@@ -16,7 +16,7 @@ use crate::input;
 pub const LINEARIZABLE: u8 = 0;
 /// The exit status for a history that is not linearizable.
 pub const VIOLATED: u8 = 1;
-/// The exit status for an inconclusive check: it found no violation, but gave up on a key that took too long.
+/// The exit status for an inconclusive result: no violation was found, but some key's history took too long to check.
 pub const UNDECIDED: u8 = 3;
 
 /// Checks a history file, or the standard input if `path` is `-`, and writes the result to `to`. Returns the exit

@@ -8,8 +8,9 @@
 //! | 128 + n | ended by signal n |
 //! | 141 | the output is not read any more |
 //!
-//! `--check` and `--disk` have their own statuses, see [`check`] and [`disk`]. This module must never run anything
-//! itself.
+//! The options `--check` and `--disk` have their own exit statuses; see [`check`] and [`disk`].
+//!
+//! Code that runs simulations belongs in other modules.
 
 use std::ffi::OsStr;
 use std::io::Write;
@@ -71,7 +72,7 @@ pub fn main() -> ExitCode {
             // Also write the error to the results file for Gradescope, the autograder, so that the student sees it.
             let grades = options.gradescope.as_deref();
             if let Some(path) = grades.filter(|path| !input::is_standard(path)) {
-                // Ignore a failed write: an error has already been printed, possibly about this very file.
+                // Ignore a failed write, because the user has already seen the error on stderr.
                 let _ = std::fs::write(path, gradescope::refusal(&said));
             }
             ExitCode::from(UNUSABLE)

@@ -1,7 +1,7 @@
 //! Executes simulation runs, in parallel if requested, and passes each result to the caller.
 //!
 //! Each thread executes one run at a time, with its own sockets and replicas, and stops those replicas before its next
-//! run. All threads share the watchdog, the terminal and the signals. This module must never judge or display a run.
+//! run. Grading and displaying the results belong in other modules.
 
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -30,7 +30,7 @@ pub struct How<'p> {
     pub replicas: &'p Replicas,
     /// How many runs may execute in parallel. At least 1.
     pub at_a_time: usize,
-    /// Whether to show the simulator's own messages.
+    /// Whether to print the simulator's notes about what happens during a run.
     pub show_notes: bool,
     /// Whether to show the replicas' output.
     pub show_output: bool,
@@ -60,18 +60,19 @@ pub struct Made {
 }
 
 impl Made {
-    /// The run's first violation, if there is one.
+    /// Describes the run's safety violation, if any: a broken invariant, a wrong answer, or a history that is not
+    /// linearizable.
     pub fn violation(&self) -> Option<String> {
         violation(&self.report, self.broken.as_ref())
     }
 }
 
-/// Executes all runs, and passes each result to `hand_over` in the order of the tasks. A signal or a closed stdout ends
-/// this early; unfinished runs are then reported as incomplete.
+/// Runs all tasks, and passes their results to `hand_over` in task order. Stops early if a signal arrives or stdout is
+/// closed. Interrupted runs are reported as incomplete.
 ///
 /// # Errors
 ///
-/// An error message in one line, if a run cannot be made.
+/// A one-line message, if a run cannot be executed.
 pub fn make_all(
     tasks: Vec<Task>,
     how: How<'_>,

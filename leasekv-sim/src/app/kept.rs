@@ -21,7 +21,7 @@ const MAX_KINDS: usize = 100;
 #[derive(Debug)]
 pub struct Kept {
     directory: PathBuf,
-    /// Each kind of failure, with the `[failures, total_msgs]` metrics of its worst run.
+    /// Each kind of failure, and how bad its worst run was: `[failed requests, messages sent]`.
     kinds: Vec<(Kind, [f64; 2])>,
 }
 
@@ -34,8 +34,8 @@ impl Kept {
         }
     }
 
-    /// Records a failed run; `said` is its error message. Saves the trace if the run is the worst so far with this kind
-    /// of failure. Worse means more failed requests or, in a tie, more messages.
+    /// Records a run that failed with the error message `said`. Among runs that fail in the same way, saves the trace
+    /// of the one with the most failed requests. In a tie, the run with more messages is chosen.
     pub fn take(&mut self, report: &Report, said: &str, trace: &Trace, written: &mut Written) {
         let mut what = kinds::without_particulars(said);
         let mut common = report.why().map_or_else(|| what.clone(), kinds::common);
@@ -98,7 +98,7 @@ impl Kept {
     }
 }
 
-/// Writes a trace to a temporary file, and then renames it.
+/// Saves a trace atomically, so that `path` never holds a partial file.
 fn keep(directory: &Path, path: &Path, trace: &Trace) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     let half = path.with_extension("part");

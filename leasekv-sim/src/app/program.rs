@@ -10,15 +10,15 @@ use std::path::{Path, PathBuf};
 
 use crate::drivers::real::children::OWN_REPLICA;
 
-/// The names of the replica's program in the university course.
+/// The file names that the university courses CS 3700 and CS 4730 require for a student's replica program.
 const OF_COURSE: [&str; 2] = ["3700kvstore", "4730kvstore"];
 /// The number of bytes that are read from a program to check its `#!` line. That line must be shorter than this.
 const START_BYTES: u64 = 256;
 
 /// Returns the program to test, or `None` for the built-in replica. In order of preference:
 ///
-/// 1. The `given` path. Here `leasekv` means the built-in replica, unless a file has that name.
-/// 2. `3700kvstore` or `4730kvstore` in the current directory.
+/// 1. The `given` path. The name `leasekv` selects the built-in replica, unless such a file exists.
+/// 2. A student's program in the current directory, named `3700kvstore` or `4730kvstore`.
 /// 3. The built-in replica.
 pub fn chosen(given: Option<&Path>) -> Option<PathBuf> {
     match given {
@@ -44,7 +44,7 @@ pub fn own() -> Result<PathBuf, String> {
         .map_err(|error| format!("the simulator does not find its own program: {error}"))
 }
 
-/// Whether `program` runs this project's replica. Two executables do: the simulator itself, and `leasekv` next to it.
+/// Whether `program` is one of this project's executables: the running simulator, or `leasekv` in the same directory.
 pub fn is_own(program: &Path) -> bool {
     own().is_ok_and(|own| own == program || own.with_file_name(OWN_REPLICA) == program)
 }
@@ -115,7 +115,7 @@ fn start(program: &Path) -> Vec<u8> {
     start
 }
 
-/// Checks that a script begins with a valid `#!` line. Without one, it would be run as a shell script.
+/// Checks that a script begins with a valid `#!` line, so that it is not mistaken for a shell script.
 fn check_start(start: &[u8]) -> Result<(), String> {
     const PYTHON: &str = "the first line must be `#!/usr/bin/env python3`";
     if start.starts_with(&[0xFF, 0xFE]) || start.starts_with(&[0xFE, 0xFF]) {
@@ -157,8 +157,8 @@ fn check_start(start: &[u8]) -> Result<(), String> {
     if !Path::new(path).exists() {
         return Err(missing(path));
     }
-    // For `#!/usr/bin/env NAME`, check that NAME is installed. Skip options (`-S`) and assignments (`A=1`). On Linux,
-    // NAME is the whole rest of the line, including any spaces.
+    // For `#!/usr/bin/env NAME`, check that NAME is installed. On Linux, NAME is everything after `env`, including any
+    // spaces.
     let name = match cfg!(target_os = "linux") {
         true => argument.trim(),
         false => argument.split_whitespace().next().unwrap_or_default(),

@@ -6,12 +6,12 @@
 //! These inputs are refused:
 //!
 //! - a file that cannot be read, is larger than 1 MiB or is not a JSON object
-//! - a missing required key, or an unknown key (except for one superfluous key in the university course's own files)
+//! - a missing required key, or an unknown key
 //! - a value of the wrong type or outside its range
 //! - grading thresholds that decrease or are negative
 //! - more than 1,000 events, events of an unknown type, and events at a negative time
 //!
-//! Equal thresholds, any integer seed, and events after the end of the run are accepted. Such events never happen.
+//! An event that is scheduled after the end of the run is accepted, but never happens.
 
 use std::io::Read;
 use std::path::Path;
@@ -53,13 +53,12 @@ pub struct Config {
     pub replicas: usize,
     /// The number of clients.
     pub clients: usize,
-    /// The number of keys that all clients share. If it is 0, each client has keys of its own, as in the university
-    /// course.
+    /// The number of keys that all clients share. With 0, each client uses its own keys.
     pub shared_keys: usize,
-    /// The number of user requests.
+    /// The total number of gets and puts that the clients make, not counting retries.
     pub requests: u32,
-    /// Whether requests and events happen exactly on schedule. If `false`, they can be late and come in bursts, as in
-    /// the university course's simulator.
+    /// Whether client requests and planned events happen exactly on schedule. If `false`, they wait until the simulator
+    /// next wakes up, so they can be late and come in bursts.
     pub punctual: bool,
     /// The share of gets among the requests.
     pub mix: f64,
@@ -71,14 +70,14 @@ pub struct Config {
     pub drops: f64,
     /// Faults that last for the whole run, such as latency and clock drift. Message loss is set in `drops`.
     pub faults: Faults,
-    /// The faults of the simulated disks. If this is `None` and no event restarts a replica, in-process replicas run
-    /// without disks.
+    /// The faults to inject into the replicas' simulated disks. With `None`, disks are simulated only if the config
+    /// restarts a replica.
     pub disk: Option<DiskFaults>,
     /// The limit on messages between replicas. A run that reaches it ends early.
     pub max_packets: u64,
     /// The seed, if the file contains one.
     pub seed: Option<u64>,
-    /// The events, in the order of time.
+    /// The planned events, such as kills and partitions, sorted by time.
     pub events: Vec<PlannedEvent>,
     /// The grading thresholds `[bonus, full credit, partial credit]` for each metric in [`Metric::ALL`].
     pub benchmarks: [[f64; 3]; 4],
@@ -86,11 +85,11 @@ pub struct Config {
     pub maximum_get_fail_fraction: f64,
     /// The largest tolerated share of puts without an answer, from 0 to 1.
     pub maximum_put_fail_fraction: f64,
-    /// The largest tolerated share of planned gets that cannot be sent, because the client has no key to read yet. The
-    /// client sends a put instead.
+    /// The largest tolerated share of planned gets that are replaced by puts. A client replaces a get if no put has
+    /// given it a key to read yet.
     pub maximum_get_generation_fail_fraction: f64,
-    /// An allowance for batching. To prove that they replicate the puts, the replicas must exchange a minimum number of
-    /// messages. This fraction lowers the minimum: 0.5 halves it.
+    /// The share of replication messages that batching may save. With 0, a run fails unless the replicas exchange at
+    /// least one message per put and replica. With 0.5, half as many are enough.
     pub maximum_appends_batched_fraction: f64,
 }
 
@@ -159,8 +158,8 @@ impl Config {
             "max_packets",
             "seed",
             "events",
-            // The next key belongs under `tests`, but some of the university course's configs have it at the top level.
-            // Accept and ignore it there, as the course's simulator does.
+            // This setting belongs under `tests`. Some existing config files have it at the top level, where it is
+            // accepted but ignored.
             "maximum_get_generation_fail_fraction",
             "purpose",
             "clients",

@@ -57,7 +57,7 @@ pub fn of_run(trace: &Trace, term_key: &str) -> String {
 }
 
 /// Creates the HTML page that summarises many runs. `sweeps` holds the results for each config. `planned` is the number
-/// of runs that were requested; an interrupt may have cut them short.
+/// of runs that the user asked for, including any that were skipped after an interrupt.
 pub fn of_sweeps(sweeps: &[Sweep], planned: u64) -> String {
     let title = match sweeps {
         [one] => format!("{}, {} runs", one.config, one.samples.len()),

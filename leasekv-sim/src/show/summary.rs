@@ -103,8 +103,8 @@ pub fn tables(sweeps: &[Sweep]) -> String {
     text
 }
 
-/// Writes a table of how far each config falls short of the best possible grade, on average. The unit is one grade
-/// level (tier), such as the step from "bonus" down to "full credit". The last row is the sum.
+/// Writes a table of how many tiers each config's runs are below the best possible grade, on average. A run is graded
+/// on each metric with one of four tiers: bonus, full, partial or no credit.
 ///
 /// Latency is left out, because in virtual time it depends only on the simulated network.
 fn lost_tiers(sweeps: &[Sweep], text: &mut String) {
@@ -138,8 +138,8 @@ fn lost_tiers(sweeps: &[Sweep], text: &mut String) {
     writeln!(text, "\nloss of tiers ({meaning})\n{table}").expect("memory");
 }
 
-/// Writes a table of each config's unanswered requests. Those that reached a replica just as it was killed are counted
-/// separately, as "doomed". Configs without such requests are left out.
+/// Writes a table that splits each config's failed requests into "doomed" ones and others. A request is doomed if it
+/// was sent to a replica just as that replica was killed. Only configs with doomed requests are listed.
 fn doomed(sweeps: &[Sweep], text: &mut String) {
     let mut table = new_table(&[
         "config",
@@ -177,7 +177,7 @@ fn doomed(sweeps: &[Sweep], text: &mut String) {
     }
 }
 
-/// Lists the failures of a config, with the commands that show them.
+/// Lists a config's failed runs, each with a shell command that reproduces it.
 pub fn failures(sweep: &Sweep) -> String {
     let command = &sweep.command;
     let mut text = String::new();

@@ -171,16 +171,15 @@ fn time(record: &Record) -> Option<u64> {
 }
 
 fn read_line(line: &[u8]) -> Result<Record, String> {
-    /// Each line is parsed twice: first for this tag, then as the record type that the tag names. A tagged enum would
-    /// not work, because Serde cannot read raw JSON values inside one.
+    /// A line's `event` field, which is parsed first to select the record type. Serde's tagged enums cannot be used
+    /// instead, because they do not support raw JSON values.
     #[derive(serde::Deserialize)]
     struct Tag {
         event: String,
     }
     fn body<T: DeserializeOwned>(line: &[u8], event: &str) -> Result<T, String> {
         serde_json::from_slice(line).map_err(|error| match error.line() {
-            // Line 0 means that the JSON was parsed, but a `fault` record failed validation. Those messages are clear
-            // without the event's name as a prefix.
+            // An error without a line number comes from our own validation of a `fault` record, and is clear as it is.
             0 => error.to_string(),
             _ => format!("`{event}`: {}", plain(&error)),
         })
@@ -208,7 +207,7 @@ fn read_line(line: &[u8]) -> Result<Record, String> {
     })
 }
 
-/// Returns the text of a JSON error without its line number, which is always 1 here.
+/// Formats a JSON error without its line number. Each line of a trace is parsed separately, so that number is always 1.
 fn plain(error: &serde_json::Error) -> String {
     let text = error.to_string();
     match text.rfind(" at line ") {

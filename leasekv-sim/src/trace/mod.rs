@@ -12,9 +12,8 @@
 //! | [`played`] | reads the output of `--json` |
 //! | [`results`] | the results of a run as one JSON object, for `--json` and for a trace's last line |
 //!
-//! This module may use the university course's protocol and the format of state reports
-//! ([`course::state`](leasekv::course::state)). It must not use any other code of the replica, and must not render
-//! anything.
+//! This module must not depend on the replica's code, except for the formats of its messages and state reports
+//! ([`course::state`](leasekv::course::state)). Rendering belongs in other modules.
 
 pub mod compile;
 pub mod file;

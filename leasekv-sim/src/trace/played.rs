@@ -92,7 +92,7 @@ impl Played {
             self.take(line)
                 .map_err(|what| format!("line {number}: {what}"))?;
         }
-        // Reject an empty file: accepting it could hide that some runs are missing.
+        // An empty file probably means that results were lost, so report it as an error.
         match self.runs > runs_before {
             true => Ok(()),
             false => Err("no results are in it".to_owned()),
@@ -139,7 +139,7 @@ impl Played {
             }
         };
         let sweep = &mut self.sweeps[place];
-        // All runs of a config must have the same command and settings, even runs that panicked.
+        // A config's runs are summarised together, so they must all have the same command line and settings.
         if sweep.command != command || sweep.way != way {
             return Err(format!(
                 "{} was played otherwise before: `{}`, {} at a time; here `{command}`, {} at a time",
@@ -166,8 +166,8 @@ fn sample(line: Line) -> Result<Sample, String> {
     };
     let tiers = by_name.map(|metric| tier(line.tiers.get(metric.name())));
     let best = by_name.map(|metric| line.reachable.get(metric.name()));
-    // `tiers` are the run's grades, and `reachable` those of an ideal implementation. If an ideal grade is missing, or
-    // worse than the run's, use the run's grade instead.
+    // The file should state the best grade that was reachable in this run. If that grade is missing, or worse than
+    // the run's actual grade, use the actual grade.
     let reachable = std::array::from_fn(|place| tiers[place].min(tier(best[place])));
     let latency = &line.request_latency_ms;
     let latency = match (latency.p50, latency.p99, latency.max) {
@@ -225,8 +225,8 @@ mod tests {
         };
         let expected = Sample {
             violation: Some("it broke".to_owned()),
-            // In this fixture, the run's grades (`tiers`) beat those of an ideal implementation (`reachable`). The
-            // parser must improve `reachable` to match.
+            // The fixture is inconsistent: its actual grades are better than its "best reachable" grades. In that case
+            // the parser uses the actual grades for both.
             reachable: std::array::from_fn(|at| {
                 report.verdict.reachable[at].min(report.verdict.tiers[at])
             }),

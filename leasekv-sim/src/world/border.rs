@@ -1,10 +1,10 @@
 //! The interface between the simulation and its *driver*, the code that runs the replicas and delivers messages.
 //!
-//! The driver repeats these steps, as the university course's simulator does:
+//! To match the simulator of the university course CS 3700, the driver repeats these steps:
 //!
 //! - Wait for a datagram, at most until [`Simulation::next_deadline`].
 //! - Go through the replicas in order. If a replica has sent datagrams, pass one to [`Simulation::step`].
-//! - Call [`Simulation::fire`] until it returns `false`.
+//! - Trigger the client requests and planned events that are due: call [`Simulation::fire`] until it returns `false`.
 //!
 //! One such round is a *turn*. After each call of `step` or `fire`, the driver carries out the actions that the
 //! simulation requests.
@@ -20,7 +20,7 @@ use std::time::Duration;
 use crate::fault::FaultKind;
 use crate::protocol::message::{ClientRequest, Envelope};
 
-/// Something that happened to a replica, reported by the driver.
+/// An input to the simulation: a replica has sent something, or its process has ended.
 #[derive(Clone, Debug)]
 pub enum Input<'a, P> {
     /// The replica with this index has sent a message.
@@ -30,8 +30,8 @@ pub enum Input<'a, P> {
     /// A replica has sent a datagram that is empty or not UTF-8: `(replica index, reason)`. The simulation responds by
     /// killing the replica, and counts it as dead.
     Unreadable(usize, String),
-    /// A replica's process has exited on its own: `(replica index, exit status)`. This counts as a crash even if it is
-    /// noticed late, for example after the run has ended or when killing the replica.
+    /// A replica's process has exited on its own: `(replica index, exit status)`. This counts as a crash, even if the
+    /// simulator notices it only after the run.
     Died(usize, String),
     /// The replica with this index was asked to exit, did not do so in time, and was killed.
     HadToBeKilled(usize),
@@ -58,7 +58,7 @@ pub enum Action<P> {
         /// The request.
         request: ClientRequest,
     },
-    /// Kill, restart, pause or resume the replica with this index. The simulation handles network faults itself.
+    /// Kill, restart, pause or resume the replica with this index.
     Fault(usize, FaultKind),
     /// Show a message to the user.
     Note(String),

@@ -22,7 +22,7 @@ use leasekv::id::Id;
 const MAX_TYPES: usize = 50;
 /// The longest name of a message type, in bytes. Longer ones are counted as [`OTHER`].
 const MAX_TYPE_BYTES: usize = 160;
-/// The catch-all name for message types, used if there are too many types or a type's name is too long.
+/// The label in the message statistics for all message types that are not counted separately.
 const OTHER: &str = "(other)";
 /// The grace period after a fault. Leader changes are normal during this time, and are not reported.
 const SETTLING: Duration = Duration::from_secs(2);
@@ -36,7 +36,8 @@ const MAX_SECONDS: usize = 10_000;
 pub struct Observer {
     roster: Roster,
     seen: Observed,
-    /// The client messages that are unanswered or may still get a duplicate answer, by message ID.
+    /// The requests that clients have sent, by message ID. A request stays here after its `ok`, so that a duplicate
+    /// answer can be matched to it.
     asked: FxHashMap<Mid, Asked>,
     /// For each request, how often it was redirected, and its latest redirects.
     redirected: Vec<Redirected>,
@@ -229,7 +230,8 @@ impl Observer {
             let seen = &self.seen.replicas[before];
             let alive = seen.death.is_none() && seen.killed.is_none() && !self.still[before];
             let silence = now.saturating_sub(seen.last_led.unwrap_or_default());
-            // There may be two leaders if both replicas have claimed the leadership recently.
+            // The sender is taking over from another leader. If both had already claimed to lead a moment ago, their
+            // claims alternate, so report two simultaneous leaders.
             let recent = |time: Option<Duration>| time.is_some_and(|at| now < at + IN_TURNS);
             if alive && recent(self.seen.replicas[from].last_led) && recent(seen.last_led) {
                 self.seen.two_leaders.add(TwoLeaders {
@@ -309,8 +311,8 @@ impl Observer {
         }
     }
 
-    /// Records that a replica answers a get with a wrong value. `named` is the answer's `leader` field. `is_first` is
-    /// set for the first error of the run.
+    /// Records that replica `by` answered a get with a wrong value, and gave `named` as its leader. `is_first` says
+    /// whether the run was free of errors until now.
     pub fn wrong_value(
         &mut self,
         (by, named): (usize, Id),
@@ -410,7 +412,8 @@ impl Observer {
         self.seen.replicas[replica].cut_off = true;
     }
 
-    /// Returns all observations. `unended` lists the outages that never ended, as `(start time, killed leader)`.
+    /// Returns all observations. `unended` lists the leader kills from which the cluster never recovered, as
+    /// `(time, killed leader)`.
     pub fn into_observed(mut self, unended: Vec<(Duration, Id)>) -> Observed {
         let open = self.asked.iter().filter(|(_, it)| it.answered.is_none());
         let mut open: Vec<Unanswered> = open

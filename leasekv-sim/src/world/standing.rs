@@ -9,8 +9,7 @@ use crate::protocol::roster::Roster;
 /// The states of all replicas of a run.
 #[derive(Clone, Debug)]
 pub struct Standings {
-    /// For each replica, whether it can be the target of a request or a fault. It is stored outside `all`, so that it
-    /// can be borrowed as a `&[bool]`.
+    /// Whether each replica counts as alive. A separate vector, so that it can be borrowed as a `&[bool]`.
     alive: Vec<bool>,
     all: Vec<Standing>,
     /// The unexpected deaths, as (replica, description). Scheduled kills do not count.
@@ -21,11 +20,11 @@ pub struct Standings {
 struct Standing {
     /// Whether the replica has sent its hello message since its last start.
     ready: bool,
-    /// Whether the replica's socket is closed, so that its messages are ignored.
+    /// Whether the simulator ignores the replica's messages, because it has killed the replica.
     silenced: bool,
     /// Whether the replica's process has ended. After a restart, this stays `true` until the new process sends `hello`.
     dead: bool,
-    /// Whether the replica counts as dead because it started too late: a message was sent to it before it said `hello`.
+    /// Whether the replica counts as dead because it was still starting up when a message was sent to it.
     taken_for_dead: bool,
     /// The end of the replica's pause, if it is paused.
     paused_until: Option<Duration>,
@@ -34,7 +33,7 @@ struct Standing {
 }
 
 impl Standings {
-    /// Creates the initial state: every replica counts as alive, but has not sent its hello yet.
+    /// Creates the initial state, in which all replicas are still starting up but count as alive.
     pub fn new(replicas: usize) -> Self {
         let standing = Standing {
             ready: false,
@@ -51,17 +50,17 @@ impl Standings {
         }
     }
 
-    /// Returns for each replica whether it can be the target of a request or a fault.
+    /// Returns whether each replica counts as alive.
     pub fn alive(&self) -> &[bool] {
         &self.alive
     }
 
-    /// Whether the replica counts as alive, and so can be the target of a request or a fault.
+    /// Whether the replica counts as alive. The targets of requests and faults are chosen among such replicas.
     pub fn is_alive(&self, replica: usize) -> bool {
         self.alive[replica]
     }
 
-    /// The number of replicas that count as alive, and so can be the target of a request or a fault.
+    /// The number of replicas that count as alive.
     pub fn count_alive(&self) -> usize {
         self.alive.iter().filter(|alive| **alive).count()
     }
@@ -74,23 +73,23 @@ impl Standings {
         self.alive[replica] = !standing.taken_for_dead;
     }
 
-    /// Whether the replica has sent its hello since its last start.
+    /// Whether the replica has finished starting up, which it announces with a `hello` message. A restart resets this.
     pub fn is_ready(&self, replica: usize) -> bool {
         self.all[replica].ready
     }
 
-    /// Whether the replica's process has ended. After a restart, this stays `true` until the new process sends `hello`.
+    /// Whether the replica's process has ended. A restarted replica counts as dead until it has finished starting up.
     pub fn is_dead(&self, replica: usize) -> bool {
         self.all[replica].dead
     }
 
-    /// Whether the replica has a running process, even if it has not sent its hello yet.
+    /// Whether the replica has a running process, even one that is still starting up.
     pub fn runs(&self, replica: usize) -> bool {
         let standing = &self.all[replica];
         !standing.dead || !(standing.ready || standing.silenced)
     }
 
-    /// Whether the replica's messages are ignored.
+    /// Whether the replica's messages are ignored, because it was killed and has not been restarted.
     pub fn is_silenced(&self, replica: usize) -> bool {
         self.all[replica].silenced
     }
@@ -113,8 +112,8 @@ impl Standings {
         self.all[replica].starts = Some((at, wiped));
     }
 
-    /// Marks the replica as restarted if its restart is due, so that its messages are accepted again. Returns whether
-    /// it starts with an empty data directory, or `None` if no restart is due.
+    /// If the replica's planned restart is due, records the restart and returns whether its data directory is to be
+    /// wiped. Otherwise returns `None`.
     pub fn start_in_time(&mut self, replica: usize, now: Duration) -> Option<bool> {
         let standing = &mut self.all[replica];
         let (_, wiped) = standing.starts.take_if(|(at, _)| *at <= now)?;
@@ -135,8 +134,8 @@ impl Standings {
         starts.map(|(at, _)| at).min().unwrap_or(Duration::MAX)
     }
 
-    /// Called when a message is sent to a replica that has not announced itself with `hello` yet. As in the university
-    /// course's simulator, the replica then counts as dead. Returns `true` the first time.
+    /// Marks a replica as dead because it was still starting up when a message was sent to it. Returns `false` if it
+    /// was already marked for this reason.
     pub fn take_for_dead(&mut self, replica: usize) -> bool {
         self.alive[replica] = false;
         !std::mem::replace(&mut self.all[replica].taken_for_dead, true)
@@ -152,8 +151,8 @@ impl Standings {
         self.deaths.iter().any(|(dead, _)| *dead == replica)
     }
 
-    /// Describes each unexpected death. This includes replicas that started too late: they were sent a message before
-    /// they had announced themselves with `hello`.
+    /// Returns a description of each replica that died unexpectedly, or that counts as dead because it started too
+    /// slowly.
     pub fn into_deaths(self, roster: Roster) -> Vec<String> {
         let taken = self.all.iter().enumerate();
         let taken = taken.filter(|(replica, it)| it.taken_for_dead && !self.has_died(*replica));

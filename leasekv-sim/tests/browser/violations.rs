@@ -10,7 +10,8 @@ const BATCH: u64 = 8;
 /// The number of seeds to try before giving up.
 const SEEDS: u64 = 200;
 
-/// Finds a seed that causes a lease violation. The config provokes one with more clock drift than leases tolerate.
+/// Finds a seed whose run has a safety violation. Uses a config in which clocks drift more than leader leases can
+/// tolerate.
 fn seed_of_a_violation() -> u64 {
     let violated = |first: u64| {
         let range = format!("{first}..{}", first + BATCH);
@@ -78,8 +79,8 @@ fn a_broken_promise_opens_at_its_moment_with_the_logs_side_by_side() {
             violation["operations"].as_array().unwrap().len() as f64
         );
     }
-    // The description of a lease violation mentions several IDs: those of replicas, and a put's message ID (MID). The
-    // page must pick out the MID and select that put.
+    // The text of a lease violation refers to a put by its message ID (MID). The page must select that put, and not be
+    // misled by the replica IDs in the same text.
     if violation["name"] == "lease" {
         let text = violation["text"].as_str().unwrap();
         let named = |line: &&Value| line["MID"].as_str().is_some_and(|mid| text.contains(mid));

@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 const REPLICAS: usize = 3;
 const REQUESTS_PER_SECOND: f64 = 200.0;
-/// The number of keys. It is large, so that a lost put is rarely hidden by a later put to the same key.
+/// The number of keys. With only a few keys, a lost put would often be overwritten before a get could detect the loss.
 const KEYS: usize = 1_000;
 
 /// Returns the command that starts a leasekv replica. The simulator's binary acts as one when it is invoked as

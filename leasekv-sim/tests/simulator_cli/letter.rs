@@ -1,5 +1,5 @@
-//! Tests that the simulator follows the rules of the university course exactly. The test itself sends and receives the
-//! messages of the replicas, through real sockets.
+//! Tests that the simulator behaves exactly like the original one from the university course CS 3700. The tests act as
+//! the replicas, over real sockets.
 
 use std::fs;
 use std::net::UdpSocket;
@@ -20,8 +20,8 @@ struct Puppets {
 impl Puppets {
     fn start(changes: Value) -> Puppets {
         let bench = Bench::new(changes);
-        // The script passes its port to the test in a file. It creates the file by an atomic rename, so that the test
-        // never reads half a number.
+        // Each replica is a script that writes its port argument to a file for the test, and then sleeps. The rename
+        // keeps the test from reading a half-written file.
         let sleeper = r#"echo "$1" > "$0.$2.new"; mv "$0.$2.new" "$0.$2"; exec sleep 100"#;
         let sleeper = bench.script("sleeper", sleeper);
         let simulator = bench
@@ -62,7 +62,7 @@ impl Puppets {
         self.say(replica, "FFFF", "hello");
     }
 
-    /// Returns the next complete message to a replica, if there is one.
+    /// Receives the next message that the simulator has sent to `replica`, if there is one.
     fn hear(&self, replica: usize) -> Option<Value> {
         let mut buffer = [0; 2000];
         let length = self.sockets[replica].recv(&mut buffer).ok()?;
@@ -108,8 +108,8 @@ fn requests_come_in_bursts_a_tenth_of_a_second_apart_and_the_turn_of_a_kill_doom
     let kill = json!([{"type": "kill_leader", "time": 2}]);
     let mut puppets = Puppets::start(json!({"requests": 250, "mix": 0, "events": kill}));
     (0..5).for_each(|replica| puppets.hello(replica));
-    // Tell the simulator who leads, so that it knows which replica to kill. Then stay silent. Without incoming
-    // messages, the simulator wakes only every 0.1 s, and sends all due requests in one burst.
+    // Send one message that names the leader, so that the simulator knows which replica to kill. Send nothing after
+    // that: an idle simulator wakes only every 0.1 s, which makes it send its requests in bursts.
     puppets.sockets[1]
         .send(br#"{"src":"0001","dst":"0002","leader":"0000","type":"x"}"#)
         .unwrap();
@@ -118,13 +118,13 @@ fn requests_come_in_bursts_a_tenth_of_a_second_apart_and_the_turn_of_a_kill_doom
     assert_eq!(came.len(), 250, "{text}");
     let gaps = came.windows(2).map(|pair| pair[1] - pair[0]);
     let long = gaps.filter(|gap| *gap > Duration::from_millis(60)).count();
-    // Expect about 50 bursts of five requests. A busy machine produces fewer bursts.
+    // The simulator wakes every 0.1 s, so the 250 requests arrive in about 50 bursts, or fewer on a busy machine.
     assert!((30..=52).contains(&long), "{long}");
     let bursts = result["bursts"].as_object().unwrap();
     let turns: u64 = bursts.values().map(|turns| turns.as_u64().unwrap()).sum();
     assert!((31..=53).contains(&turns), "{result}");
-    // `doomed` counts the requests sent to the leader just as it was killed. Only one burst of requests can be
-    // affected, and a burst has about five.
+    // A request is "doomed" if it was sent to the leader just as the leader was killed. That affects only one burst of
+    // about five requests. Allow up to ten, for busy machines.
     assert_eq!(result["unanswered"], 250);
     assert!(result["doomed"].as_u64().unwrap() <= 10, "{result}");
 }

@@ -38,8 +38,8 @@ pub fn gap_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
 }
 
 impl Keyspace {
-    /// Estimates the size of a request's reply. Returns 0 if the request reads no values, because its reply is then
-    /// short. The estimate uses the current values and ignores pending writes.
+    /// Estimates how many bytes of stored data the reply to a request will contain. The estimate is based on the
+    /// current values, and ignores pending writes.
     pub fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
         let (database, args) = split(args);
         let items = self.databases.get(database);
@@ -65,8 +65,8 @@ impl Keyspace {
                 values(Some(args.len()))
             }
             Command::Lrange => values(None),
-            // Commands that read a collection. Fast ones (Redis's `@fast`, such as HMGET) and blocking ones return
-            // about one element per argument. The others may return the whole collection.
+            // Assume that a command on a collection returns the whole collection. If the command is blocking or in
+            // Redis's `@fast` category (such as HMGET), assume only one element per argument.
             _ if spec.is_typed() && spec.key_flags.contains("access") => {
                 values((spec.categories.contains("fast") || spec.may_block()).then_some(args.len()))
             }
@@ -94,8 +94,8 @@ impl Keyspace {
         sum.min(MAX_REPLY_BYTES)
     }
 
-    /// A short request can store a large value: RENAME moves one, and SETRANGE pads one with zeros. This estimates the
-    /// size of the largest such value, not counting the request's own bytes.
+    /// Estimates the size of the largest value that a request stores, not counting data sent in the request itself. For
+    /// example, RENAME stores an existing value, and SETRANGE adds zero padding.
     pub fn value_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
         let (database, args) = split(args);
         match spec.inner(args) {

@@ -1,7 +1,7 @@
 //! Scripts in Lua 5.1.
 //!
 //! Every member runs each script from the log, so scripts must be deterministic:
-//! - A result may depend only on the keyspace, the replicated clock and the arguments.
+//! - A result may depend only on the keyspace, the arguments, and the time recorded in the Raft log.
 //! - Scripts cannot observe memory addresses, local clocks or the garbage collector.
 //! - Random numbers follow a fixed sequence.
 //! - A script's running time is limited by counting its steps, up to a fixed [budget](budget::MAX_STEPS).
@@ -93,8 +93,9 @@ fn with_machine<R>(version: u32, run: impl FnOnce(&Machine) -> R) -> R {
 
 /// Runs `EVAL script numkeys [key ...] [arg ...]`, or `EVAL_RO` if `is_readonly` is set.
 ///
-/// - `version` is the log format version. It decides which Lua functions exist, and how their work is counted.
-/// - `day_ms` is the Unix time according to the log, in milliseconds.
+/// - `version` is the log format version. It determines which Lua functions exist, and how much of the script's step
+///   budget each one uses.
+/// - `day_ms` is the current Unix time in milliseconds. It comes from the Raft log, so all members agree on it.
 /// - `run` executes the Redis commands that the script calls.
 ///
 /// # Errors

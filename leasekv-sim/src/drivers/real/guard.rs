@@ -25,14 +25,14 @@ pub fn guard(command: &mut Command, watchdog: Option<Arc<OwnedFd>>) {
     let prepare = move || -> io::Result<()> {
         #[cfg(target_os = "linux")]
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
-        // Abort if the simulator has already died: the parent-death signal may have been set up too late to fire.
+        // If the simulator has already died, the parent-death signal will never arrive. So abort here.
         if getppid() != Some(simulator) {
             return Err(io::Error::from_raw_os_error(
                 rustix::io::Errno::SRCH.raw_os_error(),
             ));
         }
-        // Give each replica its own session. Linux shares CPU time evenly among sessions, so the replicas then start
-        // about equally fast, even on a busy machine.
+        // Put each replica in its own Unix session. Linux divides CPU time evenly among sessions, so all replicas start
+        // about equally fast even on a busy machine.
         rustix::process::setsid()?;
         let group = getpid().as_raw_nonzero().get();
         if let Some(watchdog) = &watchdog {

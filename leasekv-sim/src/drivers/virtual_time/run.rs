@@ -15,13 +15,13 @@ use leasekv::course::encode::encode_letter;
 pub struct Run {
     /// The simulator's report.
     pub report: Report,
-    /// All messages and changes of state, if they were requested.
+    /// All messages and state changes of the run; `None` if recording was off.
     pub recording: Option<Recording>,
     /// The first invariant violation by a replica, if there was one.
     pub violation: Option<Violation>,
     /// The transcript with one line for each event, if it was requested.
     pub trace: Option<String>,
-    /// The number of steps that the replicas took.
+    /// The total number of times that a replica was invoked to handle inputs or a timer.
     pub steps: u64,
     /// `(log compactions, installed snapshots)`, summed over all replicas.
     pub snapshots: (u64, u64),

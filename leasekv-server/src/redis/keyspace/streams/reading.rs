@@ -96,7 +96,7 @@ impl<'a> Reading<'a> {
         self.keys.iter().zip(self.ids).map(start).collect()
     }
 
-    /// Several clients may be blocked on this same request. Returns how many of them the new stream entries can serve.
+    /// Returns how many clients blocked on this exact request could be served from the new stream entries.
     ///
     /// Returns an error if the request must now fail:
     /// - XREADGROUP: a stream or the group no longer exists.
@@ -192,8 +192,7 @@ pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
     })
 }
 
-/// Delivers entries that the group has not read yet. Unless NOACK was given, also marks them as pending. `delivery`
-/// supplies the consumer and the delivery time.
+/// Replies with entries that the consumer group has not read yet, and marks them as pending unless NOACK was given.
 fn deliver_new(
     stream: &mut Stream,
     mut group: Group,
