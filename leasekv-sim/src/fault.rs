@@ -49,7 +49,7 @@ pub enum FaultKind<R = Id, P = Partition> {
         /// The sender and the receiver.
         cut: (R, R),
     },
-    /// All partitions and cuts end.
+    /// The network is repaired: any partition ends, and all blocked links work again.
     Heal,
 }
 
@@ -62,11 +62,11 @@ pub enum Stop {
     /// The replica is killed and never restarted.
     #[default]
     Forever,
-    /// The replica is killed, and restarted with its directory.
+    /// The replica is killed, and later restarted. It keeps its data directory.
     Crash,
-    /// The replica is asked to exit, and restarted with its directory.
+    /// The replica is asked to exit, and later restarted. It keeps its data directory.
     Restart,
-    /// The replica is killed, and restarted with an empty directory.
+    /// The replica is killed, and later restarted with an empty data directory.
     Wipe,
 }
 

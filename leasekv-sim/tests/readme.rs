@@ -1,9 +1,8 @@
-//! Tests of the documentation. Above all, the samples of output in README.md and `docs/` must be what the program
-//! prints.
+//! Tests of the documentation. Above all, the example output in README.md and `docs/` must match the real output.
 //!
-//! A sample is a fenced block that begins with `$ ./run …`. The test runs the command and compares its output with the
-//! block. Only `./run cluster` is left to the server's tests. `UPDATE_GOLDENFILES=1 cargo test --test readme` updates
-//! the blocks.
+//! A *sample* is a code block that begins with `$ ./run …`. The tests run the command and compare its output with the
+//! block. Samples of `./run cluster` are skipped, because the server's tests cover them. To update the blocks, run
+//! `UPDATE_GOLDENFILES=1 cargo test --test readme`.
 //!
 //! If a block begins with several commands, they are run one after the other in the same directory. Only the output of
 //! the last one is compared.
@@ -64,7 +63,7 @@ fn commands_in_the_pages_write_into_target_only() {
     for page in pages() {
         let mut text = read(&page);
         for sample in samples(&text) {
-            // Skip the example output. It may suggest commands that write outside `target/`, which is allowed.
+            // Check only the documentation's own commands, not those that the program suggests in its output.
             text = text.replace(&sample.output, "");
         }
         for line in text.lines().filter(|line| line.contains("./run ")) {
@@ -257,11 +256,11 @@ fn hold_against_the_program(wanted: impl Fn(&str) -> bool) {
 
 /// An example in the documentation: a code block with a command and its output.
 struct Sample {
-    /// Which lines of the output the page shows, as given in a `<!-- shown: … -->` comment. `None` means all lines.
+    /// The example's `<!-- shown: … -->` comment, which selects the output lines to show. `None` means all lines.
     shown: Option<String>,
     /// The command, without the prompt. Several commands are separated by line breaks.
     command: String,
-    /// The output that the page shows.
+    /// The output as printed in the documentation.
     output: String,
 }
 
@@ -297,7 +296,7 @@ fn samples(text: &str) -> Vec<Sample> {
     samples
 }
 
-/// Replaces the output of a sample in its page.
+/// Rewrites the Markdown file `page`, so that the example `sample` shows `output`.
 fn replace(page: &Path, sample: &Sample, output: &str) {
     let _guard = PAGES.lock().expect("no test panics while it writes");
     let commands = sample.command.lines();
@@ -309,8 +308,8 @@ fn replace(page: &Path, sample: &Sample, output: &str) {
     fs::write(page, text).expect("the page can be written");
 }
 
-/// Shortens a command's output for the documentation. `shown` says which lines to keep, for example `"Leader:" to end`.
-/// Omitted lines become `...`.
+/// Shortens a command's output for the documentation, replacing omitted lines with `...`. `shown` selects the lines to
+/// keep. For example, `"Leader:" to end` keeps everything from the first line that begins with `Leader:`.
 fn excerpt(output: &str, shown: Option<&str>) -> Result<String, String> {
     let Some(shown) = shown else {
         return Ok(output.to_owned());

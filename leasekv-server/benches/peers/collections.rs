@@ -12,7 +12,7 @@ use crate::systems::{Kind, System};
 use crate::table::Table;
 use crate::{ROUNDS, figures};
 
-/// The number of distinct elements. This is as many as [`crate::language::key`] can generate.
+/// The number of distinct elements that the benchmark can add: as many as [`crate::language::key`] can generate.
 const ELEMENTS: u64 = 1_000_000_000_000;
 
 /// The type of collection that the benchmark adds elements to.

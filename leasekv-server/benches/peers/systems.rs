@@ -79,7 +79,7 @@ impl Kind {
     }
 }
 
-/// The running servers of a system.
+/// The running servers of one benchmarked system, such as an etcd cluster.
 pub(crate) struct System {
     pub(crate) kind: Kind,
     /// The addresses for clients.
@@ -154,7 +154,7 @@ impl System {
                     .args(["--save", "", "--appendfsync", synced, "--appendonly"])
                     .arg(if is_logged { "yes" } else { "no" })
                     .args(["--aof-use-rdb-preamble", "no"])
-                    // Redis must not rewrite its log during a measurement.
+                    // Turn off log rewriting, which would distort the measurements.
                     .args(["--auto-aof-rewrite-percentage", "0", "--dir"])
                     .arg(&data);
             }
@@ -215,7 +215,7 @@ impl System {
         self.load_with(load, || kind.language())
     }
 
-    /// Like [`System::load`], but with a custom codec for the requests, which `language` creates.
+    /// Benchmarks the leader like [`System::load`], but with custom requests. `language` creates their codec.
     pub(crate) fn load_with(
         &mut self,
         load: &Load,
@@ -227,7 +227,8 @@ impl System {
             match load::run(load, address, &language) {
                 Err(problem) => println!("{}, and once more: {problem}", self.kind.name()),
                 Ok(mut measured) => {
-                    // The processor time includes the warm-up, so the number of requests must include it, too.
+                    // Compute the processor time per request. The measured time includes the warm-up, so count the
+                    // warm-up's requests, too.
                     let seconds = (self.processor_time() - before).as_secs_f64();
                     if let Until::Over(duration) = load.until {
                         let all = measured.per_second * (duration + load::WARM_UP).as_secs_f64();
@@ -299,7 +300,7 @@ impl System {
         })
     }
 
-    /// Waits until the first server acknowledges a put. Before that, it may still be reading its files.
+    /// Waits until server 0 has loaded its data and acknowledges a put.
     pub(crate) fn wait_until_it_serves(&self) {
         let until = Instant::now() + 10 * PATIENCE;
         loop {

@@ -8,7 +8,7 @@ use crate::systems::Kind;
 
 pub(crate) struct Table {
     table: comfy_table::Table,
-    /// The systems, one for each column. The first one is leasekv, whose results are compared with those of the others.
+    /// The benchmarked systems, one per column. leasekv comes first.
     systems: &'static [Kind],
 }
 

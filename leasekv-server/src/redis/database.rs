@@ -25,9 +25,10 @@ pub fn address<'a>(database: usize, args: &[&'a [u8]]) -> Args<'a> {
     prefix.into_iter().chain(args.iter().copied()).collect()
 }
 
-/// Splits the database prefix off a request: `#1 GET key` gives 1 and `GET key`. Without a prefix, the database is 0.
+/// Splits off the prefix with which the server marks a request's database: `#1 GET key` gives 1 and `GET key`. A
+/// request without a prefix is for database 0.
 ///
-/// An invalid prefix, or a prefix with nothing after it, is left in place. It later fails as an unknown command.
+/// An invalid prefix, or one with no command after it, is not removed. The request then fails as an unknown command.
 pub fn split<'a, 'b>(args: &'a [&'b [u8]]) -> (usize, &'a [&'b [u8]]) {
     match args {
         [prefix @ [b'#', ..], rest @ ..] if !rest.is_empty() => {

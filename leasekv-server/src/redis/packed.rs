@@ -5,7 +5,7 @@
 /// The words of a request, beginning with the command's name.
 pub type Args<'a> = smallvec::SmallVec<[&'a [u8]; 8]>;
 
-/// Packs a request, and appends it to `to`.
+/// Encodes a request for the log or a snapshot, and appends the bytes to `to`.
 pub fn pack(args: &[&[u8]], to: &mut Vec<u8>) {
     put_length(args.len(), to);
     for arg in args {
@@ -14,8 +14,7 @@ pub fn pack(args: &[&[u8]], to: &mut Vec<u8>) {
     }
 }
 
-/// Unpacks the first request in `bytes`, and returns it with the remaining bytes. The request is never empty. A corrupt
-/// argument count cannot cause a huge allocation.
+/// Decodes the first request in `bytes`. Returns its words (at least one) and the remaining bytes.
 ///
 /// # Errors
 ///

@@ -1,7 +1,7 @@
-//! The identity of a member: its ID, its cluster's ID, and the seed of its keyspace.
+//! The identity of a member: its ID, its cluster's ID, and the seed for hashing keys.
 //!
-//! Founding members derive their identity from the options. A member that joins later receives its identity from the
-//! leader. After the first start, the identity is read from the header of the data directory.
+//! A cluster's initial members derive their identity from their options. A member that joins later gets its identity
+//! from the leader. Either way, the identity is stored in the data directory's `header` file for later starts.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +22,8 @@ pub struct Identity {
     pub cluster: u128,
     /// The seed for hashing keys, derived from the founding members' IDs.
     pub seed: u64,
-    /// The cluster's initial members and their addresses, taken from the server's options. They are used until the log
-    /// has a configuration entry. Empty if the options do not list the members that founded the cluster.
+    /// The cluster's initial members and their addresses, used until the log has a configuration entry. They come from
+    /// `--peers`, plus this server. Empty if the cluster was in fact created with a different set of members.
     pub founders: BTreeMap<Id, String>,
 }
 
@@ -33,8 +33,9 @@ pub fn exists(settings: &Settings) -> bool {
 }
 
 impl Identity {
-    /// Reads the identity from the data directory, and derives missing parts from the options. If `--id` or `--cluster`
-    /// contradicts the stored identity, the error is reported later, when the directory is opened.
+    /// Reads this member's identity from the data directory. Whatever is not stored there is derived from the options.
+    ///
+    /// Does not check `--id` and `--cluster` against the stored values. Opening the directory does that.
     ///
     /// # Errors
     ///
@@ -46,8 +47,8 @@ impl Identity {
         let mut founders = settings.peers.clone();
         founders.insert(id, settings.own_address(id, None));
         let derived = opening::whose(id, member::founders(id, &founders).peers()).cluster;
-        // A directory has no stored seed if it is new or was written by an older release. In that case, derive the
-        // cluster ID and the seed from the member list in the options.
+        // Use the stored cluster ID and seed if both exist. A new directory has neither, and older releases stored no
+        // seed. In those cases, derive both from the members' IDs.
         let stored = stored.and_then(|it| Some((it.cluster, it.seed?)));
         let (cluster, seed) = stored.unwrap_or((derived, derived as u64));
         if seed != derived as u64 {
@@ -61,12 +62,13 @@ impl Identity {
         })
     }
 
-    /// Whether the cluster was created with `id` as its only member.
+    /// Whether the cluster was created with `id` as its only member. The seed reveals this, because it is derived from
+    /// the initial members' IDs.
     pub fn is_only_founder(&self, id: Id) -> bool {
         opening::whose(id, &[]).cluster as u64 == self.seed
     }
 
-    /// Returns the parameters for opening the data directory.
+    /// Returns what is needed to open the data directory: its owner, the initial members and an empty keyspace.
     pub fn starting(&self) -> Starting<Keyspace> {
         Starting {
             whose: DirectoryOwner {

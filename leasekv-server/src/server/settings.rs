@@ -28,7 +28,7 @@ pub struct Settings {
     pub id: Option<Id>,
     /// The address on which the server listens for clients and other members.
     pub listen: SocketAddr,
-    /// The initial members of a new cluster, each with its "host:port". The list need not include this server.
+    /// The initial members of a new cluster, each with its "host:port". This server is a member even if not listed.
     pub peers: BTreeMap<Id, String>,
     /// The addresses of an existing cluster to join. Used only if the data directory is empty.
     pub join: Vec<String>,
@@ -40,8 +40,8 @@ pub struct Settings {
     pub cluster: Option<u128>,
     /// The password for clients and other members.
     pub password: Option<Password>,
-    /// The error from reading the password, kept until the password is needed. A server ([`Purpose::Serve`]) does not
-    /// defer this error: it fails at once.
+    /// The reason why the password could not be read. The command-line tools carry on without a password, and
+    /// show this reason only if the server rejects them.
     pub no_password: Option<String>,
     /// The files for TLS. `None` if connections are not encrypted.
     pub tls: Option<TlsFiles>,
@@ -69,8 +69,8 @@ pub struct Settings {
 pub enum Purpose {
     /// Run a server.
     Serve,
-    /// Print all keys, from a running server or from its data directory. The password file may be missing, because
-    /// systemd removes it when the service stops. The directory can still be read without it.
+    /// Print all keys, from a running server or from its data directory. Reading the directory must work without the
+    /// password file, because systemd removes that file when the service stops.
     Dump,
     /// Act as a client of a running server. No data directory is needed.
     Ask,
@@ -109,8 +109,8 @@ impl fmt::Debug for Password {
     }
 }
 
-/// The largest allowed value of `--max-request`. A log entry may hold several requests, and must still fit into one
-/// message between members.
+/// The largest allowed value of `--max-request`. It is low enough that a log entry, which may hold several requests,
+/// fits into one message between members.
 const MOST_REQUEST_BYTES: usize = 32 << 20;
 
 impl Settings {
@@ -241,13 +241,14 @@ impl Settings {
         })
     }
 
-    /// Chooses the address at which others reach this member. `configured` is the member's address in the cluster
-    /// configuration. `--advertise` always wins. Otherwise:
+    /// Chooses the address at which others reach this member. `configured` is the member's address in the Raft
+    /// configuration, if it has one. The first rule that applies wins:
     ///
-    /// - Without `configured`, use this member's address in `--peers`, or else `--listen`.
-    /// - If `--peers` lists this member, use that address, provided that it has the same port as `--listen`.
-    /// - If `--peers` does not, use `--listen`, unless that is a wildcard or `configured` is a host name.
-    /// - In all other cases, keep `configured`.
+    /// 1. `--advertise`, if given.
+    /// 2. If `configured` is `None`: this member's address in `--peers`, or else `--listen`.
+    /// 3. This member's address in `--peers`, if its port matches `--listen`.
+    /// 4. `--listen`, if it is not a wildcard, `--peers` omits this member, and `configured` is an IP address.
+    /// 5. `configured`.
     pub fn own_address(&self, id: Id, configured: Option<&str>) -> String {
         if let Some(address) = &self.advertise {
             return address.clone();

@@ -521,14 +521,14 @@ fn decimal(chance: &mut Xoshiro256PlusPlus) -> String {
         3 => chance.random::<f64>().to_string(),
         4 => format!("{:e}", f64::from_bits(chance.random::<u64>() >> 1) / 4.0),
         5 => format!("{}e{}", digits(chance, 20), chance.random_range(-40..40)),
-        // Test rounding ties. Results are rounded to 17 decimal places. Half of these numbers have exactly 18 places,
-        // and end in 5.
+        // Provoke rounding ties. INCRBYFLOAT rounds to 17 decimal places, and an odd number divided by 2^18 has exactly
+        // 18 places, the last of which is a 5.
         _ => (f64::from(chance.random::<u16>()) / f64::from(1 << 18)).to_string(),
     };
     format!("{sign}{text}")
 }
 
-/// Checks that we enforce the maximum string length as Redis does. The limit is 16 MiB on both sides.
+/// Checks that we enforce the maximum string length as Redis does. The test's Redis is set to our limit of 16 MiB.
 pub(crate) fn compare_limits() {
     let redis = Redis::start();
     let mut both = Both::new(&redis, Protocol::Resp2);

@@ -1,4 +1,4 @@
-//! Compares the parser with the crate redis-protocol, for streams that arrive in two pieces.
+//! Compares our request parser with the `redis-protocol` crate, on input that arrives in two pieces.
 
 use leasekv_server::redis::{Keyspace, Kind, Limits, Parser, Protocol, Reply, look_up};
 use rand::rngs::Xoshiro256PlusPlus;

@@ -1,5 +1,7 @@
-//! Checks that our parser splits a byte stream into the same requests as a real Redis does. The input is random, but
-//! resembles requests. Redis quotes an unknown command in its error reply, which shows how it has split the input.
+//! Checks that our parser splits random, request-like input into the same requests as a real Redis does.
+//!
+//! The input consists of `ECHO` and unknown commands. Redis quotes their arguments in its replies, so the replies show
+//! how Redis has parsed the input.
 
 use leasekv_server::redis::{Command, Limits, Parser, Protocol, Reply, look_up};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -10,7 +12,7 @@ use crate::server::{Redis, written};
 
 const STREAMS: u64 = 2000;
 
-/// Words for requests. Except for ECHO, none of them is a command of Redis.
+/// The words from which random requests are built. The only real command is `ECHO`, so no request changes any state.
 const WORDS: [&[u8]; 12] = [
     b"zqxj", b"ECHO", b"a", b"", b"\0", b"a\0b", b"\r\n", b"'", b"\"x\"", b"*1\r\n", b"$0", b"echo",
 ];

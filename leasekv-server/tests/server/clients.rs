@@ -1,4 +1,4 @@
-//! Tests with many clients, and with clients that need much memory. All other clients must still be served.
+//! Tests that the server stays available when there are many clients, or when some clients use a lot of memory.
 
 use std::io::{Read, Write};
 use std::time::Duration;
@@ -87,8 +87,7 @@ fn a_slow_reader_gets_everything_in_the_end() {
     });
 }
 
-/// The buffered replies of all clients share one memory limit. If a single client exceeds it, that client is
-/// disconnected.
+/// A client that never reads is disconnected once its replies exceed the server's memory limit for buffers.
 #[test]
 fn a_client_that_never_reads_is_cut_off() {
     let cluster = Cluster::start(1, &["--max-buffers", "2000000"]);
@@ -126,8 +125,8 @@ fn half_requests_are_kept_until_all_together_are_too_many() {
         client.send(&half).expect("it is read");
     }
     let mut third = cluster.client(0);
-    // Together, the three requests exceed the limit, so the server disconnects one client. If it is the third one,
-    // sending may fail.
+    // Together, the three partial requests exceed `--max-buffers`, so the server disconnects one client. That may be
+    // `third`, so this send may fail.
     let _ = third.send(&half);
     wait_until("one of them is cut off", || {
         cluster

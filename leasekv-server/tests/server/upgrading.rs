@@ -108,8 +108,8 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
             // Two members are upgraded, and then downgraded again.
             for (place, is_release) in [(0, false), (1, false), (1, true), (0, true)] {
                 replace(&mut cluster, place, is_release);
-                // Some members still run the previous release, which lacks INCRBYFLOAT. So even an upgraded leader must
-                // refuse the command.
+                // Even an upgraded leader must refuse INCRBYFLOAT, because the members on the previous release could
+                // not apply it.
                 let reply = cluster.leaders_client().ask(&["INCRBYFLOAT", "sum", "0.5"]);
                 assert!(matches!(reply, Value::Error(_)), "{reply:?}");
             }

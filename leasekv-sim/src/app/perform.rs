@@ -1,4 +1,4 @@
-//! Runs configs with many seeds in virtual time: shows the progress, tables and violations, and writes files.
+//! Runs each config with many seeds in virtual time, and reports the results on the terminal and in files.
 
 use std::io::{self, Write};
 use std::time::Instant;

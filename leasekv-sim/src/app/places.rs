@@ -1,6 +1,6 @@
-//! Opens the simulator's output files.
+//! Opens and writes the simulator's output files. This module must not depend on their formats.
 //!
-//! Each error message is one line and includes the path. This module must never look at the contents of files.
+//! Each error message is one line and includes the path.
 
 use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Write};
@@ -55,7 +55,7 @@ impl Target {
             .map_or_else(|| File::create(&self.path), Ok)
     }
 
-    /// Writes the file. Returns its path if it is a regular file; only such files are reported to the user.
+    /// Writes the file, and returns its path. Returns `None` for a special file such as a pipe.
     ///
     /// # Errors
     ///
@@ -72,7 +72,7 @@ impl Target {
         });
         match written {
             Ok(()) => Ok(is_file.then_some(self.path)),
-            // This is no error: the reader of a pipe may stop at any time.
+            // A closed pipe is not an error: a reader such as `head` may stop early.
             Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(None),
             Err(error) => Err(format!("{}: {error}", self.path.display())),
         }
@@ -86,8 +86,7 @@ fn take_stdout() -> io::Result<File> {
     Ok(File::from(stdout))
 }
 
-/// An output file that grows as runs finish. It is created on the first write. Only whole lines are appended, unless a
-/// write fails midway.
+/// An output file to which lines are appended as runs finish. It is created on the first write.
 #[derive(Debug)]
 pub struct GrowingFile {
     target: Target,
@@ -131,7 +130,7 @@ impl GrowingFile {
         file.write_all(lines.as_bytes())
     }
 
-    /// Adds the file to the list `written`, unless it is empty or a write has failed.
+    /// Closes the file, and records it in `written`. A file that got no lines or had a write error is not recorded.
     pub fn end(self, what: &'static str, written: &mut Written) {
         if self.file.is_some() && !self.is_broken {
             written.note(what, Ok(self.is_file.then_some(self.target.path)));

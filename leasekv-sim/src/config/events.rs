@@ -27,7 +27,7 @@ pub struct PlannedEvent {
     pub name: String,
     /// The fault that the event causes.
     pub kind: Planned,
-    /// The time until the replica is restarted or resumed; `None` if that is not planned.
+    /// How long a killed or paused replica stays down. `None` if this event does not bring a replica back.
     pub lasts: Option<Duration>,
 }
 

@@ -1,5 +1,5 @@
-//! Config files, which hold the settings of a run and the limits for passing it. Seventeen configs are built in as the
-//! standard test suite. They come from a university course.
+//! Config files. A config describes a run and the criteria for passing. The seventeen built-in configs, taken from the
+//! university course CS 3700, form the standard test suite.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -7,7 +7,7 @@
 //! | [`built_in`] | the config files that the program contains |
 //! | `events` | faults at a fixed time |
 //! | `disk` | faults of the replicas' disks |
-//! | `faults` | permanent faults of the network and the clocks |
+//! | `faults` | network and clock faults that last for the whole run |
 //! | `metric` | the metrics by which runs are judged |
 //! | `section` | reads one object of a config file: types, ranges, error messages |
 //! | [`suite`] | the seventeen tests: their order, groups and descriptions |

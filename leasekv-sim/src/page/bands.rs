@@ -24,7 +24,7 @@ const WINDOWS_NS: [u64; 6] = [
     10_000_000_000,
     u64::MAX,
 ];
-/// A group of similar messages is merged only if it has more than this many.
+/// The HTML page draws up to this many similar messages one by one. Larger groups are merged.
 const FEW: usize = 3;
 
 /// The messages that the HTML page shows, either individually or merged into groups ("bands").
@@ -51,7 +51,8 @@ pub(super) struct Band {
 /// client, and time window.
 type Alike<'a> = (Id, Id, &'a str, Fate, Option<Effect>, u64);
 
-/// Selects up to about `limit` messages for the HTML page to draw, and merges the rest into groups.
+/// Selects the messages that the HTML page draws individually, and merges the rest into groups. `limit` is a soft limit
+/// on the number of selected messages.
 pub(super) fn choose(messages: &[Message], limit: usize) -> Chosen {
     if messages.len() <= limit {
         return Chosen {
@@ -77,8 +78,9 @@ pub(super) fn choose(messages: &[Message], limit: usize) -> Chosen {
     chosen
 }
 
-/// Selects the most informative messages, up to about `limit`. These are failed messages and, for each client request,
-/// the first attempt, the last attempt and the successful one.
+/// Selects at most `limit` messages that are worth drawing individually:
+/// - each client request's first attempt, last attempt and successful attempt
+/// - undelivered messages, and answers that are wrong, duplicate or unexpected
 fn telling(messages: &[Message], limit: usize) -> HashSet<usize> {
     let mut attempts: HashMap<u32, (&str, &str)> = HashMap::new();
     let mut mids: HashSet<&str> = HashSet::new();
@@ -103,7 +105,7 @@ fn telling(messages: &[Message], limit: usize) -> HashSet<usize> {
     let of_them = of_them.filter(|(_, it)| it.mid.as_deref().is_some_and(|it| mids.contains(it)));
     let all = of_them.map(|(place, _)| place).take(limit / 2);
     let mut telling: HashSet<usize> = all.collect();
-    // If too many messages have failed, keep only the earliest and the latest ones.
+    // If there are too many undelivered messages and bad answers, keep only the earliest and the latest ones.
     let half = limit / 4;
     if failed.len() > 2 * half {
         failed.drain(half..failed.len() - half);
@@ -125,8 +127,8 @@ fn within(messages: &[Message], telling: &HashSet<usize>, window: u64) -> Chosen
         );
         let (count, some) = alike.entry(key).or_default();
         *count += 1;
-        // A group of more than `FEW` messages is drawn from its first and last message alone. So it is enough to store
-        // the first `FEW` and the latest.
+        // Store only the group's first few messages and its latest one. That is enough to draw a small group in full,
+        // and a large group by its first and last message.
         if some.len() > FEW {
             some.pop();
         }

@@ -2,7 +2,7 @@
 //!
 //! A change is reported only if it passes two tests:
 //! - It is statistically significant. [`CHANCE`] is the significance level for all comparisons together.
-//! - The mean has moved by a minimum percentage. With enough runs, even a tiny change would be significant.
+//! - The mean has moved by a minimum percentage. Otherwise, with enough runs, even tiny changes would be reported.
 //!
 //! This module must not depend on where the runs come from.
 
@@ -22,8 +22,7 @@ const LEAST_EFFECT: f64 = 0.01;
 /// such latencies vary with the machine's load.
 const LEAST_EFFECT_OF_REAL_TIMES: f64 = 0.10;
 
-/// The compared metrics: the name, whether the value is a time, and a function that returns the value. Lower values are
-/// better.
+/// The metrics to compare, each as (name, whether it is a time, how to read it from a run). Lower values are better.
 const METRICS: [(&str, bool, Value); 9] = [
     ("failed runs", false, |it| {
         Some(f64::from(u8::from(!it.passed)))
@@ -54,12 +53,11 @@ pub struct Change {
     pub config: String,
     /// The metric's name, with its unit.
     pub metric: &'static str,
-    /// The number of runs that were compared, before and now. If runs were compared in pairs, both numbers are the
-    /// number of pairs.
+    /// The number of earlier runs and the number of new runs that were compared.
     pub runs: [usize; 2],
-    /// Whether runs with the same seed were compared in pairs.
+    /// Whether the comparison paired each new run with the earlier run of the same seed.
     pub is_paired: bool,
-    /// The metric's means, before and now.
+    /// The metric's mean in the earlier runs, and its mean in the new runs.
     pub means: [f64; 2],
     /// The p-value: the probability of a difference at least this large if nothing has really changed.
     pub p: f64,
@@ -79,9 +77,10 @@ pub struct Comparison {
     pub changes: Vec<Change>,
     /// The number of comparisons that were made. Each compares one metric of one config.
     pub compared: usize,
-    /// Configs without earlier runs.
+    /// The configs that have no earlier runs to compare with.
     pub unknown: Vec<String>,
-    /// Configs whose latencies cannot be compared, because the runs were made under different conditions.
+    /// The configs whose latencies were not compared, because the earlier and the new runs differ in their clock (real
+    /// or virtual) or in how many ran in parallel.
     pub without_times: Vec<String>,
     /// The configs that have too few runs to show a significant change, and how many runs each would need.
     pub too_few: Option<(Vec<String>, usize)>,
@@ -120,8 +119,8 @@ pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
             };
             let [was, is] = means;
             let is_large = (is - was).abs() >= least * was.abs() && is != was;
-            // A few outliers can raise the mean even if the metric fell in most runs. So report a change only if the
-            // mean and the rank test agree on its direction.
+            // The significance test uses ranks, so it can find a decrease while a few outliers raise the mean. Report a
+            // change only if the test and the mean agree on the direction.
             if is_large && difference.rose == (is > was) {
                 found.push(Change {
                     config: sweep.config.clone(),
@@ -138,8 +137,7 @@ pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
     found.retain(|change| change.p < level);
     result.changes = found;
     let needed = noise::pairs_needed(level);
-    // Warn about configs with too few runs to detect a change. `runs` is the size of the smaller sample only, so a
-    // change may have been detected anyway. Do not warn in that case.
+    // Warn about configs that have too few runs to show a change reliably, unless a change was found anyway.
     let has_changed = |config: &String| result.changes.iter().any(|it| it.config == *config);
     most.retain(|(config, runs)| *runs < needed && !has_changed(config));
     if !most.is_empty() {
@@ -190,10 +188,8 @@ fn change(
     Some(([was.len(), is.len()], [mean(&was), mean(&is)], difference))
 }
 
-/// Returns the number of grades that a run has lost. Each metric is graded `bonus`, `full`, `partial` or `none`. For
-/// example, a metric loses 2 grades if it gets `partial` where `bonus` was achievable.
-///
-/// Returns the sum over three metrics: messages, failures and duplicates. Latency is compared separately.
+/// Returns how far a run's grades fall short of the best possible ones, in steps on the scale `bonus`, `full`,
+/// `partial`, `none`. The steps are summed over messages, failures and duplicates. Latency is compared separately.
 fn lost_tiers(sample: &Sample) -> f64 {
     let pairs = sample.tiers.iter().zip(sample.reachable).take(3);
     let lost = pairs.map(|(tier, best)| scoring::lost_tiers(*tier, best));
@@ -211,8 +207,8 @@ mod tests {
     use crate::verdict::samples::Way;
     use serde_json::json;
 
-    /// Creates runs with these seeds. The run with seed `n` has `messages(n)` messages and a median latency of `slow`
-    /// milliseconds.
+    /// Creates one fake run per seed. `messages` maps the seed to the run's message count. `slow` is the median latency
+    /// in milliseconds.
     fn sweep(seeds: std::ops::Range<u64>, messages: impl Fn(u64) -> f64, slow: f64) -> Sweep {
         let way = Way {
             is_virtual: false,
@@ -235,7 +231,7 @@ mod tests {
         }
     }
 
-    /// Returns a number of messages that differs strongly from seed to seed, like that of real runs.
+    /// Returns a fake message count that varies widely with the seed, as in real runs.
     fn spread(seed: u64) -> f64 {
         1000.0 + (seed * 7919 % 500) as f64
     }

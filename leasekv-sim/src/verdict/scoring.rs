@@ -1,4 +1,4 @@
-//! Grades a run by the university course's rules: pass or fail, plus a grade for each metric.
+//! Grades a run: pass or fail, plus a grade for each metric. The rules come from the university course CS 3700.
 //!
 //! The verdict must depend only on the config and on the run's `Counters` and `Evidence`.
 
@@ -30,7 +30,7 @@ impl Tier {
         }
     }
 
-    /// The grade's name, as the university course prints it.
+    /// The grade's name as shown to the user. The wording is that of the CS 3700 course's simulator.
     pub fn title(self) -> &'static str {
         match self {
             Tier::Bonus => "Bonus!",
@@ -122,8 +122,9 @@ pub fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdi
     }
 }
 
-/// Returns the best grades that were possible in this run. Assumes ideal replicas: no duplicate answers, the fewest
-/// messages allowed, and no avoidable failures. If passing was impossible, all grades are `Tier::None`.
+/// Returns the grades that ideal replicas would have earned in this run, or all `Tier::None` if even they would fail.
+/// Ideal replicas never answer twice, cause no avoidable failures, and send only the minimum number of messages that a
+/// run needs to pass.
 fn reachable(config: &Config, counters: &Counters, evidence: &Evidence) -> [Tier; 4] {
     let least = least_msgs(config).ceil();
     let best = Counters {
@@ -201,9 +202,9 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         config.maximum_put_fail_fraction,
         "puts drawn",
     );
-    // A client that has stored nothing has no key to read, so it sends a put instead of a get. Too many such
-    // substitutions fail the run. But they also happen by chance, so count them only if the replicas ignored a put that
-    // they could have answered.
+    // A client with no key to read yet replaces a get with a put. Too many replaced gets fail the run. But some gets
+    // are replaced even with correct replicas, so apply the limit only if the replicas ignored a put that they could
+    // have answered.
     let unanswered = evidence.unanswered_get + evidence.unanswered_put;
     let all_answered = evidence.unanswered_put == 0 || unanswered <= evidence.doomed;
     let without_key = match evidence.stored && !all_answered {
@@ -329,13 +330,13 @@ mod tests {
         // - at most 1 unanswered get (0.2 × 5)
         // - at most 2 unanswered puts (0.4 × 5)
         // - 0 gets skipped for lack of a key to read (0.1 × 5, rounded down)
-        // - at least 12.5 messages (5 puts × 5 replicas × 0.5 for batching)
+        // - at least 12.5 messages (5 puts × 5 replicas, halved because puts may be batched)
         assert_eq!(error_of(|_, evidence| evidence.unanswered_get = 1), "");
         assert!(error_of(|_, evidence| evidence.unanswered_get = 2).contains("at most 20% of"));
         assert_eq!(error_of(|_, evidence| evidence.unanswered_put = 2), "");
         assert!(error_of(|_, evidence| evidence.unanswered_put = 3).contains("3 puts unanswered"));
-        // A client had stored no key yet, so it could not send a get. That does not fail the run as long as the
-        // replicas have answered every put.
+        // A client's get was due before the client had stored any key. The replicas have answered every put, so they
+        // are not to blame and the run passes.
         assert_eq!(
             error_of(|counters, _| counters.failed_to_generate_get = 1),
             ""
@@ -372,7 +373,7 @@ mod tests {
                 .reachable
                 .map(Tier::number)
         };
-        // No run can earn the bonus grade: that takes fewer than 13 messages, and such a run fails.
+        // The bonus grade is out of reach: it requires fewer than 13 messages, but a run needs at least 13 to pass.
         assert_eq!(reachable(&counters, &evidence)[0], 1);
         for (doomed, best) in [(0, 0), (1, 1), (2, 2), (10, 3)] {
             evidence.doomed = doomed;

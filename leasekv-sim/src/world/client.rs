@@ -1,7 +1,7 @@
-//! The clients: they make requests, choose a replica for each, and process the answers.
+//! The simulated clients: they make requests, choose a replica for each, and process the answers. A client has no
+//! timeout, so it waits for an answer forever.
 //!
-//! A client has no timeout: it waits for an answer forever. This module must never send anything itself, nor depend on
-//! how replicas communicate.
+//! Sending the requests is left to the caller. This module must not depend on how replicas communicate.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,8 +20,7 @@ use crate::record::observed::Origin;
 use crate::record::stats::Counters;
 use leasekv::id::Id;
 
-/// When a get returns a wrong value, the simulator searches for the value's origin. The search is slow, so it is
-/// skipped once a run has this many errors.
+/// The maximum number of wrong get results per run that are traced back to a put. Tracing is slow.
 const MAX_EXPLAINED: u64 = 10;
 /// Error messages quote at most this many characters of a wrong value.
 const QUOTED_CHARACTERS: usize = 40;
@@ -42,8 +41,7 @@ pub struct Dispatch {
 pub enum Reaction {
     /// The request is completed.
     Completed(Op),
-    /// The answer to a get has a wrong or missing value. Contains an error message and, if known, where the value came
-    /// from.
+    /// A get returned a wrong value, or none. Contains an error message and, if known, which put wrote that value.
     Wrong(String, Option<WrongGet>),
     /// The client tries again.
     Retry(Dispatch),
@@ -84,8 +82,8 @@ pub struct Workload {
     pub mix: f64,
     /// The number of keys that all clients share. If it is 0, each client has keys of its own.
     pub shared_keys: usize,
-    /// Whether a client can expect to read back the value of its own latest acknowledged put. It cannot if clients
-    /// share keys, or if acknowledgements can be lost.
+    /// Whether a get must return the value of the same client's latest acknowledged put. This is `false` if clients
+    /// share keys, or if an acknowledgement can be lost, so that a put takes effect without its client knowing.
     pub own_values_are_current: bool,
 }
 
@@ -161,7 +159,7 @@ pub struct Unanswered {
     pub doomed: u64,
 }
 
-/// The random decisions about a user's request. They depend only on the run's seed and the request's number, not on
+/// The random choices that make up one get or put. They depend only on the run's seed and the request's number, not on
 /// earlier answers.
 struct Draft {
     client: usize,
@@ -177,12 +175,12 @@ struct Draft {
 enum AttemptState {
     Open,
     Completed,
-    /// A replica answered with `redirect` or `fail`.
+    /// The attempt was answered with `redirect` or `fail`.
     Abandoned,
 }
 
 impl Clients {
-    /// Creates clients that know no leader and have no keys.
+    /// Creates a run's clients. At first, they do not know the leader and have stored nothing.
     pub fn new(roster: Roster, workload: Workload, seed: u64, keep_history: bool) -> Self {
         let new_client = || Client {
             leader: Id::UNKNOWN,
@@ -202,15 +200,15 @@ impl Clients {
         }
     }
 
-    /// Counts the planned gets among the run's first `requests` requests. Fewer may actually be sent: a client sends a
-    /// put instead if it has no key to read yet.
+    /// Counts the gets that the workload plans for the request numbers `0..requests`. Fewer may actually be sent: a
+    /// client with no key to read yet sends a put instead.
     pub fn gets_drawn(&self, requests: u32) -> u32 {
         let gets = (0..requests).filter(|&number| self.draft(number).wants_get);
         u32::try_from(gets.count()).expect("no more than there are requests")
     }
 
     fn draft(&self, number: u32) -> Draft {
-        // Draw every random value, even those that the request will not use. Skipping one would shift the later ones.
+        // Draw every random value, needed or not, so that no choice depends on the outcome of another.
         let mut rng = Stream::Workload(number).rng(self.seed);
         Draft {
             client: rng.random_range(0..self.clients.len()),
@@ -276,8 +274,8 @@ impl Clients {
         self.attempt(number, now, alive)
     }
 
-    /// Handles a replica's answer to a client. `leader` is the answer's `leader` field. `alive[i]` is whether replica
-    /// `i` is alive.
+    /// Handles a replica's answer to a client. `leader` is the replica that the answer names as the leader. `alive[i]`
+    /// is whether replica `i` is alive.
     pub fn hear(
         &mut self,
         answer: &Answer<'_>,
@@ -386,7 +384,7 @@ impl Clients {
         self.clients.iter().any(|client| !client.keys.is_empty())
     }
 
-    /// The number of user requests that were made.
+    /// The number of gets and puts made so far, not counting retries.
     pub fn made(&self) -> u64 {
         self.requests.len() as u64
     }
@@ -500,7 +498,8 @@ impl Clients {
         }
     }
 
-    /// Explains a get that returned a wrong `value`: finds the put that wrote it, and the put that wrote the right one.
+    /// For a get that wrongly returned `value`, finds the put that wrote `value` and the put that the get should have
+    /// seen.
     fn explain(&self, number: u32, value: &str) -> Option<WrongGet> {
         let get = &self.requests[number as usize];
         let puts = self.requests.iter().zip(0..);

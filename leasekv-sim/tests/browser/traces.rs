@@ -60,7 +60,8 @@ impl Played {
         self.redrawn_with(lines, &[])
     }
 
-    /// Like `redrawn`, but passes the extra options `more` to the simulator.
+    /// Renders an HTML report from the edited trace `lines`, with the extra simulator options `more`. Returns the
+    /// report's path.
     pub(crate) fn redrawn_with(&self, lines: &[Value], more: &[&str]) -> PathBuf {
         let path = |name: &str| self.directory.path().join(name);
         let text: String = lines.iter().map(|line| format!("{line}\n")).collect();

@@ -1,19 +1,19 @@
-//! Tests of the fault types that this simulator adds to those of the university course. The replicas are real
-//! processes, in real time.
+//! Tests of faults such as restarts and power loss, which the CS 3700 course's simulator lacks. The replicas run as
+//! real processes, in real time.
 
 use std::fs;
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-/// Runs the simulator for 5 s, with 200 requests on two shared keys. `changes` adds faults to the config. Returns the
-/// JSON results and the terminal output.
+/// Runs the simulator for 5 s, with 200 requests on two keys that all clients share. `changes` holds extra config
+/// fields, such as faults. Returns the JSON results and the terminal output.
 fn run(changes: &Value) -> (Value, String) {
     let mut config = json!({
         "purpose": "shows real faults", "start_wait": 2, "lifetime": 5, "end_wait": 2,
         "replicas": 5, "requests": 200, "mix": 0.5, "shared_keys": 2,
         "tests": {
-            // The thresholds are generous, so that the test also passes on a slow machine.
+            // Grade performance leniently, so that the test also passes on a slow machine.
             "benchmarks": {
                 "total_msgs": [20000, 20000, 20000], "failures": [1000, 1000, 1000],
                 "duplicates": [1000, 1000, 1000], "median_latency": [2, 2, 2]
@@ -106,6 +106,6 @@ fn replicas_that_start_again_are_taken_in_again() {
         text.contains("replica 0003 without its directory"),
         "{text}"
     );
-    // Puts must be acknowledged again after the loss of power.
+    // The cluster must recover from the power loss, and acknowledge new puts.
     assert_eq!(result["unended_outages"], 0, "{result}");
 }

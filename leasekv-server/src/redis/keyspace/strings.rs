@@ -36,8 +36,8 @@ pub(crate) fn getrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     Ok(())
 }
 
-/// Returns the part of a string that GETRANGE requests. It includes the bytes at both given positions. Negative
-/// positions count from the end of the string.
+/// Returns the substring for `GETRANGE key start end`. Both bounds are inclusive, and negative ones count from the end
+/// of the string.
 pub(crate) fn range<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a [u8], Error> {
     let bound = |arg| integer(arg).ok_or(Error::NOT_INTEGER);
     let (start, end) = (bound(args[2])?, bound(args[3])?);
@@ -70,7 +70,7 @@ enum When<'a> {
     Always,
     New,
     There,
-    /// The key exists, and its present value equals this one.
+    /// Set the key only if it currently holds the given value.
     Equal(&'a [u8]),
 }
 

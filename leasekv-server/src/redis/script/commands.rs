@@ -94,7 +94,7 @@ fn wrong_arguments(args: &Arguments) -> Result<Table> {
     error_table(args.lua, b"ERR wrong number or type of arguments")
 }
 
-/// `redis.error_reply`. A message should start with an error code. A one-word message is prefixed with `ERR`.
+/// `redis.error_reply(message)`. A one-word message is assumed to lack an error code, so `ERR` is put in front of it.
 fn error_reply(args: &Arguments, _: &Host) -> Result<MultiValue> {
     let reply = match (args.count(), args.get(1)) {
         (1, Value::String(text)) => {
@@ -158,7 +158,7 @@ fn set_protocol(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(MultiValue::new())
 }
 
-/// Looks up the command in `args`. Returns an error message if the script may not call it.
+/// Looks up the command that a script calls. Fails if the call is invalid, or not allowed for this script.
 fn refusal(args: &[&[u8]], is_readonly: bool) -> std::result::Result<&'static Spec, &'static str> {
     let spec = look_up(args).map_err(|_| {
         let has_subcommand = args.len() > 1 && find(args[0]).is_some_and(|it| it.arity == -2);
@@ -227,8 +227,8 @@ impl Commands<'_> {
                 host.budget.earn();
                 host.budget.spend(bytes / BYTES_PER_STEP)?;
             }
-            // Older log formats charge the script's budget as if the arguments were one new string. Keep that rule, so
-            // that replaying an old log entry gives its original result.
+            // This script comes from a log entry in an older format. Charge its execution budget by the old rule, so
+            // that replaying the entry gives the original result.
             false => host.budget.make(bytes)?,
         }
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();

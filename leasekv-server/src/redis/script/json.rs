@@ -534,8 +534,8 @@ fn not_finite(text: &[u8]) -> Option<(f64, usize)> {
     found.map(|(name, number)| (number, name.len()))
 }
 
-/// Decodes the escape at the beginning of a text, such as `\u00e9`, and returns its length. A character outside the
-/// basic plane takes two escapes.
+/// Decodes the `\uXXXX` escape at the start of `text`, or both escapes of a surrogate pair. Returns the character and
+/// the number of bytes consumed.
 fn escaped(text: &[u8]) -> Option<(char, usize)> {
     let unit = |from: usize| {
         let digits = text.get(from..from + 6)?.strip_prefix(b"\\u")?;

@@ -1,12 +1,13 @@
-//! The encoding of collections in snapshots. A collection is a sequence of *rows*, so that a large one can be split.
+//! The encoding of collections in snapshots. A collection is stored as a letter that names its type, and a sequence of
+//! *rows*. A large collection can be split between rows. Rows with several parts are serialized with `postcard`.
 //!
 //! | letter | type | a row |
 //! | --- | --- | --- |
 //! | `l` | list | an element |
 //! | `e` | set | a member |
-//! | `h` | hash | in postcard: a field, its value, its sequence number, and the hash's next sequence number |
-//! | `z` | sorted set | in postcard: a score and its member |
-//! | `x` | stream | in postcard: a [`Row`] |
+//! | `h` | hash | a field, its value, its sequence number, and the hash's next sequence number |
+//! | `z` | sorted set | a score and its member |
+//! | `x` | stream | a [`Row`] |
 
 use std::borrow::Cow;
 
@@ -93,8 +94,10 @@ impl Collection {
 /// A list of Redis command arguments.
 pub(crate) type Words = Vec<Vec<u8>>;
 
-/// Builds the Redis command that recreates a collection from its encoded elements (`rows`). `letter` is the type tag.
-/// For example, a hash gives `HSET` and a list of `[field, value]` pairs. Streams are not supported.
+/// Converts a collection from a snapshot to the Redis command that recreates it. `letter` names the collection's type,
+/// which must not be a stream. `rows` are the encoded elements.
+///
+/// Returns the command's name and the arguments for each element: for a hash, `HSET` and `[field, value]` pairs.
 pub(crate) fn restoring(
     letter: &[u8],
     rows: &[&[u8]],

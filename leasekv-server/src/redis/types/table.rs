@@ -10,7 +10,8 @@ use crate::rope::{Element, Rope};
 /// A map from names to values, sorted by the hash of the name. The hashes serve as scan cursors, and are the same on
 /// all servers.
 ///
-/// Lookups use binary search, so colliding hashes do not slow them down. The hash therefore needs no secret seed.
+/// The hash function needs no secret seed against hash flooding: lookups use binary search, and stay fast even if
+/// hashes collide.
 #[derive(Clone, Debug)]
 pub(crate) struct Table<V: Element>(Rope<Slot<V>>);
 
@@ -33,8 +34,8 @@ impl<V: Element> Default for Table<V> {
     }
 }
 
-/// Returns a name's scan cursor, which is a 48-bit hash of the name. Some clients parse cursors as floats, and would
-/// round a 64-bit value.
+/// Hashes the name of a field or member, for use as a cursor in commands such as HSCAN. The hash has only 48 bits,
+/// because some clients parse cursors as floats and would round a 64-bit value.
 fn cursor(name: &[u8]) -> u64 {
     SipHasher13::new().hash(name) >> 16
 }
@@ -225,8 +226,8 @@ impl SortedSet {
             .is_some()
     }
 
-    /// Removes the members with these ranks. If that is more than half of the set, it rebuilds the score table from the
-    /// remaining members, which is cheaper.
+    /// Removes the members with these ranks. If most members go, the score table is rebuilt from the rest, because that
+    /// is cheaper than many single removals.
     pub(crate) fn remove_ranks(&mut self, ranks: Range<usize>) {
         if ranks.len() <= self.len() / 2 {
             for member in self.ranked.range(ranks.clone()) {

@@ -1,4 +1,4 @@
-//! Converts a frozen keyspace to Redis requests that restore its keys. The requests are in the Redis protocol (RESP).
+//! Dumps a point-in-time copy of the keyspace as Redis requests (RESP). Replaying the requests restores the keys.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,8 +12,8 @@ const PART_BYTES: usize = 1 << 18;
 /// The size limit for one request in a dump. A larger value is split across requests, so that a restore does not stall
 /// the target server. Long keys get a higher limit: see [`MAX_BYTES_PER_KEY_BYTE`].
 const MAX_BYTES: usize = 1 << 20;
-/// A request in a dump may be this many times as long as its key, even if that exceeds `MAX_BYTES`. Otherwise a huge
-/// key would be repeated in many requests, and bloat the dump.
+/// A dump splits a large value into several requests, each of which repeats the key. To avoid repeating a huge key too
+/// often, a request may exceed `MAX_BYTES` and grow to this many times the length of its key.
 const MAX_BYTES_PER_KEY_BYTE: usize = 4;
 /// An upper bound on RESP's framing overhead, in bytes. It is counted once per request and once per argument.
 const OVERHEAD_BYTES: usize = 32;
@@ -71,7 +71,7 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
             let (item, behind) = unpack(rest).map_err(io::Error::other)?;
             rest = behind;
             let (database, item) = split(&item);
-            // Skip the snapshot's internal items: the current time, tokens that detect retries, and `WATCH` state.
+            // Dump only keys. Skip the server's own bookkeeping, such as its clock and the `WATCH` state.
             let &[letter, end, key, ref rows @ ..] = item else {
                 continue;
             };
@@ -113,13 +113,13 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
     }
 }
 
-/// Writes a `PEXPIREAT` command for a key that has an expiry time. A large value is dumped as several commands, and
-/// this one must come last. Otherwise it could delete an expired key that the remaining commands would recreate.
+/// Writes `PEXPIREAT` for a key, if the key has an expiry time. Call this only after writing the whole value:
+/// `PEXPIREAT` deletes a key that has already expired, and later parts of the value would bring the key back.
 fn write_end(last: Option<(Vec<u8>, Option<u64>)>, to: &mut impl Write) -> io::Result<()> {
     let Some((key, Some(end_ms))) = last else {
         return Ok(());
     };
-    // Redis accepts only signed 64-bit integers.
+    // Cap the time at `i64::MAX`, because Redis accepts no larger integer.
     request(
         &[
             b"PEXPIREAT",
@@ -212,7 +212,7 @@ mod tests {
         assert_ne!(reply[0], b'-', "{}", String::from_utf8_lossy(&reply));
     }
 
-    /// Encodes a keyspace as in a snapshot. Skips the snapshot's first item, which holds no key.
+    /// Returns the keyspace's snapshot encoding, without the metadata at its start.
     fn items(keyspace: &Keyspace) -> Vec<u8> {
         let frozen = keyspace.freeze();
         frozen.part(1, usize::MAX).0
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(at, written.len());
         assert!(items(&restored) == items(&keyspace), "other keys");
     }
-    /// Every request repeats the key. If the key is huge, splitting its value into many requests would bloat the dump.
+    /// A huge key must not bloat the dump, although the key is repeated with each part of its value.
     #[test]
     fn what_is_written_is_hardly_longer_than_the_keys_and_values() {
         let mut keyspace = Keyspace::new(7);

@@ -1,4 +1,5 @@
-//! Retries a membership request until the leader has carried it out.
+//! The client side of membership changes, such as adding or removing a member. Each request is retried until the leader
+//! has carried it out.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -20,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const JOIN_PATIENCE: Duration = Duration::from_secs(60);
 /// The minimum interval between two progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of known addresses. Excess addresses are dropped from the end of the list.
+/// The maximum number of member addresses that are remembered for retries.
 const MAX_ADDRESSES: usize = 64;
 
 /// Sends an operator's membership request to the cluster, and returns the reply. `at` lists the addresses to try.
@@ -46,7 +47,7 @@ pub fn ask(
     if request == ["LIST"] {
         return Ok(list);
     }
-    // Learn all members' addresses, because the member that has answered may fail or be removed.
+    // Remember all members' addresses as fallbacks, in case the member that just answered fails or is removed.
     cluster
         .addresses
         .extend(list.split_whitespace().filter_map(read_address));
@@ -120,8 +121,8 @@ struct Cluster<'s> {
     settings: &'s Settings,
     /// The deadline for the request, including all retries.
     until: Instant,
-    /// Whether to keep retrying when no member is reachable. For an operator's command this is `false` until some
-    /// member has replied, so that a mistyped address fails at once.
+    /// Whether to keep retrying when no member is reachable. A joining server always does. A command typed by an
+    /// operator does so only once some member has replied, so that a mistyped address fails at once.
     is_patient: bool,
 }
 
@@ -133,7 +134,7 @@ impl Cluster<'_> {
         loop {
             let address = self.addresses[0].clone();
             let server = Server::find(&address, self.settings, PATIENCE);
-            // The next attempt goes to another member, because this one may be cut off from the majority.
+            // If a retry is needed, send it to another member: the one at `address` may be cut off from the majority.
             self.addresses.rotate_left(1);
             match server.and_then(|mut server| server.ask(&request)) {
                 Ok(text) => {
@@ -172,8 +173,8 @@ impl Cluster<'_> {
         }
     }
 
-    /// Makes `address` the next one to try. Call this only after a member has replied. The cluster is then known to
-    /// exist, so failed connections are retried from now on.
+    /// Makes `address` the next one to try, and enables retries for when no member is reachable. Call this only once a
+    /// reply has shown that the cluster exists.
     fn prefer(&mut self, address: &str) {
         self.is_patient = true;
         self.addresses.retain(|other| other != address);

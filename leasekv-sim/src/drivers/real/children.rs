@@ -75,7 +75,7 @@ pub enum Place<'p> {
 }
 
 impl<'w> Children<'w> {
-    /// Creates an empty list of processes.
+    /// Prepares for a run, without starting a replica yet. `place` says where the replicas' data directories go.
     ///
     /// # Errors
     ///
@@ -95,8 +95,8 @@ impl<'w> Children<'w> {
         })
     }
 
-    /// Starts a new replica and returns its process ID. `reader` handles the replica's output. It also determines
-    /// whether the replica is asked to print reports of its internal state.
+    /// Starts a new replica and returns its process ID. The replica's output goes to `reader`. If `reader` collects
+    /// reports of the Raft state, the replica is asked to print them.
     ///
     /// # Errors
     ///
@@ -118,8 +118,8 @@ impl<'w> Children<'w> {
         self.listen_to(self.replicas.len() - 1)
     }
 
-    /// Restarts a replica and returns its process ID. Its earlier process must be [gone](Self::is_over). The replica
-    /// finds its directory as it left it, or an empty one if `wiped` is set.
+    /// Restarts a replica that has [fully exited](Self::is_over), and returns the new process ID. If `wiped` is set,
+    /// the replica's data directory is emptied first.
     ///
     /// # Errors
     ///
@@ -146,14 +146,14 @@ impl<'w> Children<'w> {
         Ok(life.process())
     }
 
-    /// Asks a replica to exit: sends SIGTERM to its processes, and later SIGKILL if necessary. If the replica had
-    /// already crashed, that crash is still reported.
+    /// Sends SIGTERM to a replica's processes, and later SIGKILL if necessary. Does nothing if the replica has already
+    /// died, so that its death is still reported as a crash.
     pub fn terminate(&mut self, replica: usize, now: Instant) {
         self.replicas[replica].life.terminate_all(now);
     }
 
-    /// Kills all of a replica's processes immediately. If the replica had already crashed, that crash is still
-    /// reported.
+    /// Sends SIGKILL to a replica's processes. Does nothing if the replica has already died, so that its death is still
+    /// reported as a crash.
     pub fn kill(&mut self, replica: usize) {
         self.replicas[replica].life.kill();
     }
@@ -248,8 +248,7 @@ fn command(arguments: &Arguments, reader: &Reader, directory: Option<&Path>) -> 
     }
     match directory {
         Some(path) => command.env(DIRECTORY_VARIABLE, path),
-        // The simulator's own environment may contain this variable. The replicas must not inherit it, because all of
-        // them would use the same directory.
+        // Do not let the replicas inherit a data directory from the simulator's environment: they would all share it.
         None => command.env_remove(DIRECTORY_VARIABLE),
     };
     command

@@ -17,8 +17,8 @@
 //! | `watching` | detects delays that the machine causes |
 //! | `state_lines` | the states that replicas report |
 //!
-//! This module can run any program that implements the university course's protocol. So it must not depend on this
-//! project's replica, with two exceptions:
+//! A replica can be any program that speaks the protocol of the university course CS 3700. So this module must not
+//! depend on this project's own replica, with two exceptions:
 //! - the format of the optional state reports ([`course::state`](leasekv::course::state))
 //! - the environment variable that tells a replica its data directory
 //!

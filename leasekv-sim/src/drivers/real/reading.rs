@@ -45,7 +45,7 @@ pub struct Reader {
     pub own: Id,
     /// The time at which the run began.
     pub began: Instant,
-    /// The destination for the lines that the replica prints, except for those that go to `states`.
+    /// The destination for the replica's ordinary output, as opposed to reports of its Raft state.
     pub output: OutputOf,
     /// The channel for printed lines that report the replica's Raft state; `None` if they are not collected.
     pub states: Option<StateSender>,

@@ -33,7 +33,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 pub struct Mark(String);
 
 impl Mark {
-    /// Creates a unique tag for this simulator process, from its PID and the time.
+    /// Creates the tag that identifies all processes started by this simulator. It consists of our PID and the time.
     pub fn new() -> Mark {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let nanoseconds = now.unwrap_or_default().as_nanos();
@@ -51,7 +51,8 @@ impl Mark {
         Mark(format!("{self}-{number}"))
     }
 
-    /// Returns the tag for one replica's processes. `self` is the run's tag, and `life` counts the replica's restarts.
+    /// Extends a run's tag (`self`) to the tag that identifies one replica's processes. `life` is the number of times
+    /// that the replica has been restarted.
     pub fn replica(&self, own: Id, life: u32) -> Mark {
         Mark(format!("{self}-{own}-{life}"))
     }
@@ -90,8 +91,8 @@ pub fn kill(mark: &Mark) {
     }
 }
 
-/// Sends SIGTERM to all processes tagged with `mark`, waits up to `grace` for them to exit, and kills the rest. The
-/// process group `group` gets no SIGTERM, because the caller has already sent one.
+/// Ends all processes that have `mark` in their environment: sends SIGTERM, waits up to `grace`, then sends SIGKILL.
+/// The process group `group` gets no SIGTERM, because the caller has already sent one.
 pub fn end(mark: &Mark, group: Pid, grace: Duration) {
     let begin = Instant::now();
     signal(mark, Signal::TERM, Some(group));
@@ -122,7 +123,7 @@ pub fn signal(mark: &Mark, signal: Signal, except: Option<Pid>) -> usize {
     entries.flatten().filter_map(reached).count()
 }
 
-/// Without Linux's `/proc`, no process can be found.
+/// Does nothing and returns 0, because finding a replica's processes requires Linux's `/proc`.
 #[cfg(not(target_os = "linux"))]
 pub fn signal(_: &Mark, _: Signal, _: Option<Pid>) -> usize {
     0

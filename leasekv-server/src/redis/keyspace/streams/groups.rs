@@ -11,7 +11,7 @@ use crate::redis::reply::Reply;
 use crate::redis::types::stream::{Entry, EntryId, Group, Pending};
 use crate::redis::types::{Stream, Text};
 
-/// XAUTOCLAIM examines this many pending entries for each one that it may claim.
+/// XAUTOCLAIM examines at most `COUNT` times this many pending entries.
 const EXAMINED_PER_CLAIM: usize = 10;
 
 /// Looks up the stream that an XGROUP request names. Fails if the key is missing.
