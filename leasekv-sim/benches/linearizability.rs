@@ -1,8 +1,9 @@
-//! Measures the time to check histories of realistic sizes, and prints a table.
+//! Benchmarks the linearizability checker on random histories of realistic sizes.
 //!
-//! `cargo bench --bench linearizability`. The histories are random, generated from a seed. Each client has one
-//! operation at a time. Each operation takes effect at some moment between its beginning and its end. Some puts never
-//! return, and take effect late or not at all.
+//! In these histories, each client runs one operation at a time, and each operation takes effect between its call and
+//! its return. Some puts never return, and take effect late or not at all.
+//!
+//! Run it with `cargo bench --bench linearizability`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,7 +27,7 @@ struct Shape {
     pause: f64,
     /// The share of puts that never return.
     never: f64,
-    /// The number of different values, or 0 if each put has its own.
+    /// The number of distinct values that puts choose from. 0 means that every put writes a unique value.
     values: usize,
     /// The number of gets that are changed to return an outdated value.
     stale: usize,

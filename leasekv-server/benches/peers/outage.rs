@@ -21,13 +21,13 @@ const PEACE: Duration = Duration::from_secs(2);
 /// A function that makes the server with the given index fail.
 type Fault = fn(&mut System, usize);
 
-/// Measures the outages after both kinds of failure.
+/// Measures how long writes are unavailable after the leader is killed (`kill -9`) or frozen (`SIGSTOP`).
 pub(crate) fn measure(systems: &mut [System], table: &mut Table) {
     compare(systems, System::kill, "kill -9", 120.0, table);
     compare(systems, System::freeze, "SIGSTOP", 1_000.0, table);
 }
 
-/// Measures the outages of each system in turn.
+/// Makes the leader of each benchmarked store fail repeatedly. Adds the median and the longest outage to `table`.
 fn compare(systems: &mut [System], fault: Fault, name: &str, wanted_ms: f64, table: &mut Table) {
     let mut all: Vec<(Kind, Vec<f64>)> = systems.iter().map(|it| (it.kind, Vec::new())).collect();
     for _ in 0..KILLS {
@@ -55,7 +55,7 @@ fn compare(systems: &mut [System], fault: Fault, name: &str, wanted_ms: f64, tab
 #[derive(Default)]
 struct Shared {
     is_over: AtomicBool,
-    /// A time shortly after the leader was killed; `None` before the kill.
+    /// The time at which the call that kills or freezes the leader returned. `None` until then.
     dead_at: Mutex<Option<Instant>>,
     /// The time of the first acknowledgement of a put that was sent after `dead_at`.
     acknowledged_at: Mutex<Option<Instant>>,

@@ -136,7 +136,7 @@ pub enum Kind {
 pub(super) enum Run {
     Read(Reader),
     Write(Writer),
-    /// The command is dispatched separately, because it needs more than the keys of one database.
+    /// No handler in the table. The command is dispatched by a `match` on `Command`, as PUBLISH and EVAL are.
     Special,
 }
 
@@ -154,11 +154,10 @@ pub struct Spec {
     pub version: u32,
     /// The number of words in a request, including the command's name. A negative value is a minimum.
     pub arity: i8,
-    /// The positions of the keys in a request, as `(first, last, step)`, like in `COMMAND INFO`. For example, MSET has
-    /// `(1, -1, 2)`: every second word, from word 1 to the end. `first` is 0 if no key has a fixed position.
+    /// Redis' flags for the command, separated by spaces, as in `write denyoom`.
     pub flags: &'static str,
-    /// The positions of the keys in a request, as `(first, last, step)`. MSET has `(1, -1, 2)`, where -1 is the last
-    /// word. `first` is 0 if no key has a fixed position: see [`has_movable_keys`](Self::has_movable_keys).
+    /// The positions of the keys in a request, as `(first, last, step)`. For example, MSET has `(1, -1, 2)`: every
+    /// second word, from word 1 to the end. `first` is 0 if no key has a fixed position.
     pub keys: (i8, i8, i8),
     /// Redis' flags for how the command uses its keys, separated by spaces. If the keys have different flags, `|`
     /// separates the lists, as in `RW access delete|RW insert`.
@@ -218,8 +217,7 @@ pub fn all() -> &'static [Spec] {
     SPECS
 }
 
-/// Like `find`, but only for commands that can occur in the log: writes, `exec` and `watch`. See
-/// [transaction](super::transaction) for how `exec` and `watch` are encoded there.
+/// Looks up a command name that was read from the log. Returns `None` unless it names a write, EXEC or WATCH.
 pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
     let spec = find(name)?;
     match (spec.kind, spec.command) {
@@ -341,7 +339,8 @@ impl Spec {
         }
     }
 
-    /// The oldest log format version that supports this request. For a transaction, this includes all its commands.
+    /// The lowest log format version that this request needs. A transaction needs a version that supports every command
+    /// in it.
     pub fn version_for(&self, args: &[&[u8]]) -> u32 {
         match self.command {
             Command::Exec => commands(split(args).1)
@@ -359,7 +358,7 @@ impl Spec {
         ))
     }
 
-    /// Whether the command was added together with hashes, sets, sorted sets and streams (`TYPES_VERSION`), or later.
+    /// Whether the command needs log format version 3 or later, as the commands for hashes, sets and streams do.
     pub fn is_typed(&self) -> bool {
         self.version >= TYPES_VERSION
     }

@@ -41,8 +41,8 @@ pub struct Connection {
     pub is_dirty: bool,
     /// Whether the server has paused reading from this connection, because too many requests or replies are pending.
     pub is_stopped: bool,
-    /// The time at which the connection stalled: output is waiting, but no bytes have moved in either direction since.
-    /// `None` if all output is sent.
+    /// The start of the current stall, or `None` if all output is sent. A connection is stalled while it has output
+    /// waiting and no bytes move in either direction.
     pub stuck_since: Option<Time>,
     /// The memory that the connection used when it was last measured.
     pub counted: Held,
@@ -51,8 +51,7 @@ pub struct Connection {
 /// The memory that the buffers of a client's connection use, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Held {
-    /// The memory for unprocessed input, a transaction's queued commands, subscriptions and the like; see
-    /// [`Client::queued_bytes`].
+    /// The memory for what the client has sent, such as unprocessed input, queued MULTI commands and subscriptions.
     pub requests: usize,
     /// The memory for unsent replies, including the estimated size of replies that are still to come.
     pub replies: usize,
@@ -76,7 +75,7 @@ pub enum Remote {
     },
     /// A Redis client.
     Client(Box<Client>),
-    /// The member with this ID. It sends messages on this connection.
+    /// Another member of the cluster.
     Member(Id),
     /// An HTTP client that reads metrics or checks the server's health.
     Http,
@@ -129,7 +128,7 @@ impl Connection {
 pub struct Connections {
     slots: Vec<Option<Box<Connection>>>,
     free: Vec<usize>,
-    /// The number of connections since the start.
+    /// The number of connections accepted since the server started, including closed ones.
     pub total: u64,
     /// The number of open connections from clients.
     pub clients: usize,
@@ -197,19 +196,19 @@ impl Connections {
         self.slots.get_mut(index)?.as_deref_mut()
     }
 
-    /// The connection with this number, if it is still open.
+    /// Looks up a connection by its unique ID (`Connection::number`). Returns `None` if the connection has been closed.
     pub fn numbered(&mut self, number: u64) -> Option<&mut Connection> {
         let found = self.at(Self::index_of(number));
         found.filter(|connection| connection.number == number)
     }
 
-    /// Takes out a connection while it is served, so that the others can be accessed at the same time. Its index stays
-    /// reserved until it is [put back](Self::put_back) or [removed](Self::remove).
+    /// Moves a connection out of its slot, so that the caller can modify it while accessing other connections. The slot
+    /// stays reserved until the caller calls [`put_back`](Self::put_back) or [`remove`](Self::remove).
     pub fn take(&mut self, index: usize) -> Option<Box<Connection>> {
         self.slots.get_mut(index)?.take()
     }
 
-    /// Puts back a connection that was taken out, and measures the memory that it uses now.
+    /// Returns a connection to its slot after `take`, and updates the total memory use of all clients.
     pub fn put_back(&mut self, mut connection: Box<Connection>) {
         let (before, now) = (connection.counted, connection.held());
         self.held.requests = self.held.requests - before.requests + now.requests;

@@ -12,11 +12,11 @@ use leasekv::consensus::{Time, Write};
 use leasekv::disk::{Failure, Job, Writer};
 use leasekv::stored::{codec, jobs, opening};
 
-/// A snapshot is due when the data on disk exceeds the keyspace's size by 75%, and by at least this many bytes. A lower
-/// value causes more snapshots. A higher one leaves more log to replay at startup.
+/// A snapshot is due when it would free more than this many bytes on disk, and more than 75% of the keyspace's size. A
+/// lower threshold causes more snapshots. A higher one leaves more log to replay at startup.
 const MIN_EXCESS_BYTES: usize = 64 << 20;
-/// On a nearly full disk, the log is compacted sooner: a snapshot is due when the data on disk exceeds the keyspace's
-/// size by 12.5%, and by at least this many bytes.
+/// On a nearly full disk, a snapshot is due sooner: when it would free more than this many bytes, and more than 12.5%
+/// of the keyspace's size.
 const SHORT_EXCESS_BYTES: usize = 4 << 20;
 
 /// Identifies one submission to the disk thread. Later submissions have higher tickets.
@@ -31,13 +31,15 @@ pub struct Directory {
     submitted: Ticket,
     /// The on-disk format version that the directory was last upgraded to.
     format: u32,
-    /// The server's own metadata records, as read from the directory at startup.
+    /// Metadata that is stored outside the Raft log, such as the list of this member's startups. It is read once, when
+    /// the directory is opened.
     pub kept: BTreeMap<u8, Vec<u8>>,
-    /// Raft's writes that are not durable yet, as (ticket from `submit`, Raft's sequence number, submission time).
+    /// The Raft writes that the disk thread has not yet made durable, oldest first. Each has the disk thread's ticket,
+    /// the sequence number that Raft gave it, and the time of submission.
     under_way: VecDeque<(Ticket, u64, Time)>,
-    /// The durations of the writes that have become durable. The event loop moves them to the metrics.
+    /// The latencies of recent disk writes. The event loop drains this list into the metrics.
     pub synced: Vec<Duration>,
-    /// The approximate length of the stored snapshot and the log after it.
+    /// The approximate size on disk of the snapshot plus the log.
     stored_bytes: usize,
     /// Whether the disk is short of space: the next snapshot would leave less free space than the configured reserve.
     pub is_short: bool,

@@ -1,11 +1,11 @@
-//! The connections that this member opens to the other members, called links. It sends its messages on them. Messages
-//! from the other members arrive on the connections that they open.
+//! Links: this member's outgoing connections to its peers. A link carries messages in one direction only, so each peer
+//! opens its own link back.
 //!
-//! A broken link is opened again after a pause, which doubles with each failure. Messages are dropped if the link is
-//! not open or its buffer is full: consensus tolerates lost messages.
+//! A broken link reconnects with exponential backoff. While a link is down or its buffer is full, messages are dropped.
+//! Raft tolerates that.
 //!
-//! A member's address in the log may be outdated. So a link tries up to three addresses in turn: the one that the
-//! member has announced, the one in the configuration, and the one in `--peers`.
+//! A peer's address may have changed, so a link tries up to three addresses in turn: the one that the peer has
+//! announced, the one in the Raft configuration, and the one in `--peers`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -51,7 +51,7 @@ pub struct Links {
     links: Vec<Link>,
     /// The lowest mio token that a link may use.
     first_token: usize,
-    /// The addresses in `--peers`.
+    /// Fallback addresses of the other members, from the command-line option `--peers`.
     hints: BTreeMap<Id, String>,
     registry: Registry,
     tls: Option<Tls>,
@@ -71,7 +71,7 @@ struct Link {
     to: Id,
     /// The addresses to try, the most likely one first. Never empty.
     addresses: Vec<String>,
-    /// The address for the current or next connection attempt.
+    /// The peer address that the link is using, or will try next.
     address: String,
     token: Token,
     state: State,
@@ -211,7 +211,7 @@ impl Links {
         }
     }
 
-    /// Handles an event of the link with this token.
+    /// Handles a mio readiness event for a link's socket: reads from the socket, and closes the link if that fails.
     pub fn note_event(&mut self, token: Token, now: Time, peers: &mut Peers) {
         let link = self.links.iter_mut().find(|link| link.token == token);
         if let Some(link) = link
@@ -287,8 +287,8 @@ impl Links {
     fn seek(&mut self, index: usize, now: Time, peers: &mut Peers) {
         let (to, address) = (self.links[index].to, self.links[index].address.clone());
         if address == peers.own_address() {
-            // The peer's address is this member's own. This can happen when this member has replaced a failed one.
-            // Report the peer as unreachable.
+            // This member may have taken over the address of a failed peer. Do not connect to ourselves: treat the peer
+            // as unreachable.
             let problem = Problem::Absent("that is this member's own address".to_owned());
             return self.links[index].give_up(now, &problem, peers);
         }
@@ -305,7 +305,7 @@ impl Links {
                 let none = || io::Error::new(ErrorKind::NotFound, "the name has no address");
                 all.next().ok_or_else(none)
             });
-            // Errors are ignored: the server may have stopped.
+            // Ignore errors: if the server has shut down during the lookup, the result is no longer needed.
             let _ = found.send((to, address, first));
             let _ = wake.wake();
         };
@@ -324,8 +324,8 @@ impl Links {
     ) -> Result<(), Problem> {
         let link = &mut self.links[index];
         let socket = TcpStream::connect(address)?;
-        // Disable Nagle's algorithm, which holds a message back until the previous one is ACKed. That could take 40 ms:
-        // data flows only one way on a link, so the peer delays its ACKs.
+        // Disable Nagle's algorithm. It would hold each message back until the previous one is ACKed, and on a one-way
+        // connection the peer delays its ACKs by about 40 ms.
         let at_once = socket.set_nodelay(true);
         at_once?;
         let mut stream = match &self.tls {

@@ -1,4 +1,5 @@
-//! Reads client requests. This module passes keyspace requests to the local Raft member, and answers all others itself.
+//! Reads and dispatches client requests. Requests that read or write keys go to the Raft layer. All others, such as
+//! PING, are answered directly.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use crate::redis::transaction::WATCH_WRITE;
 use crate::redis::{self, Command, Error, Kind, Limits, Spec, pack};
 use leasekv::consensus::Time;
 
-/// The server pauses reading from a client that has this many requests in flight. Otherwise one client could fill a
-/// whole log entry, which batches the requests of all clients.
+/// The server pauses reading from a client that has this many requests in flight. Requests from all clients are batched
+/// into shared log entries, and this limit keeps one client from filling a whole batch.
 const MAX_WAITING: usize = 8_192;
 /// The server pauses reading from a client when the estimated size of its outstanding replies reaches this many bytes.
 const MAX_EXPECTED_BYTES: usize = 16 << 20;
@@ -44,8 +45,9 @@ pub enum Turn {
 /// - `others_bytes`: the size of the replies buffered for all other clients.
 /// - `stuck_since`: the time at which the connection [stalled](Connection::stuck_since), if it has.
 ///
-/// All reply buffers share one memory limit. One client may use all of it, because clients often send a whole pipeline
-/// before they read any replies. At the limit, the server serves only clients that use less than an equal share.
+/// The reply buffers of all clients share one memory budget. A single client may use the whole budget, because clients
+/// often send a long pipeline before reading any replies. Once the budget is used up, a client is served only if it
+/// uses less than `budget / number of clients`.
 fn turn(
     client: &Client,
     own_bytes: usize,
@@ -87,8 +89,8 @@ pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
 /// Processes requests from the start of `bytes`, and returns the number of bytes consumed. If a request must wait,
 /// reading from the connection is [paused](Connection::is_stopped).
 ///
-/// The caller must measure `now` after receiving the bytes. With an earlier time, a leader could answer a read although
-/// its lease has expired.
+/// The caller must measure `now` after receiving the bytes. A leader answers reads locally while its lease is valid,
+/// and an outdated `now` could make an expired lease look valid.
 ///
 /// # Panics
 ///
@@ -221,7 +223,7 @@ fn request(
     false
 }
 
-/// Runs `EXEC`: passes the queued commands to the local Raft member as one request.
+/// Runs `EXEC`: submits the transaction's queued commands to the Raft layer as a single request.
 fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Result<(), Error> {
     let transaction = transactions::end(caller.client)?;
     let watches = std::mem::take(&mut caller.client.watches);
@@ -265,7 +267,7 @@ fn watch(
     Ok(())
 }
 
-/// Checks whether a keyspace request can run now. Returns the error reply if it cannot.
+/// Returns the error reply, such as `CLUSTERDOWN`, if the server must refuse this read or write right now.
 pub fn refusal(
     client: &mut Client,
     spec: &Spec,
@@ -289,7 +291,7 @@ pub fn refusal(
     })
 }
 
-/// Passes a keyspace request to the local Raft member, which produces the reply.
+/// Submits a read or write to the Raft layer, which produces the reply.
 ///
 /// # Errors
 ///
@@ -351,7 +353,7 @@ fn ask(
     Ok(())
 }
 
-/// Whether a read from this client would be answered immediately. If not, the caller must reserve memory for the reply.
+/// Whether a read from this client can be answered immediately, without waiting for a leader lease or an earlier write.
 fn reads_at_once(client: &Client, member: &Member) -> bool {
     let consensus = member.consensus();
     client.longest_write() == 0

@@ -19,8 +19,7 @@ use super::settings::TlsFiles;
 use super::stream::Stream;
 use leasekv::text;
 
-/// The TLS configuration. All clones share it. When the certificates and keys are read again, all clones use the new
-/// ones.
+/// A shared handle to the TLS configuration. Reloading the certificates affects all clones.
 #[derive(Clone, Debug)]
 pub struct Tls(Arc<Mutex<Configs>>);
 
@@ -54,7 +53,6 @@ impl Tls {
     }
 
     fn configs(&self) -> MutexGuard<'_, Configs> {
-        // No code panics while it holds the lock, so the data is valid even if the lock is reported as poisoned.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -106,8 +104,8 @@ impl Configs {
             });
         };
         let authorities = Arc::new(authorities(path)?);
-        // Make client certificates optional, because Redis clients need none. If a connection turns out to come from a
-        // member, the module `greeting` insists on a certificate.
+        // Redis clients need no certificate, so the TLS handshake must succeed without one. Other members do need one,
+        // which is checked later, when they identify themselves.
         let clients = WebPkiClientVerifier::builder_with_provider(
             Arc::clone(&authorities),
             Arc::clone(&provider),

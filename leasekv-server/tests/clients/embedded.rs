@@ -17,8 +17,7 @@ pub(crate) trait Store {
     fn get(&mut self, key: &str) -> Option<String>;
 }
 
-/// Runs one thread per worker, which sets and gets keys until the test ends. The test scripts for non-Rust clients
-/// implement the same workload.
+/// Runs the test workload: several threads, each with its own client, set and get keys until the test ends.
 pub(crate) fn work<S: Store>(log: &Log, open: impl Fn() -> S + Sync) {
     thread::scope(|scope| {
         for worker in 0..WORKERS {

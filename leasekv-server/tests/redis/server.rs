@@ -38,7 +38,8 @@ impl Redis {
                 .spawn()
                 .expect("redis-server starts");
             let mut redis = Redis { process, port };
-            // If another process has taken the port in the meantime, Redis ends, and another port is tried.
+            // Wait until Redis accepts connections. If Redis exits instead, another process has probably taken the
+            // port, so retry on a different port.
             while redis.process.try_wait().expect("a state").is_none() {
                 if TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok() {
                     return redis;

@@ -1,5 +1,4 @@
-//! Tests of numbered databases (`SELECT`) on a standalone server. See also `tests/redis`, which compares replies with a
-//! real Redis.
+//! Tests of numbered databases (`SELECT`) on a standalone server.
 
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
@@ -88,8 +87,9 @@ fn databases_survive_a_crash_a_snapshot_and_a_dump() {
         check(&mut client);
         assert_eq!(sizes(&mut client), expected);
     }
-    // `--hold-version` keeps the old data format, which has only database 0. The dump's `SELECT`s fail, so all keys
-    // land in database 0. The dump lists database 0 last, so its values overwrite the others.
+    // Restore a dump into a server that has only database 0, because `--hold-version` keeps it on the old data format.
+    // Selecting another database fails, so all keys land in database 0. Where key names clash, the value from the
+    // original database 0 wins, because it comes last in the dump.
     let other = Cluster::start(1, &["--hold-version"]);
     let mut client = other.client(0);
     assert_eq!(restore(&mut client, &cluster.dump(0)), 3);

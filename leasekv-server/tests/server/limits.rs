@@ -1,5 +1,5 @@
-//! Tests of the limits for memory and disk space. Beyond them, writes that need space are refused, and all other
-//! requests are accepted.
+//! Tests of a server that is short of memory or disk space. It must refuse writes that need more space, and keep
+//! serving all other requests.
 
 use crate::client::{Client, Value};
 use crate::cluster::{Cluster, wait_until};

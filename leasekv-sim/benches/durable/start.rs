@@ -95,7 +95,7 @@ fn write(path: &Path) -> u64 {
     let (directory, _) = opened.expect("an empty directory");
     let (woken, wakes) = std::sync::mpsc::channel();
     let wake = move || {
-        // Ignore errors: the channel's receiver is dropped when `write` returns.
+        // Ignore errors: the disk thread may call this closure after the receiver has been dropped.
         let _ = woken.send(());
     };
     let mut writer = Writer::start(directory, wake);
@@ -170,7 +170,7 @@ fn restore(path: &Path) -> Replica {
     replica.expect("its own memory")
 }
 
-/// Reads puts from a plain file into a hash map, for comparison with the start of a replica.
+/// Loads keys and values from a plain file into a hash map. This is the baseline for the replica's startup time.
 fn fill(file: &Path) -> HashMap<String, String> {
     let text = fs::read_to_string(file).expect("a file");
     let key_bytes = put(1).key.len();

@@ -56,8 +56,8 @@ pub fn find(test: &Path, directory: Option<&Path>) -> Result<Found, String> {
     }
 }
 
-/// Reads the config `NAME.json` for one of the university course's tests. `directory` defaults to `configs/`. With that
-/// default, a missing file falls back to the built-in config.
+/// Reads a test's config from `<directory>/<name>.json`. If `directory` is `None`, tries `configs/<name>.json` first,
+/// and then the built-in configs.
 ///
 /// # Errors
 ///

@@ -10,8 +10,8 @@ pub struct BuiltIn {
 }
 
 impl BuiltIn {
-    /// Splits the path into the subdirectory of `configs` and the config's name. The subdirectory is empty for the
-    /// university course's own tests.
+    /// Splits the path into subdirectory and name: `extra/chaos` gives `("extra", "chaos")`, and `crash-1` gives
+    /// `("", "crash-1")`.
     pub fn group_and_name(&self) -> (&'static str, &'static str) {
         self.path.rsplit_once('/').unwrap_or(("", self.path))
     }

@@ -1,7 +1,5 @@
-//! Network and clock faults that last for a whole run, such as latency and clock drift. The university course's
-//! simulator has only one such fault: message loss (`drops`). This module adds the others.
-//!
-//! All of these config keys are optional. Without them, a run behaves as in the course's simulator.
+//! The config settings for network and clock faults that last for a whole run, such as latency and clock drift. Each
+//! fault is off by default.
 
 use std::time::Duration;
 
@@ -22,8 +20,8 @@ pub(super) const KEYS: [&str; 7] = [
 
 /// The longest delay that can be configured for a message, in milliseconds.
 const MAX_DELAY_MS: f64 = 10_000.0;
-/// The largest clock drift that this project's replica tolerates, in parts per million. A test in
-/// `drivers/virtual_time` checks that this equals the replica's own limit.
+/// The largest clock drift that leasekv's replica tolerates, in parts per million. Must equal the limit in the
+/// replica's code.
 pub const DRIFT_BOUND_PPM: u32 = 1_000;
 /// The largest clock drift that a config may set, in parts per million. At this limit, the slowest clock runs at a
 /// tenth of normal speed.
@@ -68,14 +66,14 @@ pub enum Latency {
     Uniform(Duration, Duration),
     /// Exponentially distributed, with a maximum.
     Exponential {
-        /// The mean, before the maximum is applied.
+        /// The mean delay, before delays are capped at `max`.
         mean: Duration,
         /// The cap: longer delays are shortened to this.
         max: Duration,
     },
 }
 
-/// Reads the keys in [`KEYS`].
+/// Reads the network and clock fault settings from the top-level object of a config file.
 pub(super) fn read(top: &Section<'_>) -> Result<Faults, ConfigError> {
     let default = Faults::default();
     let default_ms = default.reorder_by.as_secs_f64() * 1e3;

@@ -1,7 +1,7 @@
 //! Parses numbers and IDs as leniently as Python does.
 //!
-//! The university course's simulator is written in Python, so it accepts some input that the JSON standard or the
-//! protocol's specification forbids.
+//! This simulator reimplements a university course's Python simulator, and must accept the same messages. That includes
+//! some that violate the JSON standard or the protocol's specification.
 
 /// The code points of all non-ASCII zero digits, such as the Arabic and the Thai one. Each zero is followed by its
 /// digits 1 to 9. The list is from Unicode 14, which Python 3.11 uses.
@@ -14,10 +14,9 @@ const ZEROS: [u32; 65] = [
     0x1d7ce, 0x1d7d8, 0x1d7e2, 0x1d7ec, 0x1d7f6, 0x1e140, 0x1e2f0, 0x1e950, 0x1fbf0,
 ];
 
-/// Whether the university course's simulator accepts `text` as an ID. It must have four characters, and Python's
-/// `int(text, 16)` must parse it.
+/// Whether `text` is a valid ID: four characters that Python's `int(text, 16)` can parse.
 ///
-/// Python allows:
+/// Besides hex digits, Python allows:
 /// - white space around the number,
 /// - a sign, `0x`, or both in this order,
 /// - any Unicode decimal digits,

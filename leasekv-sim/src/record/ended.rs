@@ -28,13 +28,13 @@ pub struct Ended {
     pub counters: Counters,
     /// Facts that the verdict needs, such as unanswered requests and dead replicas.
     pub evidence: Evidence,
-    /// Observations that help to explain the result.
+    /// Details of the replicas' behaviour, such as their redirects, for diagnosing why a run failed.
     pub observed: Observed,
     /// The reasons why the run ended early. Empty if it did not.
     pub warnings: Vec<String>,
-    /// The history that the clients saw, if it was kept.
+    /// The clients' requests and the answers to them. `None` if the run did not record them.
     pub history: Option<Vec<HistoryEvent>>,
-    /// The delays caused by the host that ran the simulator. A run in virtual time has none.
+    /// The effects of a busy host on the run, such as stalls of the simulator. A run in virtual time has none.
     pub lateness: Lateness,
     /// Leaders, faults and waiting requests over time.
     pub timeline: Timeline,
@@ -47,18 +47,17 @@ pub struct Evidence {
     pub unanswered_get: u64,
     /// The number of puts whose last attempt was never answered.
     pub unanswered_put: u64,
-    /// The number of requests that could not be answered because the simulator killed the replica right after
-    /// delivering them (in the same loop iteration).
+    /// The number of unanswered requests that reached a replica just as the simulator killed it.
     pub doomed: u64,
-    /// The number of planned requests that were never sent because the run ended early. They are not counted if the
-    /// user interrupted the run.
+    /// The number of planned requests that were still unsent when the run ended. Always 0 if the user interrupted the
+    /// run.
     pub not_made: u64,
     /// Whether any put was answered with `ok`.
     pub stored: bool,
-    /// Whether the simulator knew of a leader at the end of the run. Used only to judge runs without client requests.
+    /// Whether the simulator knew of a leader at the end. A run without client requests fails if this is `false`.
     pub somebody_leads: bool,
-    /// One description for each replica that died unexpectedly. This includes replicas that had not finished starting
-    /// when the first message was sent to them.
+    /// One description for each replica that died unexpectedly. The simulator also declares a replica dead if it starts
+    /// too slowly to receive its first message.
     pub deaths: Vec<String>,
     /// Descriptions of the first few incorrect messages and values that replicas sent.
     pub incorrect: Vec<String>,

@@ -1,6 +1,4 @@
-//! Counts and latencies of a run.
-//!
-//! Plain numbers: the module `verdict` judges them, and `show` prints them.
+//! The statistics of a run: message counts, request counts and latencies.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +7,7 @@ use std::time::Duration;
 const MAX_TYPES: usize = 50;
 /// Message types with longer names than this are counted under `OTHER_TYPES`.
 const MAX_TYPE_CHARACTERS: usize = 40;
-/// The catch-all message type. It is used when a type's name is too long, or there are too many types.
+/// The label under which a message is counted if its `type` is too long, or too many types are already being counted.
 const OTHER_TYPES: &str = "(other)";
 
 /// Counts and latencies of a run so far.
@@ -28,14 +26,15 @@ pub struct Counters {
     /// A histogram of how many requests the simulator sent per round of its main loop. `3 => 10` means that 10 rounds
     /// sent 3 requests each. Empty rounds are not counted.
     pub bursts: BTreeMap<u32, u64>,
-    /// Like `bursts`, but counts each round's events (such as faults) as well as its requests.
+    /// A histogram of how many requests plus scheduled events (such as faults) the simulator issued per round of its
+    /// main loop.
     pub bursts_with_events: BTreeMap<u32, u64>,
     /// The number of gets in the random workload, as planned before the run.
     pub generated_get: u64,
     /// The number of puts in the random workload, as planned before the run.
     pub generated_put: u64,
-    /// The number of planned gets that were sent as puts, because the client had no key to read yet. They still count
-    /// in `generated_get`, not in `generated_put`.
+    /// The number of planned gets that were sent as puts, because the client had not yet written a key that it could
+    /// read. They count in `generated_get`, not in `generated_put`.
     pub failed_to_generate_get: u64,
     /// The number of duplicate answers: those whose message ID had already been answered with `ok`.
     pub duplicates: u64,
@@ -82,7 +81,7 @@ impl Counters {
     }
 }
 
-/// Returns the median as the university course defines it: the element at index `len/2` of the sorted times.
+/// Returns the median. If there are two middle values, returns the higher one, to match the original Python simulator.
 pub fn median(times: &[Duration]) -> Option<Duration> {
     nth_smallest(times, times.len() / 2)
 }

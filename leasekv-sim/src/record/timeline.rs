@@ -1,7 +1,6 @@
 //! The timeline of a run: its leaders, faults and waiting requests over time.
 //!
-//! Every run records a timeline, so it must stay small. It therefore leaves out individual network messages. The module
-//! `journal` records those on request.
+//! A timeline is recorded for every run. To stay small, it leaves out individual network messages.
 
 use std::time::Duration;
 
@@ -10,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::fault::{FaultKind, Partition, Stop};
 use leasekv::id::Id;
 
-/// The maximum number of leader changes to store. Further ones are only counted. If replicas disagree about the leader,
-/// every message can look like a change.
+/// The maximum number of leader changes to store; further ones are only counted. Without a limit, replicas that
+/// disagree about the leader could add a change with every message.
 const MAX_LEADERS: usize = 10_000;
 /// The timeline stores at most this many of the simulator's messages to the user. A typical run has a few dozen.
 const MAX_NOTES: usize = 1_000;

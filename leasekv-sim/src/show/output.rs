@@ -251,7 +251,7 @@ pub fn outages(report: &Report) -> String {
     match outages.is_empty() {
         true => "none".to_owned(),
         false => {
-            // The outages that lasted until the end of the run are at the end of the list.
+            // Outages from which the cluster never recovered come last in the list.
             let ended = outages.len() - report.observed.unended_outages.len().min(outages.len());
             let texts = outages.iter().enumerate().map(|(place, time)| {
                 let time = milliseconds(Some(*time));
@@ -333,7 +333,7 @@ fn write_errors(
         )?;
     }
     reasons::write_causes(text, report, indent, quote, paint)?;
-    // Do not repeat the errors that `write_causes` has just printed.
+    // The causes printed above already cover some of the errors. Print only the remaining errors.
     let incorrect = |error: &String| {
         let texts = report.evidence.incorrect.iter();
         error == "  and more like these" || texts.clone().any(|text| error.trim_start() == text)
@@ -350,8 +350,8 @@ fn write_errors(
     Ok(())
 }
 
-/// Returns the cause of a failed run in one line. If a consensus invariant was violated, that is the cause: any other
-/// errors follow from it. (Only leasekv's own replica has its invariants checked.)
+/// Returns the cause of a failed run in one line. A violated Raft invariant takes priority, because any other errors
+/// follow from it.
 pub fn cause(report: &Report, found: Option<&Violation>) -> String {
     let promise = found.filter(|found| found.kind == "invariant");
     let said = match (promise, report.why(), found) {
@@ -381,8 +381,8 @@ pub fn why(report: &Report, found: Option<&Violation>, command: &str, paint: Pai
         Some(time_ns) => {
             let before = report.timeline.faults.iter().rev();
             let mut before = before.filter(|fault| {
-                // Find the last fault before the failure. A replica's crash at exactly that time is the failure itself,
-                // so it does not count.
+                // Keep the faults that happened up to the moment when the run failed. Skip a replica's death at exactly
+                // that moment: the death is what failed the run.
                 let at = nanoseconds(fault.time);
                 at < time_ns || at == time_ns && !matches!(fault.kind, FaultKind::Died { .. })
             });
@@ -391,8 +391,7 @@ pub fn why(report: &Report, found: Option<&Violation>, command: &str, paint: Pai
                 Some(fault) => {
                     let ago = (time_ns - nanoseconds(fault.time)) as f64 / 1e9;
                     let who = match fault.kind {
-                        // Most fault descriptions need "the simulator" in front to form a sentence. The description of
-                        // a crash already names the replica.
+                        // Name who acted. A death's description already names the replica that died.
                         FaultKind::Died { .. } => "",
                         _ => "the simulator ",
                     };

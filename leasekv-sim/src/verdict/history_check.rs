@@ -65,8 +65,9 @@ pub enum Linearizability {
 impl Linearizability {
     /// Checks whether the history of a run is linearizable.
     ///
-    /// The check ignores puts that were answered with `redirect` or `fail`. Such a put may still take effect, and a get
-    /// may return its value. That causes no false alarm, because the client's immediate retry writes the same value.
+    /// Puts that were answered with `redirect` or `fail` are left out, although they may still take effect. This causes
+    /// no false alarm: the client immediately retries with the same value, so the checker attributes that value to the
+    /// retry.
     pub fn of(history: &[HistoryEvent]) -> Linearizability {
         match check(&operations(history)) {
             Outcome::Linearizable { .. } => Linearizability::Holds,
@@ -120,7 +121,7 @@ mod tests {
             event(9, Fail, Op::Get, b'e', ""),
             event(10, Invoke, Op::Put, b'f', "x"),
             event(11, Invoke, Op::Get, b'g', ""),
-            // This get is answered with `ok`, but without a value.
+            // Edge case: the `ok` answer to this get contains no value.
             HistoryEvent {
                 value: Some(None),
                 ..event(12, Ok, Op::Get, b'g', "")

@@ -15,33 +15,34 @@ pub type StreamRng = Xoshiro256PlusPlus;
 /// An independent stream of random numbers. Each kind of random decision has its own stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stream {
-    /// Generates the client request with this sequence number.
+    /// The random stream for generating one client request. Holds the request's sequence number.
     Workload(u32),
-    /// Generates the message IDs (MIDs) of the clients' requests.
+    /// The random stream for the message IDs (MIDs) of client requests.
     Mids,
-    /// Picks the replica that a client contacts when it knows no leader.
+    /// The random stream for choosing which replica a client contacts when it knows no leader.
     Targets,
-    /// Decides which messages the network loses.
+    /// The random stream for message loss between replicas.
     Drops,
-    /// Picks the replicas that a fault hits. Holds the index of the fault's event in the config.
+    /// The random stream for choosing which replicas a fault hits. Holds the fault's index in the config's event list.
     Fault(usize),
-    /// Picks the seed and initial clock value of each in-process replica, and the execution times of Python replicas.
+    /// The random stream for replica timing in virtual time. In-process replicas get their initial clock values and
+    /// their seeds from it. Python replicas get their simulated execution times from it.
     Clocks,
-    /// Picks the simulated loopback latency of each datagram (a few dozen microseconds).
+    /// The random stream for each datagram's simulated loopback latency (a few dozen microseconds).
     Hops,
-    /// Picks the delay of each message, within the limits that the config sets.
+    /// The random stream for the message delays that the config's `latency` setting adds.
     Latency,
-    /// Decides which messages are held back, and for how long.
+    /// The random stream for reordering: which messages are held back, and for how long.
     Reorder,
-    /// Decides which messages are duplicated, and how long each copy is delayed.
+    /// The random stream for duplication: which messages are copied, and how long each copy is delayed.
     Duplicates,
-    /// Decides which messages to and from clients are lost.
+    /// The random stream for message loss between clients and replicas.
     ClientDrops,
-    /// Picks how fast each replica's simulated clock runs.
+    /// The random stream for clock drift: how fast each replica's simulated clock runs.
     ClockRates,
     /// The random stream for timer jitter: in virtual time, the simulator wakes a little late, as on a real machine.
     Waits,
-    /// Decides how long each sync of a simulated disk takes, and which data survives a crash.
+    /// The random stream for simulated disks: how long each sync takes, and which data survives a crash.
     Disks,
 }
 

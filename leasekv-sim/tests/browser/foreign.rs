@@ -65,8 +65,8 @@ fn two_kills_at_the_same_moment_are_told_apart() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// A follower answers a put that was sent to the leader. The page must still link the answer to its request, also when
-/// the user navigates by keyboard.
+/// The protocol allows any replica to answer a request. Here a follower answers a put that was sent to the leader. The
+/// HTML page must still link the answer to the put, also when the user navigates by keyboard.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn an_answer_of_a_follower_belongs_to_its_request() {
@@ -113,9 +113,9 @@ fn an_answer_of_a_follower_belongs_to_its_request() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// Third-party replicas do not report their state, so the page infers it from their messages. The page must:
-/// - read the term from the field given by `--term-key`;
-/// - not show a dead replica as leader, even if the others still say that it leads.
+/// For third-party replicas, the HTML page has to infer terms and leaders from the messages. The page must:
+/// - read the term from the message field that `--term-key` names;
+/// - stop showing a killed replica as leader, even if the survivors' messages still name it.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn terms_and_deaths_of_strangers_are_seen() {

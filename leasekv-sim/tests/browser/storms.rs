@@ -66,7 +66,8 @@ fn a_storm_is_drawn_as_bands() {
         assert!(took <= expected, "the page took {took:?}");
     }
     assert_eq!(browser.complaints(), json!([]));
-    // The page counts all messages, and shows the only lost message separately.
+    // The page must count every message. Exactly one message in this trace was lost, and the page must show that one
+    // individually.
     let shown = browser.number("leasekv.diagram.shown()");
     assert!(shown >= number as f64 * 0.99, "{shown} of {number}");
     assert_eq!(browser.number("leasekv.model.total"), f64::from(number));

@@ -17,8 +17,8 @@ const MAX_PACKED_BYTES: usize = 4096;
 const OVERHEAD_BYTES: usize = 60;
 /// The extra memory overhead of an `Item::Large`, in bytes.
 ///
-/// Item sizes count towards a Lua script's work limit, and all members must abort a script at the same point. So this
-/// value must be the same in every build.
+/// Do not compute this with `size_of`, which can differ between builds. Item sizes count towards a Lua script's work
+/// limit, and all members must abort a script at the same point.
 const LARGE_BYTES: usize = 80;
 
 #[derive(Clone, Debug)]

@@ -73,8 +73,7 @@ use super::table::{Command, Kind, Run, Spec, look_up};
 
 /// Each time a log entry advances the clock, at most this many expired keys are removed from each database.
 const REMOVED_WITH_TIME: usize = 1000;
-/// Each write command also removes up to this many expired keys, so that they do not pile up. This is in addition to
-/// [`REMOVED_WITH_TIME`].
+/// Before each write command, up to this many expired keys are removed, so that cleanup keeps pace with the writes.
 const REMOVED_WITH_WRITE: usize = 2;
 
 /// The handler of a read command. It gets the selected database and the request, whose arity is already checked.
@@ -85,14 +84,17 @@ pub(super) type Writer = fn(&mut Items, &[&[u8]], &mut Reply) -> Outcome;
 
 /// The keys of all databases, with their values.
 ///
-/// A request names its [database](super::database) with a prefix, as in `#1 SET key value`. Database 0 has no prefix.
+/// The keyspace does not track which database a client has selected. Instead, the server prefixes each request with the
+/// [database](super::database) number, as in `#1 SET key value`. Database 0 needs no prefix.
 #[derive(Debug)]
 pub struct Keyspace {
     databases: Databases,
     /// The idempotency tokens of writes sent with the at-most-once command `ONCE`, for all databases.
     tokens: Tokens,
-    /// RANDOMKEY's source of randomness: a counter that is incremented and hashed. Inside a script or a transaction,
-    /// all members must pick the same key, so each write first resets the counter to a deterministic value.
+    /// A counter that RANDOMKEY increments and hashes to get a random number.
+    ///
+    /// Each write resets the counter to a value that is the same on all members. A replicated script or transaction
+    /// that calls RANDOMKEY therefore gets the same key on every member.
     random_keys: AtomicU64,
     /// The number of writes run so far in the current log entry.
     writes: u64,
@@ -117,8 +119,8 @@ impl Keyspace {
         }
     }
 
-    /// Creates an empty keyspace for standalone use, without a Raft log. Unlike [`new`](Self::new), it enables the
-    /// newest commands from the start.
+    /// Creates an empty keyspace with all commands enabled, for use without a Raft log. A keyspace from
+    /// [`new`](Self::new) rejects newer commands until a log entry enables them.
     pub fn latest(seed: u64) -> Keyspace {
         let mut keyspace = Keyspace::new(seed);
         keyspace
@@ -156,22 +158,23 @@ impl Keyspace {
         }
     }
 
-    /// Advances the keyspace's time to `at_ms`; an earlier value leaves the time unchanged. Also removes some expired
-    /// keys, as [`set_clock`](Self::set_clock) does.
+    /// Advances the keyspace's time to `at_ms`, unless it is already later. Also removes a limited number of expired
+    /// keys.
     pub fn set_time(&mut self, at_ms: u64) {
         let mut clock = self.clock();
         clock.go_on(at_ms);
         self.set_clock(clock);
     }
 
-    /// Runs a command from a log entry. An invalid request gets an error reply.
+    /// Runs a command from a log entry. All members get the same result, because it depends only on the keyspace and
+    /// the arguments. An invalid request gets an error reply.
     ///
-    /// The result depends only on the keyspace and the arguments, so all members agree on it. Read commands are allowed
-    /// too. They use the entry's timestamp as the current time.
+    /// The command may also be a read, such as a GET inside a transaction. Such a read uses the entry's timestamp as
+    /// the current time.
     pub fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         match spec.kind {
-            // A script may call a new command before the cluster has upgraded its log format. Reject the command,
-            // because members on an older release could not run it.
+            // A script may call a command that is newer than the cluster's log format. Reject the call, because some
+            // members may still run a release without that command.
             _ if spec.is_typed() && spec.version > self.clock().version() => {
                 reply.error(&spec.too_new())
             }
@@ -254,8 +257,8 @@ impl Keyspace {
             )));
         }
         let spec = look_up(args)?;
-        // Reject a new command until the cluster has upgraded its log format. Members on an older release cannot run
-        // the command, so running it here would make the data diverge.
+        // Reject a command that is newer than the cluster's log format. Some members may still run a release without
+        // that command, and their data would diverge from ours.
         if spec.version > self.clock().version() {
             return Err(spec.too_new());
         }
@@ -269,8 +272,8 @@ impl Keyspace {
             reply.again(answered);
             return Ok(());
         }
-        // Return `NOSCRIPT` without recording the token. The client will retry with `EVAL` and the same token, and that
-        // retry must not look like a duplicate.
+        // `ONCE token EVALSHA …` fails with `NOSCRIPT`, and the client retries with `ONCE token EVAL …`. Do not record
+        // the token, or that retry would be taken for a duplicate.
         if spec.command == Command::Evalsha {
             return Err(NO_SCRIPT);
         }
@@ -287,9 +290,11 @@ impl Keyspace {
         Ok(())
     }
 
-    /// If the command is PUBLISH, rewrites its reply to 0 receivers. `start` is the offset of that reply in `reply`.
+    /// If the command is PUBLISH, replaces the subscriber count in its reply with 0. The reply begins at offset
+    /// `start`.
     ///
-    /// Each member has its own subscribers. If a script or `ONCE` stored the real count, the members would diverge.
+    /// The real count differs from member to member. Call this wherever the reply could end up in replicated data, for
+    /// example when a script receives it.
     fn hide_receivers(&self, spec: &Spec, start: usize, reply: &mut Reply) {
         if spec.command == Command::Publish && spec.version <= self.clock().version() {
             reply.take_back(start);
@@ -362,10 +367,10 @@ impl Keyspace {
                 }))
     }
 
-    /// Returns the earliest expiry time of any stored key, in milliseconds, comparable with `time_ms`.
+    /// Returns the earliest expiry time of any stored key, in milliseconds on the keyspace's clock.
     ///
-    /// Once this time has passed, a new log entry is needed to make all members remove the key. One entry removes only
-    /// a limited number of keys, so several entries may be needed.
+    /// Expired keys are removed only when a log entry is applied, and only a limited number per entry. So as long as
+    /// the returned time is in the past, another entry is needed.
     pub fn next_end_ms(&self) -> Option<u64> {
         let ends = self
             .databases
@@ -413,10 +418,10 @@ impl Keyspace {
         Frozen::new(&self.databases, &self.tokens)
     }
 
-    /// Loads the next part of a snapshot. Start with a new keyspace, and pass all parts in order.
+    /// Loads `items`, the next chunk of a snapshot. Start with a new keyspace, and pass all chunks in order.
     ///
     /// # Errors
-    /// A description of the problem if the items are invalid. The keyspace is then incomplete and must not be used.
+    /// If the chunk is invalid. The keyspace is then incomplete and must not be used.
     pub fn take_in(&mut self, items: &[u8]) -> Result<(), String> {
         self.databases
             .all_mut()

@@ -1,4 +1,4 @@
-//! The commands that list or delete all keys.
+//! The commands that work on a whole database, such as KEYS, SCAN, DBSIZE and FLUSHDB.
 
 use super::item::Item;
 use super::items::Items;

@@ -1,5 +1,5 @@
-//! The commands that add, find and remove single members of sorted sets. The others are in `ranges.rs`, `tables.rs`
-//! and `combining.rs`.
+//! The basic commands for sorted sets, such as ZADD, ZRANK and ZPOPMIN. More sorted-set commands are in `ranges.rs`,
+//! `tables.rs` and `combining.rs`.
 
 use super::items::Items;
 use crate::redis::errors::Error;

@@ -52,8 +52,7 @@ pub(super) fn seen(node: &Node, id: Id) -> Seen {
     }
 }
 
-/// Returns a member's node ID. It has 40 hexadecimal digits, as in Redis: 32 of the cluster's ID and 8 of the member's
-/// ID.
+/// Returns a member's Redis Cluster node ID: the cluster ID (32 hex digits) followed by the member ID (8 hex digits).
 fn node_id(node: &Node, id: Id) -> String {
     format!("{:032x}{:08x}", node.identity.cluster, id.0)
 }

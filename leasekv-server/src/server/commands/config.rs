@@ -23,8 +23,8 @@ const ENCODINGS: [(&str, &str); 14] = [
     ("stream-node-max-entries", "100"),
 ];
 
-/// Checks the arguments of `CONFIG SET`, which never changes anything on this server. It accepts only a setting's
-/// current value. Exception: the settings in [`ENCODINGS`] have no effect, and accept any value.
+/// Validates a `CONFIG SET` request. The command cannot change anything on this server, so each new value must equal
+/// the current one. Settings that the server ignores ([`ENCODINGS`]) may have any value.
 pub(super) fn check_set(words: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     let (pairs, []) = words.as_chunks() else {
         return Err(Error::SYNTAX);
@@ -60,8 +60,8 @@ pub(super) fn get(patterns: &[&[u8]], shared: &Shared, reply: &mut Reply<'_>) {
     }
 }
 
-/// Returns the names and values of all settings. Persistence is always reported as enabled and eviction as disabled,
-/// because tools expect this of a Redis server that is used as a database.
+/// Returns the server's settings under their Redis names. Some values are fixed: for example, the server always
+/// persists writes and never evicts keys.
 fn parameters(shared: &Shared) -> Vec<(&'static str, String)> {
     let settings = &shared.settings;
     let text = str::to_owned;

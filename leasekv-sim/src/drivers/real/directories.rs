@@ -1,8 +1,8 @@
-//! The replicas' directories, in which they store data that must survive a restart.
+//! Creates and removes the directories in which replicas store data that must survive a restart. The contents are
+//! opaque to this module.
 //!
-//! An environment variable tells each replica the path of its directory. By default, the directories are temporary and
-//! are removed after the run. If the simulator is killed, a separate watchdog process removes them. This module must
-//! never look at their contents.
+//! Each replica gets its directory's path in an environment variable. By default, the directories are removed after the
+//! run. If the simulator is killed, a separate watchdog process removes them.
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
@@ -21,8 +21,7 @@ pub struct Directories {
 }
 
 impl Directories {
-    /// Creates a temporary directory for one run, under the path that [`all_of`] returns. It will hold one subdirectory
-    /// per replica.
+    /// Creates a temporary directory for one run. It will hold one subdirectory per replica.
     ///
     /// # Errors
     ///

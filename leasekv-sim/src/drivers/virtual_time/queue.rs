@@ -1,7 +1,5 @@
-//! A queue of items in virtual time, ordered by their arrival times.
-//!
-//! This module must never look into the items. Items with the same arrival time arrive in the order in which they were
-//! sent.
+//! A generic queue that orders items by their arrival time in the simulation. Items with the same arrival time come out
+//! in the order in which they were pushed.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -15,7 +13,8 @@ pub(in crate::drivers) struct Queue<T> {
     due: BinaryHeap<Reverse<(u64, u64, usize)>>,
     places: Vec<Option<T>>,
     free: Vec<usize>,
-    /// The number of items that were ever sent.
+    /// The number of pushes so far. It gives each item a sequence number, which breaks ties between equal arrival
+    /// times.
     sent: u64,
 }
 

@@ -6,17 +6,19 @@ use crate::record::observed::{KNOWN_DEAD, Origin, WrongValue};
 use crate::verdict::history_check::Linearizability;
 use leasekv::id::Id;
 
-/// In a failed run, redirects to long-dead replicas are reported if there are at least this many.
+/// The report of a failed run mentions redirects to dead replicas if there were at least this many.
 const TOO_MANY_TO_THE_DEAD: u64 = 10;
-/// In a run that passed, redirects to long-dead replicas are reported if there are at least this many.
+/// The report of a successful run mentions redirects to dead replicas if there were at least this many.
 const MANY_TO_THE_DEAD: u64 = 1_000;
-/// How many redirects of one request count as a redirect loop if the run failed. A normal election causes only a few.
+/// In a failed run, a request that was redirected this many times is reported as a redirect loop. A normal election
+/// causes only a few redirects.
 const GOES_ROUND: u64 = 20;
-/// How many redirects of one request count as a redirect loop if the run passed. A partition alone causes a few dozen.
+/// In a successful run, a request that was redirected this many times is reported as a redirect loop. The threshold is
+/// high, because a partition alone causes a few dozen redirects.
 const GOES_ROUND_OFTEN: u64 = 100;
 
-/// Finds puts that were acknowledged to the client before a quorum could have confirmed them. That is always a bug, but
-/// not always the reason why the run failed. Without evidence of a link, it is reported as only a possible cause.
+/// Reports puts that were acknowledged to the client before a quorum could have confirmed them. This is always a bug,
+/// but the report lists it only as a hint unless it explains why the run failed.
 pub(super) fn early(seen: &Seen<'_>) -> Option<Cause> {
     let early = &seen.observed.early;
     let first = early.first.first()?;
@@ -46,8 +48,8 @@ pub(super) fn early(seen: &Seen<'_>) -> Option<Cause> {
         Evidence::at(it.time, Some(it.by), Some(it.request), text)
     });
     let cause = Cause::new("early_answer", text).shown_by(evidence, count);
-    // Some puts were acknowledged before they reached a quorum. Decide whether that explains the failure. It explains a
-    // stale read only if the read missed one of these puts.
+    // Decide whether the prematurely acknowledged puts explain why the run failed. If a get returned a wrong value,
+    // blame these puts only if one of them wrote the value that the get should have returned.
     let explains = match &seen.observed.wrong_value {
         Some(wrong) => early.first.iter().any(|it| it.request == wrong.current),
         None => seen.linearizability.known() == Some(false) || seen.has_few_messages(),
@@ -236,8 +238,7 @@ pub(super) fn redirects_in_a_circle(seen: &Seen<'_>) -> Option<Cause> {
         dead.any(|it| it.id == id)
     };
     let to_the_living = most.hops.iter().filter(|(_, to)| !dead(*to)).count();
-    // Report a loop only if there are many redirects, and at least half of them point to living replicas.
-    // `redirects_to_the_dead` covers redirects to dead ones.
+    // Report a redirect loop only if the request was redirected many times, at least half of them to living replicas.
     let least = match seen.failed() {
         true => GOES_ROUND,
         false => GOES_ROUND_OFTEN,

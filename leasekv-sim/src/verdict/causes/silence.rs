@@ -10,15 +10,16 @@ use leasekv::id::Id;
 
 /// A replica must leave at least this many requests unanswered before it is reported as having stopped answering.
 const MANY_WAIT: usize = 3;
-/// A replica may stop answering clients but keep messaging its peers. That is reported once it has lasted this long.
+/// If a replica sends a message to a peer more than this long after its last answer to a client, the report says that
+/// the replica is still active.
 const STILL: Duration = Duration::from_secs(1);
 
 /// Reports answers that a replica sent to itself instead of to clients.
 pub(super) fn misdirected(seen: &Seen<'_>) -> Option<Cause> {
     let first = seen.observed.misdirected.as_ref()?;
     let all = &seen.observed.replicas;
-    // Some implementations send answers to themselves on purpose. Treat it as a mistake only if the replica has never
-    // answered a client.
+    // A replica may address an answer to itself on purpose. Report a wrong address only if the run failed and this
+    // replica never answered any client.
     let answers = all.iter().any(|it| it.id == first.by && it.answers > 0);
     if answers || !seen.failed() {
         return None;
@@ -101,8 +102,8 @@ fn no_put_since(
     Some(Cause::new("no_recovery", text).shown_by(evidence.into_iter(), 0))
 }
 
-/// Diagnoses a run with too many unanswered requests: reports the replica that ignored the most. Skips replicas that
-/// are dead or cut off from the majority.
+/// If too many requests went unanswered, reports the replica with the most unanswered requests. Replicas that are dead
+/// or cut off from the majority are not blamed.
 pub(super) fn unanswered(seen: &Seen<'_>) -> Option<Cause> {
     if !seen.has_few_answers() {
         return None;

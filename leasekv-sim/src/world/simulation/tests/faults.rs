@@ -1,4 +1,4 @@
-//! Tests of the faults and events that this simulator adds to the university course's original simulator.
+//! Tests of simulated faults, such as pauses, restarts and power losses.
 
 use super::*;
 
@@ -232,8 +232,7 @@ fn a_replica_that_is_stopped_starts_again_in_time_and_clients_know() {
             seen.push((time, word, who));
             assert!(!stage.simulation.standings.is_alive(who), "{word}");
             if matches!(word, "start" | "empty") {
-                // The restarted replica has not sent `hello` yet, so a message to it is dropped. (On a first start, the
-                // simulator would also declare the replica dead.)
+                // Messages to a restarted replica are dropped until it announces itself with `hello`.
                 assert_eq!(stage.send(0, Id(0), Body::Unicast(who, 7)), []);
                 stage.send(who, Id::UNKNOWN, Body::Hello);
                 assert!(stage.simulation.standings.is_alive(who));
@@ -281,7 +280,8 @@ fn only_of_who_comes_back_it_is_told_that_it_had_to_be_killed() {
         stage.until(time);
         stage.input(Input::HadToBeKilled(1));
         stage.input(Input::HadToBeKilled(2));
-        // A forced kill is reported only if it happens during a restart. Replica 3 is not being restarted.
+        // The report mentions a replica that ignored the request to exit only if that replica was being restarted. So
+        // it must not mention replica 3.
         stage.input(Input::HadToBeKilled(3));
     }
     let seen = stage.report().observed.replicas;
