@@ -120,8 +120,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Reads the command line, and the config file if one is named. Returns the settings, and whether to print all keys
-/// instead of running a server.
+/// Reads the settings from the command line and the optional config file. The `bool` is true if `--dump` was given.
 fn read(arguments: Vec<String>) -> Result<(Settings, bool), String> {
     let (said, found) = read_options(arguments, OWN_WORDS)?;
     let is_dump = found.contains_key("dump");

@@ -20,7 +20,7 @@ pub enum Protocol {
 #[derive(Debug)]
 pub struct Reply<'a> {
     protocol: Protocol,
-    /// Whether the reply is being saved for later replay instead of sent; see [`stored`](Self::stored).
+    /// Whether to write an internal format that can later be converted to either RESP2 or RESP3.
     is_stored: bool,
     /// The approximate size of the reply so far, in bytes; see [`weight`](Self::weight).
     weight: usize,
@@ -38,8 +38,10 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Creates an encoder for a reply that is stored instead of sent. Later, [`again`](Self::again) converts it to
-    /// RESP2 or RESP3. The stored form is RESP3 with a few extra types, such as `N` for RESP2's null array.
+    /// Creates an encoder for a reply that is saved in case the client retries its request.
+    ///
+    /// The retry may use either protocol version. So the encoder writes an internal superset of RESP3, which
+    /// [`again`](Self::again) can convert to both.
     pub(super) fn stored(to: &'a mut Vec<u8>) -> Reply<'a> {
         Reply {
             protocol: Protocol::Resp3,
@@ -152,8 +154,7 @@ impl<'a> Reply<'a> {
         self.header(b'*', len);
     }
 
-    /// Begins a push message, such as a Pub/Sub message or a subscription's confirmation. The caller must write `len`
-    /// replies next. In RESP2 it is an array.
+    /// Begins a push message (an array in RESP2), as used by Pub/Sub. The caller must write `len` elements next.
     pub fn push(&mut self, len: usize) {
         match self.protocol {
             Protocol::Resp2 => self.header(b'*', len),
@@ -161,7 +162,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Begins a map. The caller must write `pairs` pairs of replies next. In RESP2 it is an array.
+    /// Begins a map (a flat array in RESP2). The caller must write the key and the value of each pair next.
     pub fn map(&mut self, pairs: usize) {
         match self.protocol {
             Protocol::Resp2 => self.header(b'*', pairs * 2),
@@ -178,7 +179,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Begins a pair. The caller must write two replies next.
+    /// Begins one pair in an array of pairs, such as a member and its score. The caller must write both values next.
     pub(super) fn pair(&mut self) {
         match self.protocol {
             _ if self.is_stored => self.line(b'p', b""),
@@ -187,8 +188,8 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Begins a map with `len` entries, as in the reply to XREAD. Start each entry with [`named`](Self::named). In
-    /// RESP2 the map is an array of `[name, value]` arrays.
+    /// Begins a reply in the style of XREAD: a map in RESP3, and an array of `[name, value]` arrays in RESP2. Start
+    /// each of the `len` entries with [`named`](Self::named).
     pub(super) fn all_named(&mut self, len: usize) {
         match self.protocol {
             _ if self.is_stored => self.header(b'M', len),
@@ -218,7 +219,7 @@ impl<'a> Reply<'a> {
         self.to[at..].rotate_left(end - at);
     }
 
-    /// Begins a set. The caller must write `len` replies next. In RESP2 it is an array.
+    /// Begins a set (an array in RESP2). The caller must write `len` elements next.
     pub fn set(&mut self, len: usize) {
         match self.protocol {
             Protocol::Resp2 => self.header(b'*', len),
@@ -250,10 +251,10 @@ impl<'a> Reply<'a> {
         self.to.len()
     }
 
-    /// The approximate size of the reply so far, for checking size limits. Only strings and scores count.
+    /// The approximate size of the reply so far, counting only strings and scores. It is the same in RESP2 and RESP3.
     ///
-    /// All members must agree on whether a reply is too large. The exact length differs between RESP2 and RESP3, and
-    /// followers do not know which protocol the client uses.
+    /// Size limits must use this instead of the exact length. Every member applies each write and must reach the same
+    /// result, but followers do not know the client's protocol version.
     pub(super) fn weight(&self) -> usize {
         self.weight
     }
@@ -263,7 +264,7 @@ impl<'a> Reply<'a> {
         self.to.truncate(end);
     }
 
-    /// Replays a saved reply, converting it to this encoder's protocol version.
+    /// Writes a reply that was encoded earlier, converting it to this encoder's protocol version.
     pub(super) fn again(&mut self, mut reply: &[u8]) {
         while let Some(end) = memchr::memchr(b'\r', reply) {
             let (kind, line) = (reply[0], &reply[1..end]);

@@ -32,7 +32,7 @@ fn requests<'a>(packed: Option<&&'a [u8]>) -> impl Iterator<Item = Args<'a>> + u
     })
 }
 
-/// Checks a transaction that another member has sent.
+/// Validates an encoded transaction from a log entry.
 ///
 /// # Errors
 /// A description of the problem if the transaction is malformed or contains an unknown command.

@@ -3,8 +3,8 @@
 //!
 //! All write commands of one iteration share one log entry, and thus one disk sync.
 //!
-//! If a socket is full, its output is buffered. A separate thread writes to the disk. The loop blocks only if that
-//! thread's queue is full.
+//! A slow socket never stalls the loop, because output is buffered. Disk writes are queued for a separate thread, so a
+//! slow disk stalls the loop only when that queue is full.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -102,7 +102,7 @@ struct Server {
     ends_at: Option<Time>,
 }
 
-/// Reserves an address. Connections to it are refused until [`listen`] is called.
+/// Binds a socket to `address` without listening yet. Connections are refused until [`listen`] is called.
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let family = match address {
         SocketAddr::V4(_) => AddressFamily::INET,
@@ -122,8 +122,7 @@ fn listen(mut listener: TcpListener, poll: &Poll, token: Token) -> io::Result<Tc
     Ok(listener)
 }
 
-/// If a client has closed its connection, cancels its blocking command, such as BLPOP. Otherwise an element could be
-/// popped for a client that is gone.
+/// Cancels a blocking command such as BLPOP if the client has disconnected, so that no element is popped and then lost.
 fn unblock_if_closed(connection: &Connection, node: &mut Node) {
     if (connection.is_half_closed || connection.is_ending) && connection.is_blocking() {
         node.member.unblock(member::Connection(connection.number));
@@ -173,8 +172,8 @@ impl Server {
             waker,
         );
         links.follow(&node);
-        // Start listening last, because joining the cluster and reading the data directory can take seconds. During
-        // that time it is better to refuse connections, so that clients try another member.
+        // Do not listen any earlier. The steps above can take seconds, and a client that is refused meanwhile can try
+        // another member instead of waiting.
         let listener = listen(listener, &poll, LISTENER).map_err(unusable)?;
         info!("listening on {}", settings.listen);
         Ok(Server {
@@ -217,8 +216,8 @@ impl Server {
                 self.disconnect(removed, "the member was removed");
             }
             self.shared.node.speak(&mut self.links);
-            // Replication and the disk write are on the critical path of pending writes. So start them first, and send
-            // the replies to clients afterwards.
+            // Start replicating and saving new log entries before replying to clients, so that the entries commit
+            // sooner.
             let now = self.shared.node.now();
             self.links.go_on(now, &mut self.shared.node.peers);
             self.shared.node.store();
@@ -477,14 +476,14 @@ impl Server {
 
     /// Processes bytes that a connection has sent. Returns the number of processed bytes.
     fn process(&mut self, connection: &mut Connection, bytes: &[u8]) -> Result<usize, String> {
-        // The time must be read after the bytes have arrived. With an earlier time, an expired lease could still seem
-        // valid.
+        // Read the clock now that the requests have arrived. With an older timestamp, a leader could serve a read after
+        // its lease has expired.
         let now = self.shared.node.now();
         let mut at = 0;
         if let Remote::Unknown { .. } = connection.remote {
             at = greeting::greet(connection, bytes, &mut self.shared, now)?;
             if let Remote::Member(from) = connection.remote {
-                // If the peer was connected before, close its old connection, which may have broken unnoticed.
+                // A peer may reconnect before this server notices that the old connection is broken. Close the old one.
                 self.disconnect(from, "the member has opened another one");
                 self.links.hurry(from, now);
             }
@@ -521,7 +520,8 @@ impl Server {
         let old = connections.iter().find(is_old).map(|old| old.number);
         let old = old.and_then(|number| connections.take(Connections::index_of(number)));
         if let Some(mut old) = old {
-            // Forget who the peer is, so that `close` does not report the member as lost.
+            // For a member's connection, `close` would tell Raft that the member may have failed. Avoid that by making
+            // the connection anonymous.
             old.remote = Remote::Unknown {
                 is_one_too_many: false,
             };
@@ -529,8 +529,10 @@ impl Server {
         }
     }
 
-    /// Copies finished replies to the clients' output buffers. If this member has just lost leadership (`is_replaced`),
-    /// clients get no `MOVED` reply. [`dismiss`](Self::dismiss) disconnects them instead.
+    /// Copies finished replies to the clients' output buffers.
+    ///
+    /// `is_replaced` means that this member has just lost leadership. In that case, a client that would be redirected
+    /// with `MOVED` is disconnected instead, unless it is `READONLY`. See [`dismiss`](Self::dismiss) for the reason.
     fn answer(&mut self, is_replaced: bool) {
         let Shared {
             node,
@@ -617,8 +619,8 @@ impl Server {
         self.shared.connections.put_back(connection);
     }
 
-    /// Cleans up after a connection, and tells the local member that the client or peer is gone. The caller must
-    /// already have [taken](Connections::take) the connection out of the table.
+    /// Releases the state of a closed connection. If the connection came from a peer, reports the loss to Raft. The
+    /// caller must already have [taken](Connections::take) the connection out of the table.
     fn close(&mut self, connection: &Connection, reason: &str) {
         let Shared {
             node, connections, ..
@@ -642,11 +644,11 @@ impl Server {
         connections.remove(connection);
     }
 
-    /// Resumes reading from suspended clients where possible. Also enforces the memory limit for client buffers, by
-    /// disconnecting the clients that use the most.
+    /// Resumes reading from clients that were paused for backpressure and need not wait any longer. If client buffers
+    /// exceed the memory limit, also disconnects the clients with the largest buffers.
     fn resume(&mut self) {
         let now = self.shared.node.now();
-        // Start with a different client each time, for fairness. The first one may fill the buffers again.
+        // Rotate the paused clients for fairness: whichever is resumed first may use up all the free buffer space.
         let mut stopped = std::mem::take(&mut self.stopped);
         let first = 1.min(stopped.len());
         stopped.rotate_left(first);
@@ -663,8 +665,8 @@ impl Server {
         while self.shared.connections.held.requests > limit
             && self.cut_off_largest(|connection| connection.counted.requests)
         {}
-        // If unsent replies exceed the memory limit, disconnect a client that has stopped reading. Clients that are
-        // merely slow can stay. Their replies cannot pile up, because the server has stopped reading requests.
+        // If unsent replies exceed the memory limit, disconnect a client that is not reading its replies at all. Slow
+        // readers can stay, because backpressure keeps their buffers from growing.
         if self.shared.connections.held.replies > limit && now >= self.next_tick {
             let is_stuck = |since: Time| now.since(since) >= CROWDED_PATIENCE;
             self.cut_off_largest(|connection| match connection.stuck_since {
@@ -692,8 +694,8 @@ impl Server {
         }
     }
 
-    /// Once per [`TICK`], closes connections that have made no progress for too long. Also accepts the connections that
-    /// could not be accepted before because of an error.
+    /// Does the housekeeping, once per [`TICK`]: closes stalled connections, and retries `accept` in case it has
+    /// failed.
     fn tend(&mut self) {
         let now = self.shared.node.now();
         if now < self.next_tick {
@@ -718,8 +720,8 @@ impl Server {
         self.accept(LISTENER);
     }
 
-    /// Whether the server can exit now. After a stop is requested, the first call starts the leadership handover. The
-    /// server then waits for the handover and for pending replies, but no longer than [`ENDING_PATIENCE`].
+    /// Drives a graceful shutdown, if one was requested, and returns whether the server can exit now. The server gets
+    /// up to [`ENDING_PATIENCE`] to hand over leadership and send its pending replies.
     fn is_over(&mut self) -> bool {
         let node = &mut self.shared.node;
         let now = node.now();

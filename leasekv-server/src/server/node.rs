@@ -27,12 +27,12 @@ const HELD_FOR: Duration = Duration::from_secs(5);
 /// failure, because some clients would refuse to connect.
 const UNNOTICED_FOR: Duration = Duration::from_secs(1);
 
-/// A member with its data directory and clocks.
+/// This server's Raft member, together with its data directory and clocks.
 #[derive(Debug)]
 pub struct Node {
     /// This server's Raft state and its copy of the keyspace.
     pub member: Member,
-    /// The peer state that Raft does not track, such as each peer's version and whether it has lost data.
+    /// Facts about the other members that Raft does not track, such as their versions and whether they have lost data.
     pub peers: Peers,
     /// The IDs of the member and its cluster.
     pub identity: Identity,
@@ -40,10 +40,10 @@ pub struct Node {
     pub directory: Directory,
     room: Room,
     started: Instant,
-    /// The last known leader, which clients are told is the Redis master. Initially this member's own ID.
+    /// The last known leader, or this member if none has been known yet. Reported to clients as the Redis master.
     last_leader: Id,
-    /// Whether this member may have been the last leader, possibly before a restart. If so, clients may still treat it
-    /// as the leader. Cleared once another leader is known.
+    /// Whether clients may believe that this member is the leader. Set while it leads, and at startup if its last vote
+    /// was for itself. Cleared once another leader is known.
     has_led: bool,
     /// The last time that this member knew of a working leader, one that could reach a majority.
     led_at: Option<Time>,
@@ -51,14 +51,15 @@ pub struct Node {
     problem: Option<Problem>,
     /// The Raft state last submitted to the disk thread, as (term, vote, last log entry).
     written: (Term, Option<Id>, LogId),
-    /// The ID of the pending disk write that saves `peers`, if there is one.
+    /// The pending disk write, if any, that saves the persistent part of `self.peers`.
     storing_peers: Option<Ticket>,
 }
 
 impl Node {
     /// Opens the data directory, and starts the member from the recovered state.
     ///
-    /// Blocks until this startup has been recorded on disk, which must happen before any peer is contacted.
+    /// Each startup is recorded on disk, so that peers can detect an outdated copy of the directory. The record must be
+    /// durable before any peer is contacted, so this function waits for it.
     ///
     /// The disk thread calls `wake` when data has become durable or the disk has failed.
     ///
@@ -71,7 +72,7 @@ impl Node {
         let (id, path) = (identity.id, &settings.data);
         let (woken, wakes) = sync_channel(1);
         let (mut directory, memory) = Directory::open(path, &identity, move || {
-            // Ignore errors. The receiver is needed only during startup, and is dropped afterwards.
+            // Wake the loop below that waits for the first disk write. After startup, this send fails harmlessly.
             let _ = woken.try_send(());
             wake();
         })?;
@@ -223,9 +224,9 @@ impl Node {
     /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
     pub fn speak(&mut self, links: &mut Links) {
         let now = self.now();
-        // Send the status update before any vote. It tells the peers that this member has restarted, so they will
-        // notice if a backup from before the restart is ever restored. With such a backup, this member could vote
-        // twice.
+        // Send the status update before any vote. If this member were later restored from an older backup, it could
+        // forget its vote and vote twice. The update tells the peers of the latest startup, so they can recognize a
+        // backup that predates that startup.
         if let Some(notice) = self.peers.notice(now) {
             links.tell(&notice);
         }
@@ -248,7 +249,8 @@ impl Node {
         self.member.age(self.now())
     }
 
-    /// Passes new data to the disk thread. Must be called after each [`step`](Self::step).
+    /// Queues unsaved state, such as log entries and the vote, for writing to disk. Must be called after each
+    /// [`step`](Self::step).
     pub fn store(&mut self) {
         let now = self.now();
         let consensus = self.member.consensus();
@@ -271,17 +273,18 @@ impl Node {
         matches!(self.problem, None | Some(Problem::Behind))
     }
 
-    /// Whether client requests should fail immediately instead of waiting for a leader. They fail if there is no
-    /// working leader, and either:
-    /// - the outage has lasted too long, or
-    /// - a peer has refused this member, which may have lost its data and must not serve an empty store.
+    /// Whether client requests should fail immediately instead of waiting for a leader.
+    ///
+    /// This is normally true only after a long time without a working leader. The wait is skipped if a peer has
+    /// rejected this member's handshake, because this member may have lost its data and must not serve an empty store.
     pub fn is_down(&self, now: Time) -> bool {
         !self.is_led()
             && (now.since(self.led_at.unwrap_or(Time::ZERO)) >= HELD_FOR
                 || self.peers.refused().is_some())
     }
 
-    /// Whether `CLUSTER INFO` reports the cluster as working.
+    /// Whether the cluster has a working leader, or had one a moment ago. `CLUSTER INFO` reports this as the cluster's
+    /// state.
     pub fn is_working(&self, now: Time) -> bool {
         let is_recent = |at: Time| now.since(at) < UNNOTICED_FOR;
         self.is_led() || self.led_at.is_some_and(is_recent)
@@ -309,8 +312,8 @@ impl Node {
         if !consensus.leads() {
             return (!self.member.is_fresh(now)).then_some(Problem::Behind);
         }
-        // A leader that is cut off keeps retrying, and each retry briefly makes `doubts_quorum` return `false`. So keep
-        // reporting the problem until a majority has actually answered.
+        // Once a leader counts as cut off, it stays so until a majority answers. The timeout in `doubts_quorum` is not
+        // enough for that, because each retransmission restarts the timeout.
         let was_cut_off = matches!(self.problem, Some(Problem::NoMajority(_)));
         let is_cut_off = consensus.doubts_quorum()
             || !self.peers.reaches_majority()
@@ -318,7 +321,7 @@ impl Node {
         is_cut_off.then(|| Problem::NoMajority(self.peers.missed()))
     }
 
-    /// Logs when this member becomes ready to serve clients, or why it is not ready. Only changes are logged.
+    /// Logs a line if this member's readiness to serve clients has changed.
     fn note_problem(&mut self) {
         let problem = self.present_problem();
         if problem == self.problem {
@@ -343,7 +346,7 @@ impl Node {
     }
 }
 
-/// Checks that the membership options are consistent with the membership stored in the directory.
+/// Checks options such as `--peers` and `--join` against the cluster membership stored in the data directory.
 fn check_options(settings: &Settings, member: &Member) -> Result<(), String> {
     let (members, configuration) = (
         member.consensus().members(),

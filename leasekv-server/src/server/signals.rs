@@ -23,9 +23,9 @@ pub struct Signals {
 /// The actions that were requested by signals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asked {
-    /// Whether to stop the server (SIGINT, SIGTERM). A second such signal ends the process immediately.
+    /// Whether SIGINT or SIGTERM has requested a graceful shutdown.
     pub end: bool,
-    /// Whether to read the certificates and keys again (SIGHUP).
+    /// Whether SIGHUP has requested a reload of the TLS certificates and private keys.
     pub reload: bool,
 }
 
@@ -45,7 +45,7 @@ impl Signals {
             flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&end))?;
         }
         for (signal, flag) in [(SIGINT, &end), (SIGTERM, &end), (SIGHUP, &reload)] {
-            // The flag must be set before the pipe becomes readable, because the event loop then reads the flag.
+            // Register the flag first, so that it is already set when the pipe wakes the event loop.
             flag::register(signal, Arc::clone(flag))?;
             pipe::register(signal, asking.try_clone()?)?;
         }

@@ -58,7 +58,7 @@ fn remove(trie: &mut Trie<Pair>, model: &mut Model, hash: u64, key: &[u8]) {
     assert_eq!(place.is_taken().then(|| trie.remove(&place)), old);
 }
 
-/// Checks the trie's nodes, and compares its items with the reference map `model`. Iterates from several positions.
+/// Asserts that the trie is well-formed, and that it has the same items as the reference map `model`.
 fn check(trie: &Trie<Pair>, model: &Model) {
     check_node(&trie.root, 0, 0);
     assert_eq!(
@@ -122,7 +122,8 @@ fn check_node(node: &Node<Pair>, level: u32, path: u64) {
     }
 }
 
-/// Adds and removes many items, while copies of the trie are kept or freed.
+/// The trie must match an ordinary map through many insertions and removals. Clones taken along the way must keep their
+/// contents.
 #[test]
 fn it_holds_what_a_plain_map_holds_and_so_do_its_copies() {
     for (seed, hash) in HASHES.into_iter().enumerate() {
@@ -216,7 +217,8 @@ fn memory_shrinks_with_the_number_of_items() {
     }
 }
 
-/// A change copies one leaf and the branches above it. All other nodes are still shared.
+/// After a trie is cloned, a write must copy only one leaf and its ancestors. The two tries keep sharing all other
+/// nodes.
 #[test]
 fn a_write_after_a_copy_copies_little() {
     fn own_slots(node: &Node<Pair>) -> usize {

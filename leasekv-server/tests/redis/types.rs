@@ -125,7 +125,8 @@ fn next_reply<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     reply
 }
 
-/// Normalizes a reply for comparison with Redis. Sorts sets, and removes random members, times and Redis' internals.
+/// Removes from a reply what may legitimately differ between our server and Redis: the order of sets, random choices,
+/// times, and internal statistics.
 fn comparable<'a>(name: &str, mut reply: Vec<&'a str>) -> Vec<&'a str> {
     match name {
         "smembers" | "sunion" | "sinter" | "sdiff" | "spop" | "sscan" => reply.sort_unstable(),

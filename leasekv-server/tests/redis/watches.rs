@@ -48,7 +48,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// Returns a random request. Tracks whether the connection is then in a transaction or watching keys.
+    /// Picks a random request, and updates the connection's `MULTI` and `WATCH` state to match.
     fn request(&mut self, chance: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
         if chance.random_bool(0.6) {
             return key_command(chance);

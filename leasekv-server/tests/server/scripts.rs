@@ -16,7 +16,7 @@ fn a_script_is_known_by_its_sha1_after_it_was_seen() {
     let (text, sha1) = ("return 1", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
     let unknown = Value::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned());
     assert_eq!(client.ask(&["EVALSHA", sha1, "0"]), unknown);
-    // Pipeline EVAL and EVALSHA of one script. EVALSHA must find the script, although it arrives before EVAL has run.
+    // EVALSHA must find a script even if the EVAL that defines the script is in the same pipeline and has not run yet.
     let both = [
         request(&["EVAL", text, "0"]),
         request(&["EVALSHA", sha1, "0"]),
@@ -125,8 +125,8 @@ fn scripts_are_refused_while_the_log_must_stay_readable_for_the_previous_release
 fn locks_can_be_released_when_memory_is_full() {
     let cluster = Cluster::start(1, &["--max-memory", "1mb"]);
     let mut client = cluster.leaders_client();
-    // When memory is full, scripts that mention a command such as APPEND are refused. A key that happens to be named
-    // "append" must not trigger that.
+    // When memory is full, the server refuses scripts that may add data, for example with APPEND. Name the lock
+    // "append" to check that a key is not mistaken for a command.
     assert_eq!(client.ask(&["SET", "append", "me"]), Value::ok());
     assert_eq!(
         client.ask(&["SET", "large", &"x".repeat(1 << 20)]),

@@ -11,8 +11,8 @@ use super::seeds::Seeds;
 
 /// The largest number of runs of each test.
 const MAX_RUNS: u64 = 100_000;
-/// The maximum number of parallel runs. It is limited by how many replicas the watchdog can track. (The watchdog is the
-/// process that kills leftover replicas.)
+/// The maximum number of parallel runs. It is capped because the watchdog process, which kills leftover replicas, can
+/// track only a limited number of replicas.
 const MAX_JOBS: u64 = 32;
 
 /// The usage lines in `--help`, without the program's name.

@@ -1,5 +1,5 @@
-//! Reads results that were saved with `--json`. `--baseline` compares new results against them, and `--merge` combines
-//! them.
+//! Reads the `--json` files of earlier runs, either to compare them with new results (`--baseline`) or to combine
+//! several files (`--merge`).
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! The summary after a batch of runs: the last line of output, the HTML page and the grades.
+//! Summarizes a batch of runs: as a final line of output, as an HTML page, and as Gradescope or JUnit files.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -62,7 +62,7 @@ impl Summary<'_> {
         target.write(|to| to.write_all(page.as_bytes()))
     }
 
-    /// Writes the results for Gradescope and as JUnit XML if requested, unless there were no runs.
+    /// Writes the Gradescope and JUnit files that the user asked for. Does nothing if there were no runs.
     pub fn grade(&self, grades: Grades, written: &mut Written) {
         if self.runs() == 0 {
             return;

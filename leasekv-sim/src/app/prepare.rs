@@ -103,8 +103,8 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     }
     let tasks = match (&options.seeds, options.runs) {
         (Some(seeds), _) if is_embedded || seeds.count() == 1 => {
-            // Keep one task per config. Either there is only one seed, or the replicas run in-process, where one task
-            // runs all seeds.
+            // One task per config is enough here. With in-process replicas, that task loops over all seeds. In the
+            // other case, there is only one seed.
             let first = seeds.iter().next();
             tasks
                 .iter_mut()
@@ -143,8 +143,8 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     })
 }
 
-/// Prepares for `--merge`, which combines result files without running anything. Checks the output files, and reads the
-/// old results to compare with.
+/// Checks that the output files can be written, and reads the `--baseline` file if there is one. This is all the
+/// preparation that `--merge` needs.
 ///
 /// # Errors
 ///
@@ -211,8 +211,8 @@ fn refuse_disks(config: &Config) -> Result<(), String> {
     }
 }
 
-/// Decides which replica program to run, and how. If it is leasekv, also validates its options, so that a mistake is
-/// reported once instead of by every replica process.
+/// Chooses the replica program and the way to run it. The options for leasekv's own replicas are validated here, so
+/// that a mistake is reported once instead of by every replica.
 fn replicas(options: &Options) -> Result<Replicas, String> {
     let read = || parse_options(std::env::var_os(OPTIONS_VARIABLE));
     let program = match program::chosen(options.replica.as_deref()) {

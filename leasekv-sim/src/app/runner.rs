@@ -1,7 +1,6 @@
-//! Executes the planned runs, and shows each result as it arrives. The module `cli` chooses the tests and determines
-//! the exit status.
+//! Executes the planned runs, and shows each result as it arrives.
 //!
-//! A failure to write an output file must never affect a run's result. So such errors are only reported at the end.
+//! If an output file cannot be written, the error is reported at the end. It must never affect a run's result.
 
 use std::time::Instant;
 
@@ -170,7 +169,7 @@ fn perform(plan: Plan, stage: &mut Stage<'_>) -> Result<Outcome, String> {
         _ if complete == total && all_good => End::Passed,
         _ if complete == total => End::Failed,
         Some(signal) => End::Interrupted(signal),
-        // The runs ended early without a signal. This happens when a run in virtual time violates an invariant.
+        // The batch was cut short by a failure, such as an invariant violation in virtual time.
         None if !all_good => End::Failed,
         None => End::Unread,
     };
@@ -180,8 +179,8 @@ fn perform(plan: Plan, stage: &mut Stage<'_>) -> Result<Outcome, String> {
     })
 }
 
-/// Returns an optional heading for each planned run. A standalone run gets a heading. In a suite, only the first test
-/// of each group does. Repeated runs get none.
+/// Returns the heading, if any, to print above each planned run. A single test gets its own heading, and the test suite
+/// gets one per group of tests. There are no headings if tests are repeated.
 fn headings(plan: &Plan) -> Vec<Option<Heading>> {
     let mut last_group = "";
     let heading = |task: &Task| match task.test {

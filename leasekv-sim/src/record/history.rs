@@ -24,7 +24,7 @@ pub struct HistoryEvent {
     pub op: Op,
     /// The client.
     pub client: Id,
-    /// The request's unique message ID (MID).
+    /// The message ID (MID), which is unique to one attempt at the request.
     pub mid: Mid,
     /// The request's sequence number, from 0. A retry keeps this number, but gets a new `mid`.
     pub request: u32,
@@ -33,7 +33,7 @@ pub struct HistoryEvent {
     pub key: Arc<str>,
     /// The value that a put wrote (in its `invoke` event) or a get read (in its `ok` event). `None` in other events.
     ///
-    /// `Some(None)` means that a get was answered without a string value. It is serialized as `null`.
+    /// If the value in a get's answer was missing or not a string, this is `Some(None)`, serialized as `null`.
     #[serde(
         skip_serializing_if = "Option::is_none",
         serialize_with = "perhaps_text"

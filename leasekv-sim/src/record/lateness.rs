@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasekv::id::Id;
 
-/// Delays caused by an overloaded host. There are none in virtual time.
+/// The delays that an overloaded host has caused during a real-time run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lateness {
     /// How often the simulator's main loop stalled: an iteration started late or took too long.

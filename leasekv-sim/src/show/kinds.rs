@@ -19,22 +19,22 @@ const DRAWN_LETTERS: usize = 16;
 pub struct Kind {
     /// The config's name.
     pub config: String,
-    /// The failure signature that these runs share, as computed by [`common`].
+    /// The text by which these runs were grouped; see [`common`].
     pub common: String,
     /// The description of one of the failures, without the parts that differ from run to run.
     pub what: String,
     /// The number of runs that failed in this way.
     pub runs: usize,
-    /// The seed of the worst of these runs. Runs are ranked by failed requests, then by message count.
+    /// The seed of the group's worst run: the one with the most failed requests or, in a tie, the most messages.
     pub worst_seed: u64,
     /// The path of the worst run's trace, if it could be kept.
     pub trace: Option<PathBuf>,
 }
 
-/// Returns a failure's signature, `kind: detail`. Failures with the same signature are grouped.
+/// Returns the text by which similar failures are grouped, in the form `kind: detail`.
 ///
-/// The detail is usually the last line of replica output in `cause.quote`. For the kinds `incorrect` and `rule`, it is
-/// `cause.text`.
+/// The detail is usually the last line quoted from a replica's output. For a wrong answer or a broken test rule, it is
+/// the simulator's description of the failure.
 pub fn common(cause: &Cause) -> String {
     let detail = match cause.kind {
         "incorrect" | "rule" => &cause.text,

@@ -89,8 +89,8 @@ fn describe(status: &Status) -> String {
     text + &format!("requests {}/{}", status.completed, status.requests)
 }
 
-/// Creates a progress bar for a batch of runs, with runs per second and the time left. The bar is drawn on stderr, and
-/// only if that is a terminal.
+/// Creates a progress bar for a batch of runs, showing runs per second and the time left. The bar is hidden unless
+/// stderr is a terminal.
 pub fn of_sweeps(runs: u64) -> ProgressBar {
     let target = ProgressDrawTarget::stderr_with_hz(DRAWN_PER_SECOND);
     let style = ProgressStyle::with_template(

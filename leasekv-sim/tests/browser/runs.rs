@@ -63,7 +63,7 @@ fn a_clean_run_says_so_at_once_and_shows_every_message() {
     }
     browser.resize(1280, 800);
     browser.screenshot("report-clean");
-    // The system's preference selects the dark or the light colours, and the button changes them.
+    // The page must follow the system's dark mode setting until the user clicks the theme button.
     let theme = "return document.documentElement.dataset.theme";
     browser.prefer("dark");
     assert_eq!(browser.run(theme), "dark");
@@ -120,7 +120,7 @@ fn a_partition_can_be_looked_into() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// A click on a message must show its datagram, whether it arrived, and the state changes that it caused.
+/// Clicking a message in the diagram must show its contents, its delivery status and the resulting state changes.
 fn a_message_is_shown(browser: &Browser, played: &Played) {
     let is_put_in = |line: &&Value| line["causes"] != json!([]) && line["log"]["from"] == 50;
     let state = played
@@ -293,7 +293,7 @@ fn a_request_is_followed(browser: &Browser, played: &Played) {
     assert_eq!(browser.run("return leasekv.state.followed"), Value::Null);
 }
 
-/// Clicks on a replica's timeline ("lane") in the diagram. The page must show the replica's state at that time.
+/// Clicking a point on a replica's timeline ("lane") must show the state that the replica had at that point.
 fn a_lane_tells_its_state(browser: &Browser, played: &Played) {
     browser.run("leasekv.diagram.setView(27.9e9, 28.0e9)");
     browser.drawn();
@@ -424,7 +424,7 @@ fn twenty_thousand_messages_stay_fluid_and_small() {
     assert!(size(&played) < MAX_PAGE_BYTES);
     browser.open(&played.page());
     assert_eq!(browser.number("leasekv.diagram.shown()"), messages);
-    // The page must not have an HTML element for each message.
+    // One HTML element per message would make the page slow, so there must be far fewer elements than messages.
     assert!(browser.number("document.querySelectorAll('*').length") < 3_000.0);
     let frames = browser.run(
         "const d = leasekv.diagram; const before = d.frames(); let left = 20; \

@@ -1,7 +1,6 @@
-//! Real-time tests of the bench, with this project's replicas as processes.
+//! Tests that run the simulator in real time, with leasekv replicas as separate processes.
 //!
-//! These tests mostly wait, so they should run in parallel. Cargo does that only within one test binary, so they are
-//! all in this one.
+//! The tests spend most of their time waiting. They share one test binary so that Cargo runs them in parallel.
 
 mod course_faults;
 mod durable;

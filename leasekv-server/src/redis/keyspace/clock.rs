@@ -1,7 +1,7 @@
-//! The clock that decides when keys expire (the *expiry clock*). This module also lists the log format versions.
+//! The clock that decides when keys expire, and the version numbers of the log format.
 //!
-//! The timestamps in log entries advance the clock, so all members agree on the time. Other modules also call it the
-//! *log's clock*, and its reading the *log's time*.
+//! Only the timestamps in log entries advance the clock, so all members agree on which keys have expired. The clock's
+//! reading is also called the *log's time*.
 
 /// The oldest version of the log format. In this version, key expiry follows the leader's wall clock. In later
 /// versions, it is independent of wall clocks.
@@ -46,7 +46,7 @@ impl Clock {
         self.version
     }
 
-    /// This clock's reading, converted to Unix time in milliseconds. Unix time follows the leader's wall clock.
+    /// The current reading of this clock, as Unix time in milliseconds.
     pub fn day_ms(&self) -> u64 {
         self.since_1970(self.ms)
     }

@@ -15,16 +15,15 @@ use crate::redis::script::budget::BYTES_PER_STEP;
 use crate::redis::types::Type;
 use crate::trie::{Place, Trie};
 
-/// The length of a key's hash in bits. SCAN uses hashes as cursors, and some clients read cursors as floating-point
-/// numbers, which are exact only up to 53 bits.
+/// The number of bits in a key's hash. It must not exceed 53, because hashes serve as SCAN cursors, and some clients
+/// parse a cursor as an `f64`.
 const HASH_BITS: u32 = 48;
-/// FLUSHDB and FLUSHALL free the old keys gradually. Each later write frees this many trie leaves.
+/// How many trie leaves to free per write after FLUSHDB or FLUSHALL. Freeing them all at once could stall the server.
 const DISMANTLED_AT_ONCE: usize = 8;
-/// FLUSHDB and FLUSHALL free the old expiry times gradually. Each later write frees this many.
+/// How many entries of the old expiry index to free per write after FLUSHDB or FLUSHALL.
 const ENDS_FORGOTTEN_AT_ONCE: usize = 256;
 
-/// The average expiry time is estimated from a sample: this many keys that expire first, and this many that expire
-/// last.
+/// How many keys to sample from each end of the expiry index when estimating the average expiry time.
 const AVERAGED: usize = 50_000;
 
 #[derive(Debug)]
@@ -38,19 +37,19 @@ pub(crate) struct Items {
     trie: Trie<Item>,
     /// The total memory of the items, in bytes.
     bytes: usize,
-    /// The expiry index: a sorted set of `(expiry time, key hash)`. If two keys have the same pair, it is stored once.
+    /// The expiry index: a sorted set of `(expiry time, key hash)`. Keys with the same time and hash share one entry.
     ends: Ends,
-    /// The keys under `WATCH` that are still unchanged.
+    /// The keys that have not changed since a client began to `WATCH` them.
     pub(super) watched: Watched,
     /// Data that FLUSHDB or FLUSHALL has deleted, but whose memory is not freed yet.
     cleared: Vec<(Trie<Item>, Ends)>,
-    /// The collections that the current log entry has changed, as key hashes. Clients blocked on these keys must be
-    /// woken. A `None` element stands for all keys.
+    /// The hashes of the keys whose collections were changed by the current log entry; `None` stands for all keys. Used
+    /// to wake clients that are blocked in a command such as BLPOP.
     pub(super) changed: Vec<Option<u64>>,
-    /// The state of the random number generator. All members reset it to the same value before each write, so they get
-    /// the same random numbers.
+    /// The counter from which random numbers are derived. It is reset before each write, so that a command such as SPOP
+    /// makes the same choice on every member.
     pub(super) draws: AtomicU64,
-    /// A measure of how much data commands have examined. It is used to stop Lua scripts that do too much work.
+    /// A running total of the work spent on examining elements. Used to enforce the work limit of Lua scripts.
     pub(super) visits: AtomicUsize,
 }
 
@@ -124,7 +123,7 @@ impl Items {
         self.trie.prefetch(keys.map(|key| self.hash(key)));
     }
 
-    /// Iterates over the items, starting at a SCAN cursor. Each item comes with its own cursor.
+    /// Iterates over the items from a SCAN cursor onwards. Yields each item with the cursor that points to it.
     pub(super) fn at_cursor(&self, cursor: u64) -> impl Iterator<Item = (u64, &Item)> {
         let unused = u64::BITS - HASH_BITS;
         let hash = (cursor < 1 << HASH_BITS).then_some(cursor << unused);
@@ -339,8 +338,8 @@ impl Items {
             % end as u64) as usize
     }
 
-    /// Records that a command has examined `element`. A Lua script may do only a limited amount of work, and that
-    /// includes the elements examined by its commands.
+    /// Counts the work of examining `element`. If a Lua script has called the current command, this work counts towards
+    /// the script's limit.
     pub(super) fn note_visit(&self, element: &[u8]) {
         self.visits.store(
             self.visits

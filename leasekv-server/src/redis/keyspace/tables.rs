@@ -14,7 +14,7 @@ use crate::rope::Element;
 /// The maximum number of members of a *small* collection. Redis returns the members of a small collection in a
 /// predictable order, and scans them in one call. Applications rely on both.
 const MAX_SMALL: usize = 512;
-/// The maximum number of members that a command like SRANDMEMBER returns for a negative count, which allows repeats.
+/// The most members that one SRANDMEMBER, HRANDFIELD or ZRANDMEMBER can request with a negative count.
 const MAX_REPEATED: u64 = 1 << 20;
 
 /// A Redis collection that is stored in a [`Table`]: a hash, a set or a sorted set.
@@ -26,7 +26,7 @@ pub(crate) trait Tabled: Type {
 
     fn table(&self) -> &Table<Self::Value>;
 
-    /// Brings the members of a small collection into Redis' order.
+    /// Sorts members into the order in which Redis would return them. Only used for small collections.
     fn sort(members: &mut [&Slot<Self::Value>]);
 
     /// Writes a value. With `as_text`, it is written as a bulk string even in RESP3.

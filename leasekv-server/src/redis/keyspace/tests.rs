@@ -106,8 +106,8 @@ fn a_read_has_to_wait_for_the_log_if_its_key_has_ended_since_the_last_write() {
     assert!(is_due(1_000_010));
 }
 
-/// The server estimates the length of a reply before it runs the transaction. The estimate must include values that the
-/// transaction itself writes and then reads.
+/// If a transaction writes a long value and then reads it back, the estimated size of the reply must include that
+/// value.
 #[test]
 fn the_reply_to_a_transaction_counts_what_it_writes_itself() {
     let keyspace = after(&[&format!("set a {}", "x".repeat(5_000))]);
@@ -247,8 +247,8 @@ fn the_end_of_a_watched_key_is_a_change_and_the_removal_of_an_ended_one_is_none(
     keyspace.set_time(1_000_005);
     assert_eq!(run(&mut keyspace, &exec), "_");
 
-    // Watch a key that has expired but is still stored. One call of `set_time` removes at most 1,000 expired keys. So
-    // let 1,100 other keys expire first, which leaves `a` in place.
+    // Watch key `a` when it has expired but is still stored. To get that state, 1,100 other keys expire just before
+    // `a`: one call of `set_time` removes only the first 1,000.
     let mut keyspace = after(&[]);
     for number in 0..1_100 {
         run(&mut keyspace, &format!("psetex {number} 5 x"));
@@ -439,8 +439,8 @@ fn command() -> impl Strategy<Value = String> {
         (key(), number()).prop_map(|(key, ms)| format!("getex {key} px {ms}")),
         (key(), number()).prop_map(|(key, by)| format!("incrbyfloat {key} {by}.1")),
         (key(), key()).prop_map(|(a, b)| format!("renamenx {a} {b}")),
-        // A key and its value share one allocation, up to a size limit. Cross that limit in both directions: make a
-        // value that nearly reaches it, and rename between short and long keys.
+        // A key and its value share one allocation if their combined size is below a limit. With a value close to the
+        // limit, renaming between a short and a long key switches between the two layouts.
         key().prop_map(|key| format!("setrange {key} 4000 y")),
         key().prop_map(|key| format!("rename {key} {}", "k".repeat(100))),
         key().prop_map(|key| format!("rename {} {key}", "k".repeat(100))),
@@ -464,8 +464,8 @@ fn addressed() -> impl Strategy<Value = String> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    /// A keyspace restored from a snapshot gives the same replies as the original, and still has the same contents
-    /// after more commands.
+    /// Copies a keyspace through a snapshot, and runs the same commands on the original and the copy. Both must give
+    /// the same replies and end up with the same contents.
     #[test]
     fn members_stay_alike(lines in prop::collection::vec((addressed(), 0_u64..3), 1..60), cut in 0_usize..60) {
         let mut keyspace = Keyspace::new(7);
@@ -514,7 +514,7 @@ proptest! {
         }
     }
 
-    /// A damaged snapshot is refused, or results in a consistent keyspace.
+    /// Loading a corrupted snapshot must either fail or produce a keyspace whose invariants hold.
     #[test]
     fn no_snapshot_does_harm(changes in prop::collection::vec((0_usize..200, any::<u8>()), 1..4), end in 0_usize..400) {
         let keyspace = after(&["once t incr a", "set b 1 ex 5", "rpush l x y", "set c 1", "#1 set b 1 ex 5", "#12 rpush m z", "watch b 12345678"]);
@@ -612,7 +612,8 @@ fn a_script_runs_in_transactions_and_once_for_a_token() {
     assert_eq!(write(spec, &once, Protocol::Resp3), "*2 :2 _ ");
     assert_eq!(write(spec, &once, Protocol::Resp2), "*2 :2 $-1 ", "again");
 
-    // Clients first send the SHA-1 of a script, and then its text if the server does not know it.
+    // When EVALSHA fails with NOSCRIPT, a client retries with EVAL. `ONCE` must not treat that retry as a duplicate,
+    // although both requests carry the same token, `u`.
     let unknown: [&[u8]; 5] = [b"once", b"u", b"evalsha", &[b'0'; 40], b"0"];
     assert_eq!(
         write(spec, &unknown, Protocol::Resp2),
@@ -674,7 +675,8 @@ fn large_collections_are_split_among_the_parts_of_a_snapshot() {
     // Set the clock, as happens at the start of each log entry.
     first.set_time(1_000_001);
     second.set_time(1_000_001);
-    // The restored keyspace has the same data in differently shaped B-trees. That must not affect any reply.
+    // Both keyspaces must give the same replies, although restoring the snapshot has built B-trees of a different
+    // shape.
     for line in [
         "spop e 100",
         "zremrangebylex z [member-3 [member-5",

@@ -161,7 +161,8 @@ fn pack(args: &Arguments, host: &Host) -> Result<MultiValue> {
     made(args, host, &bytes)
 }
 
-/// `struct.unpack(format, data, position)`. Returns the values, and the position after them.
+/// Implements Lua's `struct.unpack(format, data, position)`. Returns the decoded values, followed by the position of
+/// the first unread byte of `data`.
 fn unpack(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let (fields, data) = (fields(args, host)?, args.text(2)?);
     let too_short = || args.wrong(2, "data string too short");

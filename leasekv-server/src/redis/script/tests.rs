@@ -4,7 +4,8 @@ use super::*;
 use crate::redis::keyspace::clock::TYPES_VERSION;
 use crate::redis::reply::Protocol;
 
-/// Runs a script, and returns its reply. Redis commands are mocked: each returns its own text, such as `get key`.
+/// Runs a script, and returns its reply. Redis commands are only echoed: `redis.call('get', 'key')` returns
+/// `"get key"`.
 fn eval(text: &str) -> String {
     let mut bytes = Vec::new();
     let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
@@ -162,7 +163,7 @@ fn a_script_leaves_nothing_for_the_next_one() {
         eval("return math.random(100)"),
         eval("return math.random(100)")
     );
-    // A script must hit the recursion limit at the same depth, whatever scripts ran before it.
+    // A stack overflow in one script must not change how deeply later scripts can recurse.
     let deep =
         "local function f(n) local ok, d = pcall(f, n + 1) return ok and d or n end return f(1)";
     let recursion = "local d = 0 local function f() d = d + 1 return 1 + f() end pcall(f) return d";
@@ -204,8 +205,8 @@ fn a_script_can_have_many_values() {
     let many = "local t, key = {}, KEYS[1] for i = 1, 10000 do t[i] = key end";
     assert!(eval(&format!("{many} return t")).starts_with("*10000\r\n$3\r\nkey"));
     let many = many.replace("10000", "7900");
-    // Rust can hold only about 8,000 handles to Lua values, and the call below needs 7,900. Cache 200 scripts first, to
-    // check that the cache takes up no handles.
+    // The Lua binding has only about 8,000 handles for Lua values, and cached scripts must not use any. If these 200
+    // scripts did, too few handles would remain for the 7,900 arguments below.
     for number in 0..200 {
         eval(&format!("return {number}"));
     }
@@ -259,7 +260,8 @@ fn unpacking_has_limits() {
     }
 }
 
-/// A script in an old log entry must give its original result when the entry is replayed.
+/// Newer versions of the log format give scripts more libraries and let them do more work. Older versions must keep
+/// their restrictions, or replaying an old log would give different results.
 #[test]
 fn earlier_versions_keep_their_library_and_costs() {
     // This imitates a job queue's script: it deletes a thousand IDs with one command, and then runs a long loop.

@@ -25,7 +25,7 @@ pub(super) enum Thrown {
 }
 
 impl Thrown {
-    /// Creates an error that begins with the script's current line, like Lua's own errors: `user_script:3: text`.
+    /// Creates an error whose message is prefixed with the current line number, as in `user_script:3: text`.
     pub(super) fn here(lua: &Lua, text: &str) -> Thrown {
         Thrown::Text(format!("{}{text}", position(lua)).into_bytes())
     }
@@ -57,8 +57,7 @@ impl From<Thrown> for Error {
     }
 }
 
-/// Converts a value that was raised in Lua to a `Thrown`. Handles strings and errors from our Rust functions, and
-/// returns `None` for anything else.
+/// Converts a Lua error value to our error type. Returns `None` unless the value is a string or a wrapped Rust error.
 pub(super) fn thrown(problem: &Value) -> Option<Thrown> {
     match problem {
         Value::Error(error) => Some(of_error(error)),
@@ -71,7 +70,7 @@ pub(super) fn thrown(problem: &Value) -> Option<Thrown> {
     }
 }
 
-/// Downcasts an `mlua` error to our own error type. Any other error is converted to the message of its root cause.
+/// Extracts the `Thrown` that an `mlua` error wraps. If there is none, builds one from the message of the root cause.
 pub(super) fn of_error(error: &Error) -> Thrown {
     match error.downcast_ref::<Thrown>() {
         Some(thrown) => thrown.clone(),
@@ -92,8 +91,8 @@ fn without_library(text: &[u8]) -> &[u8] {
     found.unwrap_or(text)
 }
 
-/// The prefix for an error message, such as `user_script:1: `, with the script line that made the current call. Empty
-/// if there is no such line.
+/// Returns the script's current position as a prefix for error messages, such as `user_script:1: `. Returns an empty
+/// string if the position is unknown.
 fn position(lua: &Lua) -> String {
     for level in 1..MAX_LEVELS {
         let found = lua.inspect_stack(level, |frame| {

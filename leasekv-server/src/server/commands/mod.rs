@@ -27,7 +27,7 @@ const REDIS_VERSION: &str = "7.0.15";
 /// The client that has sent a command.
 #[derive(Debug)]
 pub struct Caller<'a> {
-    /// The number of the client's connection.
+    /// The ID of the client's connection.
     pub number: u64,
     /// The client's address.
     pub from: SocketAddr,
@@ -181,7 +181,8 @@ fn is_switch(word: &[u8]) -> bool {
     word.eq_ignore_ascii_case(b"on") || word.eq_ignore_ascii_case(b"off")
 }
 
-/// Checks the options of `SHUTDOWN`. All options except `ABORT` have no effect, because all data is already saved.
+/// Validates the options of `SHUTDOWN`. `SAVE`, `NOSAVE`, `NOW` and `FORCE` are accepted but ignored, because the data
+/// is already on disk. `ABORT` always fails.
 ///
 /// # Errors
 ///

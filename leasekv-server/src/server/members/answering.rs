@@ -3,10 +3,10 @@
 //! | request | reply |
 //! | --- | --- |
 //! | `LIST` | a table of the members |
-//! | `JOIN address ticket id cluster` (the last two may be empty) | member ID, cluster ID and seed, in hexadecimal |
+//! | `JOIN address ticket id cluster` (the last two may be empty) | member ID, cluster ID and key hash seed, in hex |
 //! | `ADD new`, `REMOVE old`, `REPLACE old new` | a sentence for the operator |
 //!
-//! In `JOIN`, `ticket` is a random number that lets the leader recognize a retry. The seed is used to hash keys.
+//! In `JOIN`, `ticket` is a random number that lets the leader recognize a retry.
 
 use std::net::SocketAddr;
 
@@ -85,8 +85,10 @@ fn run(words: &[&str], shared: &mut Shared) -> Result<String, Unreached> {
     })
 }
 
-/// Finds the ID of the new member at `address`. The configuration may still list an earlier member with the same
-/// address. To avoid that one, the search skips unreachable voters and `old`, the member being replaced.
+/// Finds the ID of the member that has just joined from `address`.
+///
+/// A previous member with the same address may still be in the configuration. So the search skips the member being
+/// replaced (`old`) and all unreachable voters.
 fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, Unreached> {
     let seats = node
         .member

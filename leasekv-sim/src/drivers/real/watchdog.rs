@@ -1,18 +1,15 @@
-//! The watchdog: a second process that kills the replicas if the simulator was killed.
+//! The watchdog: a second process that kills the replicas if the simulator dies.
 //!
-//! The watchdog is the simulator's own program, started with [`ARGUMENT`]. It receives each replica's process group
-//! through a pipe. The pipe closes when the simulator ends, for whatever reason. Then the watchdog:
-//! - kills the process groups that are still on its list
+//! The watchdog runs the same executable as the simulator, with the flag [`ARGUMENT`]. It learns each
+//! replica's process group through a pipe. When the simulator exits or is killed, the pipe closes, and the watchdog:
+//! - kills the process groups that are still running
 //! - kills all processes that have this simulator's tag in their environment ([`crate::drivers::real::strays`])
 //! - removes the replicas' temporary directories
 //!
-//! The process has a name of its own, so that a user who kills the simulator by name does not kill the watchdog as
-//! well.
+//! It must do nothing else, and must exit afterwards.
 //!
-//! The kernel also sends each replica a signal when the simulator dies ([`crate::drivers::real::guard`]). That is not
-//! enough: if the replica is a wrapper script, its children get no signal.
-//!
-//! The watchdog must do nothing but this cleanup, and must exit afterwards.
+//! The kernel's parent-death signal ([`crate::drivers::real::guard`]) cannot replace the watchdog: if a replica is a
+//! wrapper script, the signal does not reach the script's children.
 
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
@@ -32,11 +29,12 @@ use super::strays::{self, Mark};
 /// simulator's processes.
 pub const ARGUMENT: &str = "--watch-replica-groups";
 
-/// The watchdog's process name. Tools such as `ps` may show only the first fifteen characters.
+/// The watchdog's process name. It differs from the simulator's, so that killing the simulator by name spares the
+/// watchdog.
 const NAME: &std::ffi::CStr = c"replica-watchdog";
 
-/// The maximum number of process groups that the watchdog tracks; it ignores further ones. This is enough for the
-/// largest case: 32 parallel runs with 21 groups each.
+/// The maximum number of process groups that the watchdog tracks; further ones are ignored. Each replica is one group,
+/// and the simulator allows at most 32 parallel runs of 21 replicas.
 const MAX_GROUPS: usize = 1_000;
 
 /// A message to the watchdog about a process group. It is sent as a record of five bytes.
@@ -68,7 +66,7 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// Starts a watchdog from the simulator's own program, and waits until it is ready.
+    /// Starts the watchdog process, and waits until it is ready. `simulator` is the path of the simulator's executable.
     ///
     /// # Errors
     ///
@@ -101,13 +99,14 @@ impl Watchdog {
         self.pipe.clone()
     }
 
-    /// Returns the tag that identifies this simulator's replica processes. They carry it in an environment variable.
+    /// Returns the tag that this simulator puts in its replicas' environment, so that their processes can be found
+    /// later.
     pub fn mark(&self) -> &Mark {
         &self.mark
     }
 
-    /// Creates a tag to put in the environment of a new run's processes. The tags of all runs share a prefix, which the
-    /// watchdog searches for.
+    /// Returns a new tag that identifies the processes of one run. It begins with the simulator's tag, so the watchdog
+    /// can find the processes of all runs at once.
     pub fn mark_of_next_run(&self) -> Mark {
         self.mark.run(self.runs.fetch_add(1, Ordering::Relaxed))
     }
@@ -129,8 +128,8 @@ impl Drop for Watchdog {
     }
 }
 
-/// Runs the watchdog: waits until the simulator closes the pipe, and then kills the remaining replicas. Also kills all
-/// processes that have `mark` in their environment.
+/// The main function of the watchdog process. Waits until the simulator is gone, and then kills the remaining replicas.
+/// `mark` is the tag that the replicas and their children carry in their environment.
 ///
 /// # Errors
 ///
@@ -157,7 +156,7 @@ pub fn watch(mark: Option<&Mark>) -> io::Result<()> {
 
 #[cfg(test)]
 impl Watchdog {
-    /// Returns a dummy watchdog, and a pipe from which a test can read the messages sent to it.
+    /// Returns a dummy watchdog for tests, and the read end of its pipe.
     pub(crate) fn stand_in() -> (Watchdog, OwnedFd) {
         let (told, pipe) = rustix::pipe::pipe().unwrap();
         let watchdog = Watchdog {
@@ -169,13 +168,13 @@ impl Watchdog {
         (watchdog, told)
     }
 
-    /// Reads watchdog messages from a pipe until it closes. Returns the process groups that a watchdog would then kill.
+    /// Reads a dummy watchdog's pipe to the end. Returns the process groups that a real watchdog would kill.
     pub(crate) fn groups_left(told: OwnedFd) -> HashSet<Pid> {
         listen(&mut std::fs::File::from(told))
     }
 }
 
-/// Reads messages until the pipe closes. Returns the remaining process groups.
+/// Reads messages until the pipe closes. Returns the process groups that were reported as started, but not as exited.
 fn listen(pipe: &mut impl Read) -> HashSet<Pid> {
     let mut groups = HashSet::new();
     let mut bytes = [0; RECORD_BYTES];

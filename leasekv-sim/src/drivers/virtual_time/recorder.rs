@@ -21,9 +21,10 @@ pub(super) struct Recorder {
     watches: Vec<StateWatch>,
     /// The send times of messages that are still on their way to the simulator: one FIFO queue per sending replica.
     sent: Vec<VecDeque<Duration>>,
-    /// For each paused replica, the messages that it will receive when it resumes, by sequence number.
+    /// For each paused replica, the IDs of the messages that it will receive when it resumes.
     waiting: Vec<VecDeque<Number>>,
-    /// The messages just delivered to a replica. The trace lists them as the causes of the resulting state change.
+    /// The messages delivered to the replica that is about to run. If its state changes, the trace names them as
+    /// causes.
     causes: Vec<Number>,
     states: Vec<State>,
 }
@@ -41,7 +42,8 @@ impl Recorder {
         }
     }
 
-    /// Records that a killed replica has restarted; `view` is its new state. Messages in flight to or from it are lost.
+    /// Records that a killed replica has restarted with the state `view`. Discards the replica's queued messages, both
+    /// incoming and outgoing.
     pub(super) fn starts_again(
         &mut self,
         (replica, now): (usize, Duration),
@@ -53,8 +55,8 @@ impl Recorder {
         self.stepped((replica, now), view, 0, passed_until);
     }
 
-    /// Records whether an arriving message is delivered or dropped. If the replica is paused, the message is queued and
-    /// still counts as in flight.
+    /// Records what happens to a message on reaching `replica`: it is delivered, dropped, or queued because the replica
+    /// is paused.
     pub(super) fn arrives<P>(
         &mut self,
         message: Number,
@@ -88,8 +90,8 @@ impl Recorder {
         }
     }
 
-    /// Records that a replica has run and sent `outputs` messages, and any change of its state. `passed_until` converts
-    /// the replica's local time to simulation time.
+    /// Records one step of a replica. `view` is the replica's state after the step, and `outputs` is the number of
+    /// messages it sent. `passed_until` converts the replica's local time to simulation time.
     pub(super) fn stepped(
         &mut self,
         (replica, now): (usize, Duration),
@@ -116,7 +118,7 @@ impl Recorder {
         }
     }
 
-    /// Records that the simulator has received a replica's next message. Returns the message's send time.
+    /// Records that the oldest in-flight message from `replica` has reached the simulator. Returns when it was sent.
     pub(super) fn heard(&mut self, replica: usize) -> Option<Duration> {
         self.sent[replica].pop_front()
     }

@@ -14,7 +14,7 @@ use leasekv::replica::{Input, Output};
 pub(super) struct Transcript(Option<String>);
 
 impl Transcript {
-    /// Creates an empty transcript. Without `is_kept`, all lines are discarded.
+    /// Creates an empty transcript. If `is_kept` is false, the transcript is disabled and records nothing.
     pub(super) fn new(is_kept: bool) -> Transcript {
         Transcript(is_kept.then(String::new))
     }

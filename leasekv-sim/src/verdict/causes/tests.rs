@@ -189,7 +189,8 @@ fn a_replica_that_does_not_come_back_is_named_if_it_had_the_time() {
     };
     assert_eq!(kinds(&silent(9)), ["no_second_hello?"]);
     assert!(silent(9)[0].text.contains("(the first at 9.000 s)"));
-    // A replica that restarts only 2 s before the run ends must not be blamed for a missing `hello` message.
+    // A replica must send `hello` after each start. This one restarts only 2 s before the run ends, which is too little
+    // time to blame it for staying silent.
     assert_eq!(silent(28), []);
     let crashed = after(|scene| {
         let replica = &mut scene.observed.replicas[1];

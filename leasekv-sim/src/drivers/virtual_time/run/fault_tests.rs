@@ -1,4 +1,4 @@
-//! Tests of the faults that this simulator adds to those of the university course. The replicas run in-process.
+//! Tests of injected faults, such as duplicated messages, clock drift and wiped disks. The replicas run in-process.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -90,8 +90,8 @@ fn noted<'t>(trace: &'t str, beginning: &str) -> &'t str {
         .unwrap_or_else(|| panic!("no note {beginning:?}"))
 }
 
-/// Finds stale reads. A get is stale if it returns a value that an acknowledged put had overwritten before the get
-/// began. Assumes that no value is written to the same key twice.
+/// Finds stale reads: gets that returned an old value, although a newer put was acknowledged before they began. Assumes
+/// that no value is written to the same key twice.
 fn stale_gets(history: &[HistoryEvent]) -> Vec<String> {
     #[derive(Clone, Copy)]
     struct Write {
@@ -281,8 +281,8 @@ fn a_one_way_cut_lets_the_other_way_through() {
     assert!(back > 10, "{back}");
 }
 
-/// A replica with a wiped disk has lost entries that it acknowledged. The invariant checks must tolerate that loss,
-/// both at the restart and after a later crash.
+/// Losing acknowledged entries normally violates an invariant, but is expected when a replica's disk is wiped. The
+/// checks must not report that loss, even if the same replica later crashes and restarts.
 #[test]
 fn a_replica_that_has_lost_its_disk_may_crash_and_come_back() {
     let events = json!([
