@@ -189,8 +189,8 @@ fn hostile_datagrams() -> Vec<Vec<u8>> {
     datagrams
 }
 
-/// Sends corrupted Raft messages of every type, each with one bad field. The receivers must not crash. Their data may
-/// be damaged, which is acceptable because only a faulty replica sends such messages.
+/// Replicas must not crash on a Raft message with a corrupted field, whatever its type. The test does not check the
+/// stored data: Raft cannot protect that from a peer that sends false messages.
 #[test]
 fn absurd_messages_between_replicas_stop_none_of_them() {
     // These options provoke all message types quickly: logs are compacted early, snapshots take several messages, and
@@ -200,8 +200,8 @@ fn absurd_messages_between_replicas_stop_none_of_them() {
     let mut net = Net::start(3, options, None);
     let originals = messages_of_all_types(&mut net);
     let mut altered: Vec<(String, Value)> = originals.iter().flat_map(with_absurd_values).collect();
-    // A corrupted term can depose the leader, after which the replicas would ignore its other messages. So test the
-    // `term` field last.
+    // Send the messages with a corrupted term last. They can depose the leader, and the remaining test messages would
+    // then be ignored as stale.
     altered.sort_by_key(|(place, _)| place == "/term");
     let sent = altered.len();
     let mut read = 0;
@@ -240,7 +240,7 @@ fn messages_of_all_types(net: &mut Net) -> Vec<Value> {
     net.route_until_sent(&["vote", "vote_response", "pre_vote", "pre_vote_response"]);
     net.cut_off = None;
     net.route_until_sent(&["append_response", "snapshot", "snapshot_response"]);
-    // All replicas have caught up, so every follower accepts the append for this put. It serves as the sample append.
+    // Do one more put now that all replicas have caught up, to capture an append that every follower accepts.
     net.put("k", "v");
     net.longest.values().cloned().collect()
 }

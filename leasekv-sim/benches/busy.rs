@@ -68,7 +68,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// A line of a history file.
+/// One line of the simulator's `--history` output, which lists the clients' requests and answers.
 #[derive(Deserialize)]
 struct Event {
     time_ns: u64,

@@ -31,7 +31,7 @@ const SEEDS: u64 = 100;
 /// The number of runs for each seed. The shortest time counts.
 const REPETITIONS: usize = 5;
 
-/// The measurements for one seed.
+/// The timings and counts from simulating one seed.
 struct Taken {
     whole: Duration,
     without_checks: Duration,
@@ -123,7 +123,7 @@ fn main() {
             .join("configs")
             .join(format!("{name}.json"));
         let config = Arc::new(Config::load(&file).expect("a config of this repository"));
-        // The first runs fill the caches, so their results are not used.
+        // Warm up the caches, and discard the result.
         measure(&config, 0);
         let taken: Vec<Taken> = (0..SEEDS).map(|seed| measure(&config, seed)).collect();
         let whole = median(&taken, |taken| taken.whole);
@@ -133,8 +133,8 @@ fn main() {
         };
         let parts = [
             share(|taken| taken.whole.saturating_sub(taken.without_checks)),
-            // The cost of recording the history. A run without a history also skips the linearizability check, so
-            // subtract the check's time from the difference.
+            // The time spent recording the clients' history. Turning the history off also turns off the linearizability
+            // check, so that check's time must be subtracted.
             share(|taken| {
                 let more = taken.whole.saturating_sub(taken.without_history);
                 more.saturating_sub(taken.linearizability)

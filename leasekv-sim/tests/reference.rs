@@ -42,8 +42,8 @@ fn run_page_lists_the_options() {
 #[test]
 fn configs_page_lists_the_keys() {
     let mut program = known(&json!({"tea": 1}));
-    // The university course's configs misplace this key: it is at the top level instead of under `tests`. The simulator
-    // ignores it there, so the docs do not list it as a top-level key.
+    // The key below belongs under `tests`. At the top level it is only tolerated and has no effect, so the docs do not
+    // list it there.
     assert!(program.remove("maximum_get_generation_fail_fraction"));
     let mut page = first_column("configs.md", "## Keys of the course");
     page.extend(first_column("configs.md", "## Further keys"));
@@ -238,7 +238,7 @@ fn page(name: &str) -> String {
     fs::read_to_string(Path::new(ROOT).join("docs").join(name)).expect("the page")
 }
 
-/// Returns the cells of the tables below a heading, up to the next heading. The header rows of the tables are left out.
+/// Returns the table rows in the section `heading` of the docs page `name`, split into cells. Skips header rows.
 fn rows(name: &str, heading: &str) -> Vec<Vec<String>> {
     let page = page(name);
     let section = page.lines().skip_while(|line| *line != heading).skip(1);
@@ -261,7 +261,7 @@ fn rows(name: &str, heading: &str) -> Vec<Vec<String>> {
     .collect()
 }
 
-/// Returns the names in the first column of the tables below a heading.
+/// Returns the names in the first column of each table in the section `heading` of the docs page `name`.
 fn first_column(name: &str, heading: &str) -> Names {
     let rows = rows(name, heading);
     rows.iter().flat_map(|row| quoted(&row[0])).collect()

@@ -214,8 +214,8 @@ proptest! {
 
 #[test]
 fn the_largest_append_fits_into_a_datagram_whatever_its_route_carries() {
-    // An append travels from follower to follower. It carries the remaining route and the acknowledgements so far. For
-    // the worst case, put all followers into both lists.
+    // Unlike in standard Raft, followers relay an append along a chain. The append lists the followers still to visit
+    // and the replies collected so far. For the worst case, put all followers into both lists.
     let others = 1..MAX_MEMBERS as u16;
     let log_id = LogId {
         term: Term(MAX_NUMBER),
@@ -255,7 +255,7 @@ fn the_largest_append_fits_into_a_datagram_whatever_its_route_carries() {
     };
     let mut datagram = Vec::new();
     encode_letter(&mut datagram, Id(1), Id(2), &letter);
-    // An upper bound for the size of a put's entry, excluding its strings, in bytes.
+    // The overhead of a log entry in bytes, measured on a put whose strings are all empty.
     let frame = {
         let put = Put {
             key: String::new(),
@@ -271,7 +271,7 @@ fn the_largest_append_fits_into_a_datagram_whatever_its_route_carries() {
         }
         .size_bound()
     };
-    // The bytes left in a datagram after all overhead. Neither a put nor a batch of entries may be larger.
+    // The room for payload in a datagram. Options that allow a larger put or a larger batch must be rejected.
     let most = MAX_DATAGRAM_BYTES - datagram.len() - frame;
     let mut largest_put = Options::default();
     largest_put.kv.limits.max_put_bytes = most + 1;
@@ -383,7 +383,7 @@ fn a_message_takes_no_memory_but_what_is_kept_of_it() {
             answerer: Id(2),
         }))),
     }]);
-    // Apart from strings, decoding an append needs three allocations: `entries`, `route`, and the put's `Arc`.
+    // Besides the strings, decoding an append allocates two vectors and one `Arc` for the put.
     let of_append = texts + 3;
     let answer = Answer {
         client: Id(0x20),

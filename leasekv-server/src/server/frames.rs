@@ -1,17 +1,14 @@
-//! The protocol between members.
+//! The wire protocol between cluster members.
 //!
-//! A connection begins with [`MAGIC`], which no Redis client sends, and the protocol version. Frames follow. Each frame
-//! is prefixed with the length of its data (four bytes, little-endian).
+//! A connection begins with [`MAGIC`], which no Redis client sends, and the protocol version. The rest consists of
+//! frames, each prefixed with the length of its data (four bytes, little-endian). Structs are encoded with postcard.
 //!
-//! - The first frame contains a [`Hello`] and an [`Introduction`].
-//! - The other side answers with a single frame. Normally it holds a zero byte and an [`Answer`]. Otherwise it holds a
-//!   text that says why the connection is refused.
-//! - All further frames contain a consensus message or, if the highest bit of the length is set, a [`Notice`].
+//! 1. The connecting member sends a frame with a [`Hello`] and an [`Introduction`].
+//! 2. The peer replies with one frame: a zero byte and an [`Answer`], or a plain-text reason for refusing.
+//! 3. Each further frame holds a consensus message or, if the highest bit of the length is set, a [`Notice`].
 //!
-//! All data except the text is encoded with postcard.
-//!
-//! The previous release (commit 3f83848) ignores the `Introduction`, and neither sends nor receives a `Notice`. It
-//! expects plain text as the answer to its first frame. An empty text means that the connection is accepted.
+//! Members that run the previous release (commit 3f83848) ignore the `Introduction` and do not support `Notice`. In
+//! step 2, they use only plain text, and an empty frame means "accepted".
 
 use serde::{Deserialize, Serialize};
 
@@ -29,8 +26,7 @@ pub const VERSION: u32 = 1;
 pub const OPENING_BYTES: usize = MAGIC.len() + 4;
 /// The maximum length of a frame in bytes.
 pub const MAX_BYTES: usize = 64 << 20;
-/// The maximum length of the first frame and of its answer. It is short, because the sender has not been authenticated
-/// yet.
+/// The maximum length of a handshake frame. The limit is low because the peer is not authenticated yet.
 pub const MAX_HELLO_BYTES: usize = 4 << 10;
 
 /// The first frame on a connection between members. It identifies the sender and the intended receiver.
@@ -52,9 +48,9 @@ const NOTICE: u32 = 1 << 31;
 /// A frame that another member sends after the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// A consensus message.
+    /// A Raft message.
     Message(Message<Batch>),
-    /// A status update about the sender and its data directory.
+    /// An update on the sender's status.
     Notice(Notice),
 }
 
@@ -112,9 +108,9 @@ pub fn write_notice(notice: &Notice, to: &mut Vec<u8>) {
     to[start + 3] |= (NOTICE >> 24) as u8;
 }
 
-/// Answers a handshake with plain text: the reason why the connection is refused.
+/// Writes a frame that refuses a peer's handshake, with `reason` as plain text.
 ///
-/// Also used to accept a member that runs an older release. Such a member takes an empty `reason` as success.
+/// An empty `reason` is a special case: it tells a peer running the previous release that the handshake succeeded.
 pub fn write_refusal(reason: &str, to: &mut Vec<u8>) {
     write(to, |to| to.extend_from_slice(reason.as_bytes()));
 }
@@ -127,12 +123,12 @@ pub fn write_answer(answer: &Answer, to: &mut Vec<u8>) {
     });
 }
 
-/// Decodes the peer's answer to the handshake. `None` means that a peer of the previous release has accepted the
-/// connection: such peers answer with an empty frame.
+/// Decodes the peer's answer to the handshake. Returns `None` for an empty frame, which is how the previous release
+/// accepts a connection.
 ///
 /// # Errors
 ///
-/// The reason why the connection is refused, or an error message if the answer is invalid.
+/// If the peer refused the connection, or the frame is invalid.
 pub fn read_answer(frame: &[u8]) -> Result<Option<Answer>, String> {
     match frame.split_first() {
         None => Ok(None),

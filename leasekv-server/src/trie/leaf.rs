@@ -56,7 +56,8 @@ impl<T: Item> Leaf<T> {
         at
     }
 
-    /// Estimates the position of a hash, assuming that the hashes are evenly distributed.
+    /// Estimates the index of `hash` in this leaf, assuming evenly distributed hashes. Ignores the top `used_bits`
+    /// bits, which all hashes in the leaf share.
     fn guess(&self, hash: u64, used_bits: u32) -> usize {
         let rest = hash.checked_shl(used_bits).unwrap_or(0) >> 32;
         ((rest * u64::from(self.len)) >> 32) as usize
@@ -81,7 +82,7 @@ impl<T: Item> Leaf<T> {
     pub(super) fn insert(&mut self, at: usize, hash: u64, item: T) {
         let len = self.len();
         if len == self.slots.len() {
-            // To save memory, the leaf gets only a few unused slots: there are many leaves.
+            // Grow by only an eighth. A trie has many leaves, so doubling would waste a lot of memory.
             self.resize(len + len / 8 + 1);
         }
         let slots = self.slots_mut();
@@ -131,19 +132,19 @@ impl<T: Item> Leaf<T> {
         leaf.slots_mut()[..len].iter_mut().map(take).collect()
     }
 
-    /// Prefetches into the CPU cache the entry that a lookup of `hash` will read first.
+    /// Warms the CPU cache for a lookup of `hash`. Pass the result to `black_box`, or the read may be optimized away.
     pub(super) fn touch_near(&self, hash: u64, used_bits: u32) -> u64 {
         let entry = self.slots.get(self.guess(hash, used_bits));
         entry.map_or(0, |entry| entry.hash)
     }
 
-    /// Prefetches the `Arc`'s reference count into the CPU cache, before the leaf is cloned or dropped. It does so by
-    /// reading the first entry, which lies next to the count in memory.
+    /// Loads the leaf's reference count into the CPU cache by reading the entry next to it. This speeds up a later
+    /// clone or drop. Pass the result to `black_box`.
     pub(super) fn touch(&self) -> u64 {
         self.slots.first().map_or(0, |entry| entry.hash)
     }
 
-    /// Prefetches the items' reference counts into the processor's cache, before the items are cloned or dropped.
+    /// Loads the items' reference counts into the CPU cache, so that cloning or dropping the items is faster.
     pub(super) fn touch_items(&self) {
         let read = self.entries().iter().map(|entry| entry.item.touch());
         black_box(read.fold(0, |all, read| all ^ read));

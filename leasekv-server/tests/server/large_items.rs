@@ -6,10 +6,10 @@ use crate::cluster::{Cluster, wait_until};
 
 /// The maximum length of a request and of a value, in bytes.
 const MOST_BYTES: usize = 16 << 20;
-/// The size at which older releases split a snapshot into parts, even in the middle of a value.
+/// The size of a snapshot chunk in the old storage format. The tests use values that straddle this boundary.
 const CUT_BYTES: usize = 1 << 20;
 
-/// The string lengths to test. Most are close to a size limit.
+/// The string lengths to test, from zero up to the maximum. Most are close to the size of a snapshot chunk.
 fn lengths() -> Vec<usize> {
     let around_the_cut = (CUT_BYTES - 40..CUT_BYTES + 8).step_by(4);
     let others = [0, 1, 127, 128, 70_000, 3 * CUT_BYTES, MOST_BYTES];
@@ -25,7 +25,7 @@ fn write(cluster: &Cluster, length: usize) {
     assert_eq!(appended, Value::Integer(length as i64));
 }
 
-/// Writes a list of one-byte elements, and returns its length. The list exceeds the size limit of older releases.
+/// Writes a list of over three million one-byte elements, and returns the number of elements.
 fn write_list(cluster: &Cluster) -> i64 {
     let some = 200_000;
     let words: Vec<&str> = ["RPUSH", "list"]

@@ -56,7 +56,7 @@ fn a_follower_and_the_leader_are_replaced_while_they_run() {
     let leader = cluster.leader();
     for old in [(leader + 1) % 3, leader] {
         let new = cluster.join();
-        // The command must work even if its only contact address (`--at`) is the member being removed.
+        // `member replace` must work even if it is given only the address of the member that it removes.
         let line = format!(
             "replace {} {} --at {}",
             old + 1,
@@ -69,7 +69,8 @@ fn a_follower_and_the_leader_are_replaced_while_they_run() {
     }
 }
 
-/// Spawns `leasekv-server member` with the arguments in `line`. Returns once the process has printed `waiting: `.
+/// Starts `leasekv-server member` with the arguments in `line`. Returns the running process once it reports that it
+/// cannot finish yet.
 fn waiting(cluster: &Cluster, line: &str) -> Child {
     let mut command = member(line);
     command

@@ -106,7 +106,7 @@ fn renewed_certificates_are_used_after_sighup_and_connections_end_properly() {
     let mut client = cluster.client(0);
     let says = |text: &str| wait_until(text, || cluster.log(0).contains(text).then_some(()));
 
-    // If the new files are invalid, the server keeps using the old ones.
+    // If the new certificate is invalid, the server keeps using the old one.
     fs::write(&cert, "no certificate").expect("a file");
     signal(&mut client, Signal::HUP);
     says("that were read before stay in use");
@@ -119,7 +119,7 @@ fn renewed_certificates_are_used_after_sighup_and_connections_end_properly() {
         Client::connect_by(cluster.address(0), Some(&after.trusted())).expect("it listens");
     assert_eq!(renewed.ask(&["GET", "a"]), Value::bulk("1"));
     assert!(cluster.client(0).try_ask(&["PING"]).is_err());
-    // The old connection still works. `is_closed` also checks that the server has sent a TLS close_notify.
+    // A connection opened before the certificate was renewed still works, and ends with a clean TLS shutdown.
     assert_eq!(client.ask(&["QUIT"]), Value::ok());
     assert!(client.is_closed());
 }
@@ -140,8 +140,8 @@ fn members_link_with_renewed_certificates() {
     for place in 0..2 {
         signal(&mut cluster.client(place), Signal::HUP);
     }
-    // Check that members 0 and 1 use their new certificates. Restart member 2, which then trusts only the new CA, and
-    // wait for it to connect to both.
+    // On restart, member 2 loads the new CA file. So it can connect to members 0 and 1 only if they have switched to
+    // their new certificates.
     cluster.kill(2);
     cluster.spawn(2, &[]);
     wait_until("it is linked to both", || {

@@ -72,7 +72,7 @@ impl Cluster {
         assert!(text.contains(reason), "{line}: {text}");
     }
 
-    /// Starts a server with `--join`, which must be refused.
+    /// Starts a new server, and asserts that it fails to join the cluster and logs `reason`.
     #[track_caller]
     pub(crate) fn assert_cannot_join(&mut self, words: &[&str], reason: &str) {
         let place = self.add(free_addresses(1)[0]);
@@ -87,8 +87,8 @@ impl Cluster {
         assert!(self.log(place).contains("was removed from its cluster"));
     }
 
-    /// Checks that the cluster consists of exactly the running servers, all as voters. Each server must still have the
-    /// key `first`, and must receive a new write.
+    /// Asserts that the cluster is healthy: its members are exactly the running servers, and all of them are voters.
+    /// Each must still have the test's initial data, and must apply a new write.
     pub(crate) fn assert_works(&self) {
         wait_until("the running servers are the voters", || {
             let list = self.member("list");

@@ -107,8 +107,8 @@ fn wait_for_leader(client: &mut Client) {
     });
 }
 
-/// When a member first learns who leads, that is not a failover. The member must not publish `+switch-master`, or some
-/// clients would disconnect from a healthy leader.
+/// A member that has just started must not announce the leader with `+switch-master`. Some clients would take that for
+/// a failover, and disconnect from a healthy leader.
 #[test]
 fn subscribed_clients_get_no_message_when_a_started_member_hears_of_the_leader() {
     let cluster = Cluster::start(3, &[]);
@@ -125,8 +125,8 @@ fn subscribed_clients_get_no_message_when_a_started_member_hears_of_the_leader()
 
 #[test]
 fn subscribed_clients_get_the_address_of_a_new_leader() {
-    // Write some data first, or the failover below could not elect a leader. A member with an empty log refuses to
-    // vote, because its disk may have been wiped.
+    // Make sure that every member has data before the leader is killed. Unlike in standard Raft, a member with an empty
+    // log would not vote in the failover, because its disk might have been wiped.
     let mut cluster = Cluster::with_data(3, &[]);
     let old = cluster.leader();
     let [mut plain, mut newer] = [(); 2].map(|()| cluster.client((old + 1) % 3));
@@ -205,8 +205,8 @@ fn a_replaced_leader_closes_the_connections_that_need_a_leader() {
     assert!(plain.is_closed());
     reader.ask(&["PING"]);
     observer.ask(&["PING"]);
-    // After the failover, the old leader answers a new client with `MOVED`. If the client keeps sending requests
-    // anyway, the server disconnects it, which forces it to look up the leader again.
+    // The deposed leader replies with `MOVED`. A client that keeps ignoring this redirect is disconnected, so that it
+    // has to look up the leader again.
     let mut late = cluster.client(old);
     for _ in 0..2 {
         let moved = late.ask(&["GET", "a"]).text();

@@ -56,7 +56,7 @@ fn a_transaction_may_come_in_pieces() {
 /// One test transaction. It returns whether `EXEC` ran the commands, or an error if the client must reconnect.
 type Transaction<'a> = &'a (dyn Fn(&mut Client) -> io::Result<bool> + Sync);
 
-/// Repeats each of these transactions on a connection of its own, while leaders are killed.
+/// Runs each transaction in a loop on a separate connection, and meanwhile kills the leader several times.
 fn repeat_while_leaders_are_killed(cluster: &mut Cluster, transactions: &[Transaction<'_>]) {
     cluster.leader();
     let addresses = cluster.addresses();
@@ -64,7 +64,7 @@ fn repeat_while_leaders_are_killed(cluster: &mut Cluster, transactions: &[Transa
     let work = |transact: Transaction<'_>| {
         let mut connection = None;
         while !is_over.load(Ordering::Relaxed) {
-            // This GET reconnects to the current leader if necessary.
+            // Make sure that `connection` goes to the current leader: `insist` reconnects until the GET succeeds.
             addresses.insist(&mut connection, &["GET", "a"]);
             match transact(connection.as_mut().expect("it was used")) {
                 Ok(is_run) => {
@@ -161,10 +161,8 @@ fn clients_that_watch_a_counter_lose_no_count_even_if_leaders_are_killed() {
     );
 }
 
-/// `WATCH` has two limits:
-/// - The total size of the watched keys is capped.
-/// - A transaction after `WATCH` may not contain `SELECT`. The server must know each request's database on arrival, but
-///   cannot know yet whether the transaction will abort and skip the `SELECT`.
+/// `WATCH` has two limits: the total size of the watched keys is capped, and the following transaction must not contain
+/// `SELECT`.
 #[test]
 fn watches_have_limits() {
     let cluster = Cluster::start(1, &[]);

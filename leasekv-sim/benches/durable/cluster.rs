@@ -34,7 +34,7 @@ pub(crate) struct Cluster {
     pub(crate) cut_off: Option<Id>,
     /// The CPU time of each event loop iteration of the replicas; `None` if it is not measured.
     pub(crate) steps: Option<Vec<Duration>>,
-    /// The number of snapshots that were handed to disks.
+    /// The number of snapshot writes that the replicas have started.
     pub(crate) snapshots: u64,
 }
 
@@ -92,7 +92,7 @@ impl Cluster {
         self.members.iter().position(leads)
     }
 
-    /// Returns the number of syncs of the leader's log.
+    /// Returns how often the leader has synced its log to disk.
     pub(crate) fn syncs(&self) -> u64 {
         let leader = &self.members[self.leader().expect("a leader")];
         leader
@@ -109,8 +109,8 @@ impl Cluster {
         commit(usize::from(id.0)) < commit(self.leader().expect("a leader"))
     }
 
-    /// Sends the given number of puts, and waits for the answers. `keys` is the number of distinct keys. Each client
-    /// has one put in flight.
+    /// Runs a workload with the given numbers of clients, puts and distinct keys, until all puts are answered. Each
+    /// client sends one put at a time.
     pub(crate) fn serve(&mut self, clients: u64, puts: u64, keys: u64) {
         let end = self.asked + puts;
         while self.answered < end {
@@ -136,8 +136,7 @@ impl Cluster {
         })
     }
 
-    /// Delivers messages, and reports completed disk writes to the replicas. If there is neither a message nor a
-    /// completed write, advances the clock.
+    /// Lets the replicas handle all pending messages and finished disk writes. If there are none, advances the clock.
     pub(crate) fn go_on(&mut self) {
         let mut has_rested = true;
         while let Some((from, to, letter)) = self.post.pop_front() {

@@ -7,7 +7,7 @@
 //! | [`python`] | unmodified replicas in Python, in virtual time | how replicas agree |
 //! | [`virtual_time`] | in-process replicas in virtual time, checked after every step | clocks, unseeded randomness |
 //!
-//! A driver must never decide anything that the simulation decides.
+//! A driver must leave decisions to the simulation, such as when to send a request or partition the network.
 
 pub mod python;
 pub mod real;

@@ -14,7 +14,7 @@ const MAX_FAILURES: usize = 50;
 /// The longest description of a failure, in characters.
 const MAX_TEXT: usize = 2_000;
 
-/// Converts the results to JSON.
+/// Converts the results of a batch of runs to JSON. `planned` is the number of runs that were requested.
 pub(super) fn of(sweeps: &[Sweep], planned: u64) -> String {
     let sweeps: Vec<Value> = sweeps.iter().map(sweep).collect();
     json!({ "planned": planned, "sweeps": sweeps }).to_string()
@@ -71,7 +71,7 @@ fn sweep(sweep: &Sweep) -> Value {
         .collect();
     let violations = sweep.violations().count();
     let seeds = || sweep.samples.iter().map(|sample| sample.seed);
-    // The list of failures is truncated below. Violations matter most, so sort them to the front.
+    // Only the first failures are shown, so put the most serious kind first: correctness violations.
     let mut shown_failures = failures.clone();
     shown_failures.sort_by_key(|failure| failure["kind"] != "violation");
     shown_failures.truncate(MAX_FAILURES);

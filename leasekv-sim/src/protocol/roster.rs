@@ -31,8 +31,8 @@ pub enum Party {
 }
 
 impl Roster {
-    /// A placeholder ID that belongs to no participant. Misspelled IDs, such as `000a` for `000A`, are parsed as this
-    /// one. That mimics the university course's simulator, which compares IDs as strings.
+    /// A placeholder ID that belongs to no replica or client. IDs must be spelled exactly, so a misspelling such as
+    /// `000a` for `000A` is parsed as this placeholder.
     pub const STRANGER: Id = Id(0xFFFE);
 
     /// Creates the participants of a run with this many replicas (3 to 21 in a valid config) and the default number of
@@ -69,7 +69,7 @@ impl Roster {
         id(self.replicas + CLIENT_ID_OFFSET + index)
     }
 
-    /// Returns the participant or group that `id` names.
+    /// Returns what `id` refers to: a replica, a client, the broadcast address, or nothing.
     pub fn party(&self, id: Id) -> Party {
         let number = usize::from(id.0);
         let first_client = self.replicas + CLIENT_ID_OFFSET;

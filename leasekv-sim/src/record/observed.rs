@@ -1,7 +1,7 @@
-//! Observations that help to explain why a run went as it did.
+//! Observations that help to explain a run's result. `world::observer` collects them, and `verdict::causes` interprets
+//! them. They must never influence the run.
 //!
-//! They are kept for every run, so their size is limited: repeated events are counted, and only the first examples are
-//! kept. `world::observer` collects them, `verdict::causes` evaluates them. Nothing here may influence a run.
+//! To limit memory use, a recurring event is stored as a count and its first examples.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub struct Observed {
     pub types: Vec<SeenType>,
     /// The number of messages between replicas in each second of the run.
     pub per_second: Vec<u64>,
-    /// Puts that were acknowledged too early: a quorum could not have stored them yet.
+    /// Puts that were acknowledged before a majority of the replicas could have stored them.
     pub early: Counted<EarlyAnswer>,
     /// The first wrong value that a get returned.
     pub wrong_value: Option<WrongValue>,
@@ -104,13 +104,13 @@ pub fn push<T>(list: &mut Vec<T>, one: T) {
 pub struct SeenReplica {
     /// The replica's ID.
     pub id: Id,
-    /// The time of the replica's last start.
+    /// When the replica was last started.
     pub started: Duration,
-    /// The time of the replica's hello message after its last start.
+    /// When the replica sent its startup message (`hello`). `None` if it has sent none since it was last started.
     pub hello: Option<Duration>,
-    /// A description of the first message that the replica sent before its `hello`, if it sent any.
+    /// A description of the replica's first message, if that was not the required startup message (`hello`).
     pub no_greeting: Option<String>,
-    /// The first message that was addressed to the replica before it had sent `hello`, as (time, sender).
+    /// The time and sender of the first message sent to the replica before it had announced that it was ready.
     pub too_early: Option<(Duration, Id)>,
     /// The replica's unexpected death, if any. Scheduled kills do not count.
     pub death: Option<Death>,
@@ -122,7 +122,7 @@ pub struct SeenReplica {
     pub requests: u64,
     /// The number of answers that the replica sent to clients.
     pub answers: u64,
-    /// The time of the last answer to a client.
+    /// When the replica last answered a client.
     pub last_answer: Option<Duration>,
     /// The time of the last message to another replica.
     pub last_message: Option<Duration>,
@@ -264,7 +264,7 @@ pub struct EarlyAnswer {
     pub by: Id,
     /// The request's number.
     pub request: u32,
-    /// The replicas that had the put, as far as the answering replica could know.
+    /// The replicas that could have received the put and confirmed it before the client was answered.
     pub had: Vec<Id>,
 }
 
@@ -281,45 +281,45 @@ pub struct WrongValue {
     pub origin: Origin,
     /// The request number of the put that wrote the expected value.
     pub current: u32,
-    /// The `ok` for the put that wrote the correct value, as (time, sender). `None` if that put got no `ok`.
+    /// When, and by which replica, the put of the expected value was acknowledged. `None` if it never was.
     pub acknowledged: Option<(Duration, Id)>,
     /// The `leader` field of the answer.
     pub named: Id,
     /// The apparent leader at the time of the answer: the last replica that had claimed to lead.
     pub leader: Option<Id>,
-    /// Whether this was the first incorrect message of any kind in the run.
+    /// Whether this wrong answer was the run's first incorrect message.
     pub is_first: bool,
 }
 
 /// Where a get's wrong value came from. The `u32` in a variant is the request number of a put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// The get returned an empty text, as if the key had never been put.
+    /// The get returned an empty string, as if the key had never been written.
     Nothing,
     /// The value is stale: its put was acknowledged, but a later put has overwritten it.
     Replaced(u32),
     /// The value comes from a refused put: the client got `redirect` or `fail`, and no `ok` afterwards.
     Refused(u32),
-    /// The value comes from a put that has not been answered yet.
+    /// The value comes from a put that is still unanswered. Holds that put's request number.
     Open(u32),
     /// The value comes from a put to another key.
     OtherKey(u32),
-    /// The client never wrote this value, to any key.
+    /// The client that sent the get never wrote this value to any key.
     Unknown,
 }
 
 /// An answer that a replica sent to itself instead of to a client.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Misdirected {
-    /// The time at which the answer was sent.
+    /// When the replica sent the answer.
     pub time: Duration,
-    /// The replica that put its own ID in the answer's `dst` field.
+    /// The replica that mistakenly addressed the answer to itself.
     pub by: Id,
     /// The answer's type.
     pub kind: String,
 }
 
-/// A leader that was replaced although no fault had occurred.
+/// A leader that was replaced although the simulator had injected no fault.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Deposed {
     /// The time at which the new leader first claimed the leadership.
@@ -335,11 +335,11 @@ pub struct Deposed {
 /// Two replicas that seemed to lead at the same time: `one` claimed to lead, then `other`, then `one` again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TwoLeaders {
-    /// The time at which replica `one` claimed the leadership again.
+    /// When the first of the two replicas claimed to lead again.
     pub time: Duration,
     /// The replica that claimed the leadership first, and later again.
     pub one: Id,
-    /// The rival of `one`: the second replica that claimed to lead.
+    /// The second of the two replicas that claimed to lead.
     pub other: Id,
 }
 

@@ -34,7 +34,7 @@ pub struct Look {
     pub paint: Paint,
 }
 
-/// Draws the chart. The text is empty if the run took no time.
+/// Draws a run as a text chart. Returns an empty string if the run's duration is zero.
 pub fn chart(report: &Report, look: Look) -> String {
     let total = report.lasted;
     if total.is_zero() {
@@ -192,8 +192,7 @@ fn faults(timeline: &Timeline, slices: &Slices, look: Look) -> (String, Vec<Stri
     let mut split: Option<usize> = None;
     let mut paused: Vec<(Id, usize)> = Vec::new();
     let mut splits = Vec::new();
-    // Draw partitions and pauses first. They span several columns, and would otherwise hide single events such as
-    // kills. A pause lasts until the paused replica resumes or dies.
+    // Draw partitions and pauses first. They span several columns, and would otherwise cover events such as kills.
     for fault in &timeline.faults {
         let at = slices.of(fault.time);
         match &fault.kind {
@@ -235,7 +234,7 @@ fn faults(timeline: &Timeline, slices: &Slices, look: Look) -> (String, Vec<Stri
         };
         name(meaning);
         let at = slices.of(fault.time);
-        // Never overwrite the character that marks a death.
+        // If several faults fall into one column, a replica's death takes priority.
         if !matches!(row[at], 'X' | '!') {
             row[at] = sign;
         }

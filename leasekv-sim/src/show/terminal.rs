@@ -1,7 +1,6 @@
-//! The terminal: writes lines to stdout and a progress bar to stderr.
+//! Writes lines to stdout and a progress bar to stderr. This module must not interpret the lines.
 //!
-//! Both are written by a separate thread, so that a slow terminal or a full pipe never delays the routing of messages.
-//! This module must not depend on the meaning of the lines.
+//! A separate thread does the writing, so that a slow terminal or a full pipe never delays the simulation.
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};

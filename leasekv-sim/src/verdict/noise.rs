@@ -1,8 +1,8 @@
-//! Statistical tests: whether two sets of measurements differ significantly.
+//! Statistical tests of whether two sets of measurements differ significantly.
 //!
-//! They are rank tests, so they assume no particular distribution, and an outlier has little effect. The p-values use
-//! the normal approximation with corrections for ties and continuity. It overestimates very small p-values, so the
-//! tests are conservative.
+//! Both tests use ranks, so they assume no particular distribution and tolerate outliers. The p-values come from the
+//! normal approximation, corrected for ties and continuity. Very small p-values come out too high, which makes the
+//! tests conservative.
 
 use std::f64::consts::FRAC_1_SQRT_2;
 
@@ -11,7 +11,7 @@ use std::f64::consts::FRAC_1_SQRT_2;
 pub struct Difference {
     /// The p-value: the probability that chance alone produces a difference at least this large.
     pub p: f64,
-    /// Whether the values of the second set tend to be larger than those of the first.
+    /// Whether the new measurements tend to be larger than the old ones.
     pub rose: bool,
 }
 
@@ -38,13 +38,13 @@ pub fn of_groups(before: &[f64], now: &[f64]) -> Difference {
     let mean = ranks.iter().sum::<f64>() / count;
     let spread = ranks.iter().map(|rank| (rank - mean).powi(2)).sum::<f64>();
     let sum: f64 = ranks[before.len()..].iter().sum();
-    // Under the null hypothesis, the ranks of `now` are a random sample of all ranks.
+    // Under the null hypothesis, the new values' ranks are a random sample of all ranks.
     let variance = drawn * (count - drawn) / (count * (count - 1.0).max(1.0)) * spread;
     difference(sum - drawn * mean, variance)
 }
 
-/// Returns the minimum sample size at which `of_pairs` can give a p-value below `level`. It assumes the best case: all
-/// pairs change in the same direction.
+/// Returns how many pairs the signed-rank test needs to reach a p-value below `level`, if all pairs change in the same
+/// direction.
 pub fn pairs_needed(level: f64) -> usize {
     let mut rising = Vec::new();
     while rising.len() < 1_000 && of_pairs(&rising).p >= level {

@@ -1,7 +1,7 @@
-//! The network between replicas: losses, partitions and one-way cuts.
+//! The simulated network between replicas: message loss, partitions and one-way link failures.
 //!
-//! It decides whether a message is lost, blocked or delivered, but must never deliver anything itself. Messages from
-//! and to clients do not pass through it.
+//! This module only decides whether a message gets through. Delivery is up to the caller. Client traffic is not
+//! affected.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ pub struct Network {
     drops: f64,
     rng: StreamRng,
     partition: Option<Partition>,
-    /// One-way cuts as pairs of sender and receiver. They apply in addition to the partition.
+    /// The links that are blocked in one direction, as (sender, receiver).
     cuts: BTreeSet<(usize, usize)>,
 }
 
@@ -52,8 +52,8 @@ impl Network {
         }
     }
 
-    /// Partitions the network at random. One side has a majority of ⌊N/2⌋+1 replicas. If `with` is given, this replica
-    /// is on the majority's side.
+    /// Splits the replicas at random into a bare majority and a minority. `with` names a replica that must be in the
+    /// majority.
     pub fn split(&mut self, with: Option<usize>, rng: &mut StreamRng) {
         let replicas = self.roster.replicas();
         let mut order: Vec<usize> = (0..replicas).collect();
@@ -111,7 +111,8 @@ impl Network {
         Some(inside.map(|replica| self.roster.replica(replica)).collect())
     }
 
-    /// Describes the current partition as a fault record. The sides are sorted by their lowest replica index.
+    /// Describes the current partition for the run's list of faults. The sides are sorted by their lowest replica
+    /// index.
     pub fn partition(&self) -> FaultKind {
         let (sides, majority) = self.sides().unwrap_or_default();
         FaultKind::Split(fault::Partition { sides, majority })
@@ -136,8 +137,7 @@ impl Network {
         Some((sides, majority))
     }
 
-    /// Whether `src` is on the majority side of the partition; always `true` without a partition. The simulator trusts
-    /// a message's `leader` field only if this holds for the sender.
+    /// Whether `src` is on the majority side of the partition. Always `true` if the network is not partitioned.
     pub fn is_on_majority_side(&self, src: Id) -> bool {
         match (&self.partition, self.roster.replica_index(src)) {
             (None, _) => true,
@@ -159,8 +159,7 @@ impl Network {
 
     fn stands_between(&self, src: Id, to: usize) -> bool {
         let Some(from) = self.roster.replica_index(src) else {
-            // The claimed sender `src` is not a replica. During a partition, its messages reach everyone except the
-            // majority side.
+            // The message has a bogus sender ID. During a partition, treat the sender as cut off from the majority.
             return self
                 .partition
                 .as_ref()

@@ -58,12 +58,12 @@ impl<P: Clone> Output<P> {
         self.deliver(action, 0);
     }
 
-    /// Queues the delivery of a message. `number` is the ID of the message's trace record, or 0 if recording is off.
+    /// Queues the delivery of a message. `number` identifies the message in the trace, and is 0 if tracing is off.
     pub(super) fn deliver(&mut self, action: Action<P>, number: Number) {
         self.actions.push_back((action, number));
     }
 
-    /// Pops the next action to perform. If it delivers a message, `Number` is that message's ID in the trace.
+    /// Pops the next action to perform. For a message delivery, `Number` identifies the message in the trace.
     pub(super) fn next_action(&mut self) -> Option<(Action<P>, Number)> {
         self.actions.pop_front()
     }
@@ -75,7 +75,7 @@ impl<P: Clone> Output<P> {
         self.act(Action::Note(text));
     }
 
-    /// Records a fault, and shows it to the user.
+    /// Adds a fault, such as a partition, to the run's timeline. Shows `text` to the user.
     pub(super) fn fault(&mut self, kind: FaultKind, text: String) {
         self.record(kind, false, text);
     }

@@ -33,10 +33,11 @@ use leasekv::id::Id;
 /// memory.
 const MAX_RETRIES: usize = if cfg!(test) { 10_000 } else { 1_000_000 };
 
-/// The state of a run.
+/// The state of a simulated run.
 ///
-/// The main loop calls [`step`](Simulation::step) for each input, and [`fire`](Simulation::fire) at the end of each
-/// iteration. After either call, it fetches the resulting actions with [`next_action`](Simulation::next_action).
+/// Each iteration of the main loop passes its inputs to [`step`](Simulation::step), then calls
+/// [`fire`](Simulation::fire) to trigger the client requests and faults that are due. Both methods queue actions, which
+/// the loop fetches with [`next_action`](Simulation::next_action).
 #[derive(Debug)]
 pub struct Simulation<P> {
     config: Arc<Config>,
@@ -89,8 +90,8 @@ impl<P: Clone> Simulation<P> {
         self.output.journal = Some(Journal::default());
     }
 
-    /// Returns the recorded messages, or `None` if recording is off. The caller fills in details that only it knows,
-    /// such as arrival times.
+    /// Gives access to the recorded messages, so that the caller can add details such as arrival times. `None` if
+    /// recording is off.
     pub fn journal(&mut self) -> Option<&mut Journal<P>> {
         self.output.journal.as_mut()
     }
@@ -129,9 +130,11 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Triggers the next client request or planned event (such as a kill). Returns `false` if none is due.
+    /// Executes the next item on the run's schedule, such as a client request or a fault. Returns `false` if nothing is
+    /// due.
     ///
-    /// Call this in a loop after handling datagrams, and at [`Simulation::next_deadline`]. Extra calls are harmless.
+    /// Call this in a loop after handling the replicas' messages, and at [`Simulation::next_deadline`]. Extra calls are
+    /// harmless.
     pub fn fire(&mut self, now: Duration) -> bool {
         self.output.now = self.output.now.max(now);
         if self.finished {
@@ -320,8 +323,8 @@ impl<P: Clone> Simulation<P> {
             self.output.observer.greet(from, self.output.now);
             return;
         }
-        // The simulator learns who leads from the `leader` field of messages. It believes the field even if it says
-        // "unknown" or the rest of the message is invalid.
+        // Each message says which replica its sender regards as the leader. Adopt that view unless the sender is cut
+        // off from the majority. This applies even if the message is invalid or names no leader.
         if self.network.is_on_majority_side(src) {
             self.believe_in(leader);
         }
@@ -371,7 +374,8 @@ impl<P: Clone> Simulation<P> {
             .incorrect(format!("malformed message from {from}: {why}"));
     }
 
-    /// Adds `count` replica-to-replica messages to the statistics. `who` is `(sender, leader named in the messages)`.
+    /// Adds `count` replica-to-replica messages to the statistics. `who` holds the sender's index and the ID of the
+    /// replica that the sender regards as the leader.
     fn count(&mut self, who: (usize, Id), kind: &str, count: u64) {
         let leader = self.roster.replica_index(self.leader);
         let circumstance = Circumstance {
@@ -415,8 +419,8 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Marks a replica as dead, so that clients and faults no longer choose it. This happens if a replica is sent a
-    /// message before it has announced itself with `hello`. The university course's simulator has the same rule.
+    /// Marks a replica as dead because it started too slowly: `by` sent it a message before it had announced itself
+    /// with `hello`. It is no longer a target for client requests or faults.
     fn take_for_dead(&mut self, replica: usize, by: Id) {
         let output = &mut self.output;
         output.observer.too_early(replica, by, output.now);
@@ -495,7 +499,7 @@ impl<P: Clone> Simulation<P> {
                 self.turn.hand_over(to, request.mid);
                 output.deliver(Action::Request { to, request }, number);
             }
-            // The replica has not sent its startup message (`hello`). By the course's rules, it now counts as dead.
+            // The replica is still starting. A replica that is not ready for its first request counts as dead.
             (_, Some(to)) => self.take_for_dead(to, request.client),
             (_, None) => {}
         }
@@ -592,7 +596,7 @@ impl<P: Clone> Simulation<P> {
     }
 
     fn cut(&mut self, from: Who, to: Who, rng: &mut StreamRng) {
-        // Resolve a random endpoint last, so that it can be chosen to differ from the other endpoint.
+        // If one end of the link is random, pick it last, so that it can avoid the replica at the other end.
         let (from, to) = if from == Who::Random {
             let to = self.find(to, None, rng);
             (self.find(from, to, rng), to)
@@ -688,8 +692,7 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Kills or stops a replica. If it is the leader, starts measuring the downtime, which lasts until another replica
-    /// acknowledges a put.
+    /// Takes a replica down. If it is the leader, starts timing the outage, which ends with the next acknowledged put.
     fn kill(&mut self, replica: usize, text: String, how: Stop) {
         let id = self.roster.replica(replica);
         let leader = self.leader == id;
@@ -704,8 +707,8 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Ignores all further messages from a replica that is being killed. Also flags the requests that it has only just
-    /// received, because it had no chance to answer them.
+    /// Ignores all further messages from a replica that is being killed. Requests that reached it in this loop
+    /// iteration are marked as unanswerable.
     fn silence(&mut self, replica: usize) {
         for attempt in self.turn.handed_to(replica) {
             self.clients.doom(attempt);
@@ -713,7 +716,7 @@ impl<P: Clone> Simulation<P> {
         self.standings.kill(replica);
     }
 
-    /// Finds a living replica that matches `who`. `not` is a replica to avoid if the choice is random.
+    /// Picks the live replica that a fault should hit. If the choice is random, the replica given in `not` is excluded.
     fn find(&self, who: Who, not: Option<usize>, rng: &mut StreamRng) -> Option<usize> {
         let lives = |replica: &usize| self.standings.is_alive(*replica);
         match who {
@@ -731,7 +734,8 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Shuffles all replicas, dead ones included, so that the random order does not depend on which are alive.
+    /// Returns the indices of all replicas in random order. Dead replicas are included, so that a seed gives the same
+    /// order whichever replicas have died.
     fn random_order(&self, rng: &mut StreamRng) -> Vec<usize> {
         let mut order: Vec<usize> = (0..self.config.replicas).collect();
         order.shuffle(rng);
@@ -774,8 +778,7 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Handles a datagram that is empty or not UTF-8 text. It counts as an incorrect message, and the replica is
-    /// killed.
+    /// Kills a replica for sending a datagram that is empty or not UTF-8. The datagram counts as an incorrect message.
     fn close(&mut self, replica: usize, why: &str) {
         if self.standings.is_silenced(replica) {
             return;
@@ -801,8 +804,7 @@ impl<P: Clone> Simulation<P> {
         self.standings.note_death(replica, text);
     }
 
-    /// Records that a replica ignored the request to exit and had to be killed. Does nothing unless the replica is due
-    /// to restart.
+    /// Records that a replica did not exit when it was stopped for a restart, and had to be killed.
     fn note_stubborn(&mut self, replica: usize) {
         if !self.standings.comes_back(replica) {
             return;

@@ -41,8 +41,8 @@ impl End<'_> {
         ms.ok_or_else(|| Error::invalid_expire_time(name))
     }
 
-    /// Returns the absolute time at which the key expires, like `ms`. Fails if the client passed zero or a negative
-    /// number, as in `EX 0`.
+    /// Converts this expiry time to a timestamp on `clock`, in milliseconds. Rejects zero and negative arguments, such
+    /// as `EX 0`.
     pub(super) fn in_future(self, clock: Clock, name: &str) -> Result<u64, Error> {
         let ms = self.ms(clock, name)?;
         match integer(self.number) {

@@ -1,7 +1,7 @@
-//! The keys and timeouts of blocking requests.
+//! Support for blocking commands such as `BLPOP`.
 //!
-//! The keyspace never blocks: a blocking command without data replies with null, as it does in a transaction. The
-//! caller may withhold this reply, and run the request again when one of its keys has changed.
+//! The keyspace itself never blocks: if there is nothing to pop or read, it replies with null. To block a client, the
+//! server holds back that reply, and retries the request when one of the request's keys changes.
 
 use std::time::Duration;
 
@@ -20,11 +20,11 @@ pub type KeyMark = (usize, u64);
 /// A blocking request that waits for data.
 #[derive(Debug)]
 pub struct Wait {
-    /// The longest wait; zero if there is no limit.
+    /// The request's timeout. Zero means no timeout.
     pub timeout: Duration,
-    /// The keys that the request is blocked on, each as (database number, hash).
+    /// The keys that the request is waiting on.
     pub keys: Vec<KeyMark>,
-    /// The consumer group for XREADGROUP; empty for other commands. Only readers in the same group compete for entries.
+    /// The consumer group if the command is XREADGROUP; otherwise empty.
     pub group: Vec<u8>,
     /// The encoded request, to be retried when one of `keys` changes.
     pub request: Vec<u8>,
@@ -38,8 +38,8 @@ fn sources<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u
 }
 
 impl Keyspace {
-    /// Returns the keys and the timeout of a blocking request such as `BLPOP`; `None` if it does not block. The request
-    /// must have been run once already.
+    /// Returns the keys and the timeout of a blocking request such as `BLPOP`, or `None` if the request cannot block.
+    /// Run the request before calling this.
     pub fn wait(&self, spec: &Spec, addressed: &[&[u8]]) -> Option<Wait> {
         let (database, args) = split(addressed);
         let items = self.databases.get(database);
@@ -80,11 +80,12 @@ impl Keyspace {
             .map(move |key| (database, self.databases.get(0).hash(key)))
     }
 
-    /// Several clients may be blocked on this same request. Returns an upper bound on how many of them can be served
-    /// now. For `BLPOP a b`, this is the total length of both lists.
+    /// Returns an upper bound on how many clients could be served now if they all sent this blocking request. For
+    /// `BLPOP a b`, that is the total length of both lists.
     ///
     /// # Errors
-    /// The error to reply with if a stream read cannot succeed, for example because its consumer group is gone.
+    ///
+    /// If the request reads a stream and would fail, for example because the consumer group was deleted.
     pub fn supply(&self, spec: &Spec, args: &[&[u8]]) -> Result<usize, Error> {
         let (database, args) = split(args);
         let items = self.databases.get(database);
@@ -99,7 +100,8 @@ impl Keyspace {
         })
     }
 
-    /// Lists the keys of the collections that the latest log entry changed. Yields `None` if any key may have changed.
+    /// Lists the keys of the collections that the latest log entry changed. A `None` item stands for all keys, as after
+    /// `FLUSHDB`.
     pub fn changed(&self) -> impl Iterator<Item = Option<KeyMark>> {
         self.databases.all().flat_map(|(database, items)| {
             items

@@ -14,8 +14,8 @@ const MAX_TEXTS: usize = 2_000;
 /// The maximum total size of the cached scripts.
 const MAX_BYTES: usize = 32 << 20;
 
-/// A script cache with two generations, `new` and `old`. When `new` reaches half the capacity, the scripts in `old` are
-/// evicted, and those in `new` move to `old`.
+/// A script cache that approximates LRU with two generations. When the newer generation fills half the cache, the older
+/// one is evicted and an empty one is started.
 #[derive(Debug, Default)]
 pub struct Texts {
     /// The recently used scripts, by SHA-1.

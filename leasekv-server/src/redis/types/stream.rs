@@ -69,7 +69,7 @@ pub(crate) struct Group {
 pub(crate) struct Consumer {
     pub group: Text,
     pub name: Text,
-    /// The time of the consumer's last request, on the cluster-wide clock that also expires keys.
+    /// The time of the consumer's last request, in milliseconds on the cluster's clock.
     pub seen_ms: u64,
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct Pending {
     pub group: Text,
     pub consumer: Text,
     pub id: EntryId,
-    /// The time of the last delivery, on the cluster-wide clock that also expires keys.
+    /// The time of the entry's last delivery, in milliseconds on the cluster's clock.
     pub delivered_ms: u64,
     pub deliveries: i64,
 }
@@ -218,7 +218,7 @@ impl Stream {
         Some(())
     }
 
-    /// Appends an entry, whose ID must be higher than all before.
+    /// Appends an entry. Its ID must be higher than the stream's last ID.
     pub(crate) fn add(&mut self, entry: Entry) {
         assert!(entry.id > self.past.last_id);
         self.past.last_id = entry.id;

@@ -33,8 +33,8 @@ const ABORTED: Error =
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
 const NESTED: Error = Error::constant("ERR MULTI calls can not be nested");
 const NO_WATCH_INSIDE: Error = Error::constant("ERR WATCH inside MULTI is not allowed");
-/// The error for `SELECT` inside a transaction that uses `WATCH`. Such a transaction may abort, which cancels the
-/// `SELECT`. So the server would not know which database to use for requests that are pipelined after `EXEC`.
+/// The error for `SELECT` in a transaction that follows `WATCH`. The server assigns each request to a database on
+/// arrival. For a request pipelined after `EXEC`, it could not know yet whether the `SELECT` ran or was aborted.
 const NO_SELECT_AFTER_WATCH: Error =
     Error::constant("ERR SELECT is not allowed in a transaction after WATCH");
 
@@ -46,8 +46,9 @@ pub struct Transaction {
     count: usize,
     /// The database that will be selected once the queued commands have run.
     database: usize,
-    /// Whether the transaction needs a log entry, which is the case if it contains a write or a `SELECT`. (A read that
-    /// bypasses the log can handle expired keys in only one database.)
+    /// Whether the transaction must go through the Raft log. True if it contains a write or a `SELECT`.
+    ///
+    /// `SELECT` counts because the read-only path checks just one database for expired keys.
     needs_entry: bool,
     /// Whether any command could not be queued. `EXEC` then runs nothing.
     is_aborted: bool,
@@ -69,8 +70,8 @@ impl Transaction {
         self.database
     }
 
-    /// Builds a single request from all queued commands. The request will do nothing if a watched key has changed. Pass
-    /// [`Client::watches`] as `watches`.
+    /// Combines the queued commands and the client's watched keys into one request. The request will do nothing if a
+    /// watched key has changed.
     ///
     /// # Errors
     ///
@@ -172,8 +173,8 @@ pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<b
     if client.transaction.is_some() {
         return Err(NO_WATCH_INSIDE);
     }
-    // Skip a `WATCH` that adds no new keys. But never skip it while the log uses format version 1: that format does not
-    // support `WATCH`, and the client must get an error.
+    // Skip a `WATCH` that adds no new keys. The exception is a cluster that still uses the old log format: there, every
+    // `WATCH` must return an error.
     if shared.node.member.has_switched() && watches_all(client, &args[1..]) {
         return Ok(false);
     }
@@ -199,14 +200,14 @@ fn watches_all(client: &Client, keys: &[&[u8]]) -> bool {
     keys.iter().all(|key| watched.contains(key))
 }
 
-/// Stops watching a client's keys. Watches are part of the replicated state, and the client's `EXEC` clears them. So
-/// this submits an `EXEC` without commands. Pass [`Client::watches`] as `watches`.
+/// Removes a client's watches from the replicated state. It submits an empty transaction, because every `EXEC` clears
+/// the watches that it carries.
 pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
     if watches.is_empty() {
         return;
     }
     let request = member::Request {
-        // Connection 0 does not exist, so the reply is dropped.
+        // No client waits for the reply, so address it to connection 0, which does not exist.
         connection: member::Connection(0),
         protocol: Protocol::Resp2,
         is_readonly: false,
@@ -299,16 +300,18 @@ pub fn discarded(error: &Error) -> Error {
     Error::new([b"EXECABORT Transaction discarded because of: ", reason].concat())
 }
 
-/// Updates the transaction state after the server has refused the command `name` because the client is not reading its
-/// replies. Refusing a `WATCH` or a command inside `MULTI` makes the next `EXEC` abort.
+/// Records that the command `name` was refused because the client has too many unread replies.
+///
+/// A transaction must not run with parts missing. So if the command was a `WATCH` or was inside `MULTI`, the next
+/// `EXEC` aborts.
 pub fn note_refusal(client: &mut Client, name: &[u8]) {
     let ends = name.eq_ignore_ascii_case(b"exec") || name.eq_ignore_ascii_case(b"discard");
     match &mut client.transaction {
         Some(_) if ends => client.transaction = None,
         Some(transaction) => transaction.abort(),
         None if name.eq_ignore_ascii_case(b"watch") => {
-            // Make the next `EXEC` abort, by giving the client a watch with the invalid ID 0. `EXEC` treats an unknown
-            // watch ID like a changed key.
+            // The keys are not being watched, so the next `EXEC` must abort. Force that by adding a fake watch (ID 0),
+            // which `EXEC` treats like a changed key.
             let mut unknown = Vec::new();
             pack(&[b"watch", b"", &[0; 8]], &mut unknown);
             if !client.watches.ends_with(&unknown) {

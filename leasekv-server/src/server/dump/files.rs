@@ -1,4 +1,4 @@
-//! Reads the keys from a directory that no server uses, without changing it.
+//! Reads the keys from the data directory of a stopped server. No file is modified.
 
 use std::fs::{self, File, TryLockError};
 use std::io;

@@ -1,7 +1,6 @@
-//! Simulated execution times of Python programs, drawn from the run's seed.
+//! Random execution times for Python replicas that run in virtual time. The run's seed determines them.
 //!
-//! If all programs took the same time, replicas would run in lockstep, and errors that depend on the order of events
-//! would stay hidden.
+//! With fixed times, the replicas would run in lockstep, which would hide race conditions.
 
 use std::time::Duration;
 
@@ -24,8 +23,7 @@ const fn span(shortest_us: u64, longest_us: u64) -> Span {
 pub enum Machine {
     /// An ordinary computer that has nothing else to do.
     Idle,
-    /// A machine that runs many other programs, such as a shared grading server. Processes are slow and sometimes
-    /// stall.
+    /// A busy machine, on which processes are slow and sometimes stall.
     Overloaded,
 }
 

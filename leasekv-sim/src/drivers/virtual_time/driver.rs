@@ -1,9 +1,7 @@
-//! Drives a [`Simulation`] in virtual time. The replicas run inside this process, and are called *cores*. Queues
-//! replace sockets and clocks. Each datagram between a replica and the simulator gets a random latency, determined by
-//! the run's seed.
+//! Drives a [`Simulation`] in virtual time. The replicas run inside this process, and are called *cores*.
 //!
-//! Computing takes no virtual time, in replicas or in the simulator. An iteration of the simulator's main loop begins
-//! when a datagram arrives or the loop's timeout expires, and finishes instantly.
+//! In-memory queues replace the sockets. Each datagram between a replica and the simulator gets a random latency,
+//! determined by the run's seed. Computation takes no virtual time.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -50,7 +48,7 @@ const MAX_WAITING: usize = 300;
 /// The maximum number of datagrams that a replica handles in one batch. The real event loop has this limit too.
 const MAX_RECEIVED_AT_ONCE: usize = 512;
 
-/// The maximum number of steps in a run. Without it, a cluster that never becomes idle would block the other runs.
+/// The maximum number of replica steps in a run. It ensures that a run ends even if the replicas never become idle.
 const MAX_STEPS: u64 = 20_000_000;
 
 /// A run with disks ends by restarting all replicas. They must recover within this time, which is long enough for
@@ -177,8 +175,8 @@ impl Driver {
         }
     }
 
-    /// Runs one iteration of the simulator's main loop. First it handles at most one datagram from each replica. Then
-    /// it fires the client requests and events that are due.
+    /// Runs one iteration of the simulator's main loop: handles at most one datagram from each replica, then triggers
+    /// the client requests and faults that are due.
     fn take_turn(&mut self) {
         for replica in 0..self.roster.replicas() {
             if let Some(output) = self.inboxes.take(replica, self.now) {
@@ -217,8 +215,8 @@ impl Driver {
         })
     }
 
-    /// Delivers the next message. If several messages reach a running replica at the same moment, they are delivered as
-    /// one batch, as in the real event loop.
+    /// Delivers the next message to its replica. Messages that arrive at the same moment are delivered as one batch,
+    /// just as a real process would read them.
     fn arrive(&mut self) {
         let Some(Parcel(to, input, number)) = self.queue.pop() else {
             return;
@@ -339,8 +337,8 @@ impl Driver {
         self.outputs = outputs;
     }
 
-    /// Sends a message to a replica, with the extra network delay `after`. Messages without extra delay arrive in
-    /// order; the others may be reordered.
+    /// Sends a message to a replica. `after` is added to the normal latency. Messages arrive in order only if they have
+    /// no such extra delay.
     fn post(&mut self, parcel: Parcel, after: Duration) {
         let hop = self.hop.sample(&mut self.hops);
         let link = &mut self.cores[parcel.0].last_in;
@@ -370,8 +368,8 @@ impl Driver {
         self.carry_out();
     }
 
-    /// Adds a replica's last messages to the trace after it has broken an invariant. They would otherwise be missing,
-    /// because the run ends before they reach the simulator.
+    /// Records the messages sent by a replica that has just broken an invariant. The run ends before the simulator
+    /// receives them, so they would otherwise be missing from the trace.
     fn note_unheard(&mut self, index: usize, outputs: &[Output]) {
         let (from, now) = (self.roster.replica(index), self.now);
         let Some(journal) = self.simulation.journal() else {
@@ -402,8 +400,8 @@ impl Driver {
                     FaultKind::Kill { .. } => self.crash(replica),
                     FaultKind::Start { wiped, .. } => {
                         self.start_again(replica, wiped);
-                        // The simulation expects a `hello` after each restart. Fake one even if a disk fault kept the
-                        // replica from starting.
+                        // The simulation expects every restarted replica to announce itself with `hello`. Send that on
+                        // the replica's behalf, whether or not the restart succeeded.
                         let hello = hello(self.roster.replica(replica));
                         self.simulation
                             .step(self.now, Input::Message(replica, hello));
@@ -430,8 +428,8 @@ impl Driver {
         })
     }
 
-    /// Processes the next event of a replica's disk: a completed sync, or the restart after a disk fault. A paused
-    /// replica learns of a sync only when it resumes.
+    /// Finishes a disk's pending sync, or restarts a replica that a disk fault has stopped. If the replica is paused,
+    /// it learns of the sync only when it resumes.
     fn step_disk(&mut self, index: usize) {
         let now = self.now;
         self.next_disk = None;
@@ -471,7 +469,7 @@ impl Driver {
         }
     }
 
-    /// Ends a replica in an orderly way: all of its data becomes durable.
+    /// Shuts a replica down cleanly, syncing all of its data to disk.
     fn end(&mut self, index: usize) {
         self.stop(index);
         if let Some(disk) = &mut self.cores[index].disk {
@@ -527,8 +525,8 @@ impl Driver {
         }
     }
 
-    // The next functions are the final check of a run with disks. All replicas restart from their disks. They must then
-    // recover all committed entries, without clients or other help.
+    // The next functions check durability at the end of a run: they restart all replicas from disk, and verify that no
+    // committed entry is lost.
 
     /// Restarts all replicas from their disks, in a network without faults. Does nothing if half or more of the disks
     /// were wiped, because recovery needs a majority.
@@ -555,8 +553,8 @@ impl Driver {
 
     /// Runs the cluster until every replica has all committed entries.
     ///
-    /// If a replica's disk was wiped, a majority is enough. Some peers ignore a wiped replica, so they would never
-    /// catch up if it became the leader.
+    /// If any disk was wiped, waits only for a majority. A wiped replica has forgotten its votes, so peers that knew it
+    /// before the wipe ignore its messages. If it becomes the leader, those peers never catch up.
     fn come_to_rest(&mut self) {
         let (through, end) = (self.checks.committed(), self.now + PATIENCE);
         while !self.checks.have_failed() && !self.enough_hold(through) {
@@ -586,7 +584,7 @@ impl Driver {
         }
     }
 
-    /// Delivers messages from replica to replica, bypassing the simulated network. Drops answers to clients.
+    /// Delivers the replicas' messages to each other without any loss or delay. Discards answers to clients.
     fn pass_on(&mut self) {
         for index in 0..self.cores.len() {
             while let Some(output) = self.inboxes.take(index, self.now) {

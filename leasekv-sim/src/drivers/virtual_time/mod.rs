@@ -1,5 +1,5 @@
-//! Runs this project's replicas inside the simulator's process, in virtual time. This is thousands of times faster than
-//! real time, and every step is checked. Such an embedded replica is called a *core* here.
+//! Runs leasekv replicas inside the simulator's process, where they are called *cores*. Time is virtual, which makes a
+//! run thousands of times faster. The cores' invariants are checked after every step.
 //!
 //! | file | contents |
 //! | --- | --- |

@@ -1,5 +1,4 @@
-//! Replicas that run inside the simulator have their own message types. This module converts between those types and
-//! the simulation's.
+//! Converts between the message types of the `leasekv` library and those of the simulator.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -18,7 +17,7 @@ pub(super) struct Posted {
     pub(super) letter: Letter,
 }
 
-/// Converts an in-process replica's output to a message for the simulation.
+/// Converts a message sent by an in-process replica to the simulator's message type.
 pub(super) fn envelope(roster: &Roster, src: Id, output: Output) -> Envelope<'static, Posted> {
     match output {
         Output::Send { to, letter } => {
@@ -52,7 +51,7 @@ pub(super) fn envelope(roster: &Roster, src: Id, output: Output) -> Envelope<'st
     }
 }
 
-/// Creates the trace record for a message that a replica was about to send when a failed check aborted the run.
+/// Creates the trace record for a message that never reached the simulator because the run was aborted.
 pub(super) fn unheard(now: Duration, from: Id, output: &Output) -> Message<Data<Posted>> {
     let message = match output {
         Output::Send { to, letter } => {

@@ -1,4 +1,4 @@
-//! Tests of the config keys and events that the simulator of the university course does not have.
+//! Tests of parsing the config's extended settings and fault events, such as latency, pauses and one-way link failures.
 
 use super::*;
 use crate::config::Latency;

@@ -1,10 +1,10 @@
-//! Tests of the simulator's main loop. They check when requests and events fire, which requests are lost when a replica
-//! is killed, and which messages make the simulator consider a replica dead.
+//! Tests of the simulator's main loop: the timing of client requests and faults, the requests lost when a replica is
+//! killed, and the rules for declaring a replica dead.
 
 use super::*;
 
-/// Creates a run with a request due every 0.1 s, starting at 1 s. Requests and events may be late: as in the university
-/// course's simulator, they fire only when the main loop next wakes up.
+/// Creates a run with a request due every 0.1 s, starting at 1 s. The main loop does not wake up just because a request
+/// or a fault is due, so these may happen late.
 fn in_turns(changes: Value) -> Stage {
     let mut all = json!({"requests": 50, "punctual": false});
     let changes = changes.as_object().expect("an object").clone();
@@ -15,8 +15,8 @@ fn in_turns(changes: Value) -> Stage {
 }
 
 impl Stage {
-    /// Wakes the main loop at time `seconds` with a dummy message from replica 0. Returns the simulator's actions,
-    /// except for message deliveries.
+    /// Sets the clock to `seconds`, and runs one iteration of the main loop with a dummy message as its input. Returns
+    /// the resulting actions, except deliveries between replicas.
     fn turn(&mut self, seconds: f64) -> Vec<Action<u32>> {
         self.now = Duration::from_secs_f64(seconds);
         let mut actions = self.send(0, self.simulation.leader, Body::Unicast(0, 0));
@@ -109,8 +109,8 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
         in_turns(json!({"clients": 1, "events": [{"type": "kill_leader", "time": 0.2}]}));
     stage.elect(Id(3));
     stage.fire();
-    // Send and retry a request well before the leader is killed. It must not be counted in `doomed`, which is only for
-    // requests that arrive at the moment of the kill.
+    // This request is sent and retried well before the leader is killed. The leader has time to answer, so the request
+    // must not count as lost to the kill.
     let (to, early) = requests(&stage.turn(1.0)).remove(0);
     let (_, retried) = requests(&stage.answer(to, &early, AnswerKind::Redirect)).remove(0);
     stage.fire();
@@ -128,8 +128,7 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
         leader_had_one_of_before,
         "that of the turn before might have been answered"
     );
-    // `doomed` counts the requests that were lost with the killed leader. If another replica answers them after all,
-    // the count must return to 0.
+    // Once another replica has answered the requests, they must no longer count as lost to the kill.
     for (_, request) in &fired {
         stage.answer(0, request, AnswerKind::Ok);
     }
@@ -278,12 +277,12 @@ fn of_a_message_that_goes_nowhere_the_leader_is_noted_all_the_same() {
     assert_eq!(known, None);
 }
 
-/// The simulator checks a replica's answer in this order:
-/// 1. It has a message ID and a valid type.
-/// 2. It is not a duplicate.
-/// 3. It belongs to a known request.
+/// The simulator must validate a replica's answer in this order:
+/// 1. Does it have a message ID and a valid type?
+/// 2. Is it a duplicate?
+/// 3. Does it belong to a known request?
 ///
-/// If all three pass, the latency is recorded, even if the answer's value is wrong.
+/// An answer that passes these checks counts towards the latency, even if its value is wrong.
 #[test]
 fn the_checks_of_an_answer_come_in_the_contracts_order_after_its_leader_is_noted() {
     let mut stage = stage(json!({})).ready();
