@@ -1,6 +1,6 @@
-//! Opens the files that the program reads. `-` is the standard input.
+//! Opens the simulator's input files. The path `-` means standard input.
 //!
-//! Every error is one line that names the file. [`leasekv::text`] reads the contents.
+//! Every error message is one line that names the file.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};

@@ -1,5 +1,5 @@
-//! The bench: it tests replicas of a key-value store in bad networks, and reports the results. It can test any replica
-//! that implements the protocol of the university course that the README names.
+//! The simulator, also called the bench. It tests replicas of a key-value store on an unreliable network, and reports
+//! the results. It works with any replica that speaks the protocol of the university course named in the README.
 //!
 //! A module may use the modules above it in this table. A module without I/O uses no sockets, clocks, threads or files.
 //! The test `architecture` checks the code against the table.

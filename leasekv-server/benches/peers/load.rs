@@ -11,7 +11,7 @@ use mio::{Events, Interest, Poll, Token};
 
 use crate::language::{Answer, Language, VALUE, key};
 
-/// The timeout for connecting, and for the next response. It is long enough for any machine.
+/// The timeout for connecting to a server, and for each wait for responses.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The warm-up period of a benchmark run. Responses during this period are not counted.
 pub(crate) const WARM_UP: Duration = Duration::from_millis(200);
@@ -24,15 +24,15 @@ pub(crate) struct Load {
     /// The number of requests that a connection sends before it waits for their responses.
     pub pipeline: u64,
     pub keys: u64,
-    /// The condition that ends the load.
+    /// The condition that ends the benchmark run.
     pub until: Until,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Until {
-    /// The load ends after this time.
+    /// The benchmark run ends after this time.
     Over(Duration),
-    /// The load ends after one request for each key.
+    /// The benchmark run ends after one request for each key.
     EachKey,
 }
 

@@ -25,7 +25,7 @@ usage: ./run cluster [--WORD VALUE]...
 pub struct Plan {
     /// The address on which each server listens. The first server has ID 1.
     pub addresses: Vec<SocketAddr>,
-    /// The directory that contains the data directories and log files of all servers.
+    /// The directory that holds each server's data directory and a file with its output.
     pub directory: PathBuf,
     /// Whether `directory` is kept when the servers have stopped.
     pub is_kept: bool,

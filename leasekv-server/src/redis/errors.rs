@@ -118,7 +118,7 @@ impl Error {
         Error::new(format!("MOVED {slot} {address}"))
     }
 
-    /// The text without the leading `-` and without the line end.
+    /// Returns the error message without its RESP framing: no leading `-` and no trailing CRLF.
     pub fn text(&self) -> &[u8] {
         &self.0
     }

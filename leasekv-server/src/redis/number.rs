@@ -37,7 +37,7 @@ pub(super) fn float(text: &[u8]) -> Option<f64> {
     (!number.is_nan() && !is_out_of_range).then_some(number)
 }
 
-/// Calls `write` with the text of a score, which has up to 17 significant digits.
+/// Formats a sorted set's score with up to 17 significant digits, and passes the text to `write`.
 pub(super) fn with_float_text(number: f64, write: impl FnOnce(&[u8])) {
     match number.fract() == 0.0 && number.abs() < 1e17 && number.to_bits() != (-0.0_f64).to_bits() {
         true => write(itoa::Buffer::new().format(number as i64).as_bytes()),

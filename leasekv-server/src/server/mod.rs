@@ -1,5 +1,5 @@
-//! The server process: connects a member to Redis clients and to the other members over TCP. A single thread runs the
-//! event loop.
+//! The server process. It runs one member of the Raft cluster, and talks to Redis clients and the other members over
+//! TCP. A single thread runs the event loop.
 //!
 //! This module only transports data and reports the member's status. All decisions about replication are made in
 //! [`member`](crate::member).
@@ -65,7 +65,7 @@ use settings::Settings;
 pub struct Shared {
     /// The validated options from the command line and the config file.
     pub settings: Settings,
-    /// The member with its data directory.
+    /// This server's Raft node, including its storage.
     pub node: Node,
     /// Counters and durations for `/metrics` and `INFO`.
     pub figures: Figures,

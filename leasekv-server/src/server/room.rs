@@ -11,12 +11,13 @@ use log::{info, warn};
 
 use leasekv::disk::Failure;
 
-/// The interval between checks of the free disk space. A safety margin of free space absorbs the writes in between.
+/// The interval between checks of the free disk space.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// The default reserve: the disk space to keep free, in bytes.
+/// How many bytes of disk space the server keeps free by default. This reserve leaves room for the data that is written
+/// before the server notices a shortage.
 const RESERVE_BYTES: u64 = 128 << 20;
-/// The server keeps some disk space free as a reserve. The default reserve is capped at `disk size / RESERVE_PER_DISK`.
+/// By default, the server keeps at most one eighth of the disk free as a reserve.
 const RESERVE_PER_DISK: u64 = 8;
 
 /// The free space on the disk that contains the data directory.
@@ -28,20 +29,21 @@ pub struct Room {
     was_short: bool,
 }
 
-/// The results of the last check of the file system.
+/// What the background thread found when it last checked the data directory and its disk.
 #[derive(Debug)]
 struct Seen {
-    /// The free space in bytes, plus the size of any unfinished or obsolete snapshot files.
+    /// The available disk space in bytes. Space taken by unfinished or obsolete snapshots counts as available, because
+    /// it is needed only temporarily.
     free_bytes: AtomicU64,
     /// Whether the directory is empty or does not exist.
     is_emptied: AtomicBool,
 }
 
 impl Room {
-    /// Starts watching a directory. The checks run in their own thread, because they can block on the disk.
+    /// Starts a thread that regularly measures the free disk space and checks that `directory` still has files. Both
+    /// can block, so they must not run on the event loop.
     ///
-    /// `reserve_bytes` is the space to keep free in addition to the room for the next snapshot. `None` selects the
-    /// default.
+    /// `reserve_bytes` is how much space must remain free after writing the next snapshot. `None` selects the default.
     ///
     /// # Errors
     ///
@@ -83,7 +85,7 @@ impl Room {
         }
     }
 
-    /// Whether the disk lacks room for a snapshot of `snapshot_bytes`, plus the safety margin `--disk-reserve`.
+    /// Whether writing a snapshot of `snapshot_bytes` would leave less free disk space than `--disk-reserve` requires.
     pub fn is_short(&mut self, snapshot_bytes: usize) -> bool {
         let free = self.seen.free_bytes.load(Ordering::Relaxed);
         let mut needed = self.reserve_bytes.saturating_add(snapshot_bytes as u64);
@@ -133,9 +135,8 @@ fn bytes(directory: &Path) -> (u64, u64) {
     let snapshots = files.filter(|(name, _)| name.starts_with("snapshot-"));
     let (unfinished, mut whole): (Vec<_>, Vec<_>) =
         snapshots.partition(|(name, _)| name.ends_with(".tmp"));
-    // Two kinds of files count as free space:
-    // - Old snapshots, because they will soon be removed.
-    // - Unfinished snapshots, because `is_short` already requires room for a whole new snapshot.
+    // Count old snapshots as free space, because they will soon be removed. Count an unfinished snapshot as free space
+    // too, or it would be counted twice: the server always demands room for a complete new snapshot.
     whole.sort_unstable();
     whole.pop();
     let passing = unfinished.iter().chain(&whole).map(|(_, bytes)| bytes);

@@ -156,8 +156,8 @@ impl Output {
         }
     }
 
-    /// Discards the sent bytes once they fill more than half of the buffer. Waiting that long keeps the copying cheap:
-    /// on average, each byte is moved at most once.
+    /// Removes the sent bytes from the front of the buffer. This moves all remaining bytes, so it is done only once
+    /// more than half of the buffer has been sent.
     fn drop_sent(&mut self) {
         if self.sent > self.bytes.len() / 2 {
             self.bytes.drain(..self.sent);

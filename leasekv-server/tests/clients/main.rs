@@ -1,20 +1,22 @@
-//! Tests existing Redis clients against a cluster of three servers. Leaders are killed and stopped under load.
+//! Tests third-party Redis clients against leasekv.
 //!
-//! - A client must carry on without reporting an error to its user. The only exceptions are redis-rs (see `embedded`)
-//!   and redis-py's Sentinel (see `redis_py.py`).
-//! - The history of all requests must be linearizable.
-//! - No acknowledged write may be lost. To check this, each key is read once more at the end.
+//! The main tests put a cluster of three servers under load, while killing and stopping its leaders. They check that:
 //!
-//! Clients retry a put after a broken connection, so the put may take effect twice. Another client's write between the
-//! two would break linearizability. To rule that out, each key has only one writer.
+//! - The client reports no error to its user. The only exceptions are redis-py's Sentinel client and redis-rs.
+//! - The history of all requests is linearizable.
+//! - No acknowledged write is lost.
 //!
-//! Other tests make typical calls with default settings while a follower is down. One test freezes the leader.
-//! `libraries.py` and `libraries.js` test higher-level libraries, before and after the leader is killed. `queues` tests
-//! job queues.
+//! Each key has only one writer. Clients retry after a broken connection, so a write may take effect twice. With
+//! several writers, the duplicate could overwrite a newer value and break linearizability.
 //!
-//! If a client is not installed, its test is ignored. The Debian package for redis-cli is `redis-tools`. The other
-//! clients are found by `PYTHONPATH` and `NODE_PATH`: `pip install --target DIR redis`, `npm install --prefix DIR
-//! ioredis redis`. `.ci/run` lists the libraries.
+//! Further tests cover a dead follower, a frozen leader, and higher-level libraries such as job queues.
+//!
+//! A test is ignored if its client is not installed. To install the clients:
+//!
+//! - redis-cli: install the Debian package `redis-tools`.
+//! - Python: run `pip install --target DIR redis`, and set `PYTHONPATH`.
+//! - Node.js: run `npm install --prefix DIR ioredis redis`, and set `NODE_PATH`.
+//! - Higher-level libraries: see the list in `.ci/run`.
 
 #[path = "../server/addresses.rs"]
 mod addresses;
@@ -44,11 +46,11 @@ use rustix::process::Signal;
 use cluster::Cluster;
 use log::Log;
 
-/// The number of workers. Each writes its own keys.
+/// The number of concurrent clients (workers) in a test. No two of them write the same key.
 const WORKERS: usize = 4;
 /// The number of keys that each worker writes.
 const KEYS: usize = 3;
-/// The number of replies that each worker must receive between two faults.
+/// The number of replies that each client must receive before the test injects the next fault.
 const ANSWERS: usize = 25;
 
 /// A function that runs Redis clients against the given servers until the test ends.
@@ -96,7 +98,7 @@ fn main() {
         interrupted("python3", "libraries.py", has_python, Cluster::kill),
         interrupted("node", "libraries.js", has_node_redis, Cluster::kill),
     ]);
-    // Start the queue tests first, because waiting for the libraries' timeouts makes them slow.
+    // The tests of job queue libraries are slow, so start them first.
     let trials = queues::trials().into_iter().chain(trials);
     libtest_mimic::run(&arguments, trials.collect()).exit();
 }
@@ -147,8 +149,8 @@ fn everyday(program: &'static str, script: &'static str, is_there: bool) -> Tria
     Trial::test(name, test).with_ignored_flag(!is_there)
 }
 
-/// Creates a test of Redis' numbered databases. It starts one server, and passes its port to the client script.
-/// `is_there` says whether the script's client libraries are installed.
+/// Creates a test of Redis' numbered databases, which runs `script` against a single server. `is_there` says whether
+/// the script's client libraries are installed.
 fn databases(program: &'static str, script: &'static str, is_there: bool) -> Trial {
     let name = match is_there {
         true => script.to_owned(),

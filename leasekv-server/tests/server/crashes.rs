@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use crate::client::Value;
 use crate::cluster::{Cluster, wait_until};
 
-/// The elements of the list `all`.
+/// Reads back the Redis list that the test's clients append to.
 fn elements(cluster: &Cluster) -> HashSet<String> {
     let list = cluster.insist(&["LRANGE", "all", "0", "-1"]);
     let Value::List(elements) = list else {
@@ -62,7 +62,7 @@ fn push_during(
     })
 }
 
-/// Waits until `more` further elements have been acknowledged.
+/// Waits until `count`, the number of acknowledged writes, has grown by `more`.
 fn await_more(count: &AtomicUsize, more: usize) {
     let wanted = count.load(Ordering::Relaxed) + more;
     wait_until("more is acknowledged", || {

@@ -80,18 +80,18 @@ impl Task {
         }
     }
 
-    /// Builds the error message for a program that cannot run in virtual time. The message suggests a command that runs
-    /// the program in real time instead.
+    /// Builds the error message for a replica program that cannot run in virtual time: the reason `why`, followed by
+    /// the shell command for running it in real time.
     pub(super) fn refused(&self, why: &str, program: &Path) -> String {
         let program = program::shown(program);
         let command = replay::command(&self.called, Some(&program), "", false);
         format!("{why}. In real time: {command} --seed {}", self.seed)
     }
 
-    /// Returns the shell command that repeats the run. The caller must append `--seed`.
+    /// Returns the shell command that repeats the run, without the `--seed` option.
     pub fn command(&self, replicas: &Replicas) -> String {
-        // If the current directory contains a replica program, the simulator runs that one by default. To run the
-        // built-in replica instead, the command then needs `--replica`.
+        // By default, the simulator prefers a replica program in the current directory to the built-in replica. If
+        // there is such a program, the built-in replica must be selected with `--replica`.
         let own = program::chosen(None).map(|_| OWN_REPLICA);
         match replicas {
             Replicas::Embedded(options) => {
@@ -111,7 +111,8 @@ impl Task {
                     true => own,
                     false => Some(shown.as_str()),
                 };
-                // The replicas read their options from this environment variable, so the command must set it too.
+                // The replicas read their options from this environment variable, so repeating the run needs the same
+                // value.
                 let options = std::env::var(OPTIONS_VARIABLE).unwrap_or_default();
                 replay::command(&self.called, replica, &options, false)
             }
@@ -119,7 +120,7 @@ impl Task {
     }
 }
 
-/// All runs to be made, and the settings that they share.
+/// All planned runs, and the settings that they share.
 #[derive(Debug)]
 pub struct Plan {
     /// The runs to execute, in order. With in-process replicas, one `Task` stands for several runs: one per seed.
@@ -136,7 +137,7 @@ pub struct Plan {
     pub show_output: bool,
     /// Where to keep the replicas' data directories after the run. `None` if they are not kept.
     pub directories: Option<PathBuf>,
-    /// The directory for the traces of the worst failed runs.
+    /// The directory for the traces of failed runs. One trace is kept for each kind of failure.
     pub keep: PathBuf,
     /// The output files that summarize all runs, and earlier results to compare with.
     pub ends: Ends,
@@ -158,13 +159,13 @@ pub struct Ends {
     pub json: Option<Target>,
     /// The file for the HTML page about all runs.
     pub report: Option<Target>,
-    /// The files for Gradescope and for JUnit XML, if they are requested.
+    /// The optional result files for the grading service Gradescope and for CI systems.
     pub grades: Grades,
     /// The earlier results with which the new ones are compared.
     pub baseline: Option<Baseline>,
 }
 
-/// The files for Gradescope and for JUnit XML, if they are requested.
+/// The optional result files for the grading service Gradescope and for CI systems.
 #[derive(Debug, Default)]
 pub struct Grades {
     /// The output file for Gradescope, and how many points each test is worth.

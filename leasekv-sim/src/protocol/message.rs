@@ -1,7 +1,7 @@
 //! Messages between the simulation and the replicas.
 //!
-//! A message between replicas is an opaque payload `P`. With real processes, it is the raw datagram. Nothing here may
-//! look into a payload, or depend on how messages are encoded.
+//! The type parameter `P` is the payload of a message from one replica to another, such as a raw datagram. This module
+//! must not inspect payloads, or depend on how messages are encoded.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -145,6 +145,6 @@ pub struct ClientRequest {
     pub op: Op,
     /// The key.
     pub key: Arc<str>,
-    /// The new value, for a put.
+    /// The value that a put writes. `None` for a get.
     pub value: Option<Arc<str>>,
 }

@@ -55,7 +55,7 @@ pub(super) fn write_hints(
     paint: Paint,
 ) -> std::fmt::Result {
     if leads(report) {
-        // No definite cause of the failure is known, so `write_causes` has already printed the hints instead.
+        // `write_causes` has already printed the suspected problems, as the probable causes of the failure.
         return Ok(());
     }
     for cause in report.causes.iter().filter(|cause| cause.hint) {
@@ -69,7 +69,7 @@ pub(super) fn write_hints(
     Ok(())
 }
 
-/// Whether the run failed and its main cause is only a guess.
+/// Whether the run failed and the simulator can only guess why.
 fn leads(report: &Report) -> bool {
     report.why().is_some_and(|cause| cause.hint)
 }

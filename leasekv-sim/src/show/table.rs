@@ -13,7 +13,7 @@ use crate::config::Metric;
 use crate::verdict::report::Report;
 use crate::verdict::scoring::Tier;
 
-/// The footnote that explains the word `doomed`. It is printed only if the table uses that word.
+/// The table's footnote about requests that went unanswered because their receiver was just being killed.
 const DOOMED: &str =
     "doomed: sent to a replica at the moment of its kill, nobody could have answered";
 
@@ -63,7 +63,7 @@ fn rows(reports: &[Report], paint: Paint, narrow: Option<u16>) -> Table {
             .set_content_arrangement(ContentArrangement::Dynamic)
             .set_width(columns),
     };
-    // In a narrow table, this closure splits `text` into lines. `otherwise` is the separator to split at.
+    // If the terminal is narrow, replaces a separator in `text` with line breaks.
     let or_line = |text: &str, otherwise: &str| match narrow {
         None => text.to_owned(),
         Some(_) => text.replace(otherwise, "\n"),

@@ -87,16 +87,16 @@ pub struct Start {
     pub version: u32,
     /// The config as a JSON object, with its name and with defaults filled in.
     pub config: Value,
-    /// The seed.
+    /// The seed for the run's random numbers.
     pub seed: u64,
     /// The IDs of the replicas, by index.
     pub replicas: Vec<Id>,
     /// The IDs of the clients, by index.
     pub clients: Vec<Id>,
-    /// A JSON object with further settings:
+    /// Further settings, as a JSON object with these keys:
     /// - `virtual`: whether the run used virtual time
     /// - `program`: the program that the replicas ran
-    /// - `replica`: the options of in-process replicas, such as timeouts
+    /// - `replica`: the replicas' options, such as timeouts, if they ran inside the simulator's process
     pub options: Value,
     /// The command that repeats the run.
     pub command: String,
@@ -107,7 +107,7 @@ pub struct Start {
 pub struct State {
     /// The time of the change.
     pub time_ns: u64,
-    /// The replica.
+    /// The replica whose state changed.
     pub replica: Id,
     /// The messages that caused this state change, by their number in the trace. Empty if a timer caused the change;
     /// `None` if the cause is unknown.
@@ -119,7 +119,8 @@ pub struct State {
 }
 
 impl State {
-    /// Returns the trace record for a replica's restart. The record resets the replica's state, except for the term.
+    /// Returns the state change that marks a replica's restart in the trace. Until the replica reports its recovered
+    /// state, the trace shows it as a follower with its old term and an empty log.
     pub fn of_new_life(replica: Id, time_ns: u64) -> State {
         State {
             time_ns,
@@ -148,7 +149,7 @@ impl State {
 pub struct Output {
     /// The time at which the simulator received the line.
     pub time_ns: u64,
-    /// The replica.
+    /// The replica that printed the line.
     pub replica: Id,
     /// `stdout` or `stderr`.
     pub stream: Cow<'static, str>,
@@ -170,7 +171,7 @@ pub struct Violation {
     pub name: String,
     /// A description in one sentence.
     pub text: String,
-    /// The operations that prove the violation, if its kind is `history`.
+    /// The client operations that prove a violation of linearizability. Empty for other kinds of violation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub operations: Vec<Operation>,
 }

@@ -43,13 +43,13 @@ impl Turn {
         self.begun = true;
     }
 
-    /// Whether the main loop may trigger due requests and events. Each iteration first waits until any replica sends a
-    /// datagram, or until [`LONGEST_WAIT`] has passed.
+    /// Whether the main loop is done waiting for a datagram, either because one has arrived or because the wait has
+    /// timed out. Only then may it send client requests and trigger planned events.
     pub fn may_fire(&self, now: Duration) -> bool {
         self.begun || now >= self.longest_wait()
     }
 
-    /// The deadline for the main loop's wait for a datagram. If one has already arrived, returns zero to end the wait.
+    /// Returns the time at which the main loop stops waiting for a datagram, or zero if a datagram has already arrived.
     pub fn longest_wait(&self) -> Duration {
         match self.begun {
             true => Duration::ZERO,
@@ -63,7 +63,7 @@ impl Turn {
         self.fired.all += 1;
     }
 
-    /// Counts an event that was executed in this loop iteration.
+    /// Counts a planned event, such as a kill, in this iteration of the main loop.
     pub fn fire_event(&mut self) {
         self.fired.all += 1;
     }

@@ -1,8 +1,8 @@
-//! Tests that the bench diagnoses common programming mistakes. Each test runs a small Python replica with one mistake,
-//! in virtual time. The bench lists likely causes of the failure, and the first must point to the mistake. Without
-//! Python 3 these tests do nothing.
+//! Tests that the simulator diagnoses common programming mistakes. Each test runs a small Python replica with one
+//! deliberate bug, and checks that the simulator's first diagnosis points to that bug. Without Python 3, these tests do
+//! nothing.
 //!
-//! `raft.py` is the correct replica. `replica.py` derives one class from it for each mistake.
+//! `raft.py` is the bug-free replica. `replica.py` has a subclass of it for each bug.
 
 use std::fs;
 use std::path::Path;
@@ -50,8 +50,8 @@ fn play(mistake: &str, changes: &Value) -> Value {
     serde_json::from_str(&result).unwrap()
 }
 
-/// Runs a simulation for each mistake, and checks the simulator's first diagnosis. Also checks that the correct replica
-/// passes without any diagnosis.
+/// Runs a replica with each of the bugs in `mistakes`, and checks the simulator's first diagnosis. As a control, the
+/// bug-free replica must pass without any diagnosis.
 fn check(changes: &Value, mistakes: &[Mistake]) {
     if Command::new("python3").arg("--version").output().is_err() {
         return;

@@ -15,14 +15,14 @@ fn config(changes: &Value) -> Value {
         "requests": 200,
         "mix": 0.5,
         "tests": {
-            // The limits are generous, so that a slow machine still passes. The last one, 1.0, lets clients replace any
-            // number of gets with puts when they have no key to read yet.
+            // The limits are generous, so that a slow machine still passes.
             "benchmarks": {
                 "total_msgs": [5000, 10000, 20000],
                 "failures": [1, 3, 10],
                 "duplicates": [1, 2, 10],
                 "median_latency": [0.5, 1, 2]
             },
+            // A client with no key to read yet sends a put instead of a get. Allow that for any number of gets.
             "maximum_get_generation_fail_fraction": 1.0
         }
     });
@@ -120,8 +120,8 @@ fn a_killed_leader_is_replaced() {
     let (result, history) = run(&json!({"events": [{"type": "kill_leader", "time": 2}]}));
     let outages = result["outages_ms"].as_array().expect("a list");
     assert_eq!(outages.len(), 1, "{result:#}");
-    // Of the 200 requests, those that reached the leader just as it was killed may be lost. The results count them as
-    // `doomed`; a slow machine can have many. Up to 2 more may be lost in flight between replicas.
+    // A request is `doomed` if it reached the leader just as the leader was killed. Apart from those, at most 2 of the
+    // 200 requests may be lost, in flight between replicas.
     let doomed = result["doomed"].as_u64().expect("a number") as usize;
     assert!(count_ok(&history) + doomed >= 198, "{result:#}");
 }
@@ -131,9 +131,10 @@ fn killed_followers_are_not_missed() {
     let events = json!([
         {"type": "kill_non_leader", "time": 1}, {"type": "kill_non_leader", "time": 3}
     ]);
-    // Both waits are long:
-    // - `start_wait`: every follower must get a heartbeat before the first request, despite message loss.
-    // - `end_wait`: followers answer puts too. If one is killed, the leader answers for it only after a timeout.
+    // `start_wait` is long so that every follower gets a heartbeat before the first request, despite message loss.
+    //
+    // `end_wait` is long because some answers come late. Unlike in textbook Raft, a follower may be in charge of
+    // answering a put. If that follower is killed, the leader sends the answer only after a timeout.
     let changes = json!({"events": events, "drops": 0.05, "start_wait": 6, "end_wait": 6});
     let (result, history) = run(&changes);
     assert_eq!(result["unanswered"], 0);

@@ -16,8 +16,8 @@ use crate::bench::{
 const WRAPPER: &str = r#""$ECHO" "$@" "$0"
 exit"#;
 
-/// Sets up a long run in which the replicas have data directories. The simulator creates those only if the config
-/// restarts a replica, hence the crash event.
+/// Sets up a long run in which the replicas have data directories. The config includes a crash and restart, because
+/// otherwise the simulator would not create any directories.
 fn bench_with_directories() -> Bench {
     let crash = json!([{"type": "crash", "time": 1, "replica": "0001", "down": 1}]);
     let bench = Bench::new(json!({"start_wait": 60, "events": crash}));
@@ -201,8 +201,8 @@ fn a_reader_that_goes_away_ends_the_run_without_a_panic() {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let first = lines.next().unwrap().unwrap();
     assert!(first.starts_with("# Running short.json with "), "{first}");
-    // Test that the simulator notices a closed stdout even without network traffic. So first wait for the line `chat`.
-    // The replicas print it after a second, when they have stopped sending messages.
+    // The simulator must notice a closed stdout even when the network is quiet. The script above starts printing "chat"
+    // after a second, when the replicas have stopped sending. Wait for that, and then close the pipe.
     lines.find(|line| line.as_ref().unwrap().ends_with("chat"));
     drop(lines);
     let begin = Instant::now();

@@ -14,8 +14,7 @@ pub(super) const MAX_REPLY_BYTES: usize = 256 * 1024 * 1024;
 pub(super) const TOO_LONG: Error =
     Error::constant("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
 
-/// The result of a command. If it is an error, the error replaces everything that the command has written as its
-/// reply.
+/// The result of a command. On failure, any partly written reply is discarded, and the client gets only the error.
 pub(super) type Outcome = Result<(), Error>;
 
 /// Returns an error if the reply that began at `start` is too long.

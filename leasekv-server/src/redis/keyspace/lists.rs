@@ -14,12 +14,13 @@ use crate::redis::types::{List, Text};
 
 const ENDS: [&str; 2] = ["left", "right"];
 
-/// Whether a command such as RPUSH or BRPOP works on the end of a list, rather than its start.
+/// Whether the command `name` works on the right end of a list, as RPUSH and BRPOP do.
 fn is_right(name: &[u8]) -> bool {
     is(&name[..1], "r") || is(&name[..2], "br")
 }
 
-/// The size of a list in bytes, as old log formats (before [`TYPES_VERSION`]) calculate it.
+/// Returns a list's size in bytes, counting 4 bytes of overhead per element. Old versions of the log format (before
+/// [`TYPES_VERSION`]) use this size to enforce limits.
 pub(super) fn early_bytes(list: &List) -> usize {
     list.bytes() + 4 * list.len()
 }
@@ -215,8 +216,7 @@ fn matches(
     from_right: bool,
     most: usize,
 ) -> impl Iterator<Item = usize> {
-    /// A Lua script may do only a limited amount of work. Scanning this many list elements counts as much as one set
-    /// lookup, because both take about the same time.
+    /// If a Lua script runs this search, the script's work budget is charged once per this many elements scanned.
     const PER_VISIT: usize = 16;
     let seen = list.iter().directed(from_right).take(most).enumerate();
     let found = seen.filter(move |(at, it)| {

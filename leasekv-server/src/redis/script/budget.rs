@@ -1,34 +1,35 @@
-//! Limits how much work a script may do. The limit stops endless loops and bounds the memory for strings.
+//! Limits how much work a Lua script may do. The limit stops endless loops and bounds the memory for strings.
 //!
-//! Work is counted in units called *steps*. Library functions are charged in proportion to their work. A Lua
-//! instruction costs 8 steps. That is deliberately high, because some instructions are slow:
-//!
-//! - Comparing strings takes time in proportion to their length. So the cost rises once a script has a long string.
-//! - Adding a key to a full Lua table copies the table. A script that does this repeatedly can run for seconds. It can
-//!   even run for minutes if it calls Redis commands, which extend its budget ([`MAX_CREDIT`]).
-//!
-//! For the timings of other scripts, run `cargo bench --bench scripts`.
-//!
-//! Every member must stop a script at the same point, even if they run different releases. So changing any cost needs a
+//! Scripts are replicated through the Raft log, so every cluster member must stop a script at the same point. Work is
+//! therefore counted in abstract units called *steps*, not in time. For the same reason, changing any cost requires a
 //! new version of the log format.
+//!
+//! Library functions are charged in proportion to their work. A Lua instruction costs 8 steps. That is deliberately
+//! high, because some instructions are slow:
+//!
+//! - Comparing long strings is slow, so all instructions cost more once a script has a long string.
+//! - Adding a key to a full Lua table copies the table. A script that does this repeatedly can run for seconds, or for
+//!   minutes if it earns extra steps by calling Redis commands ([`MAX_CREDIT`]).
+//!
+//! `cargo bench --bench scripts` measures how long various scripts take.
 
 use std::cell::Cell;
 
 use super::thrown::Thrown;
 
-/// A script's work budget, in units called steps. A script that exceeds it is stopped.
+/// How much work a Lua script may do before it is stopped. For scale, one Lua instruction normally costs 8.
 pub const MAX_STEPS: usize = 2_000_000;
-/// Each Redis command that a script calls adds this much to its work budget. The addition pays only for Lua
-/// instructions. Without it, a script that drains a long job queue would be stopped halfway and lose jobs.
+/// The extra work budget that a script earns for each Redis command it calls. Without this allowance, a script that
+/// drains a long job queue would be stopped halfway and lose jobs.
 const CREDIT_PER_COMMAND: usize = 4_000;
 /// The maximum extra work budget that a script can earn by calling Redis commands.
 pub const MAX_CREDIT: usize = 8_000_000;
 /// Creating a string costs one unit of the script's work budget per this many bytes.
 pub const BYTES_PER_STEP: usize = 64;
-/// The base cost of one Lua instruction, charged to the script's work budget. Long strings raise it: see `LONG_BYTES`.
+/// The minimum cost of one Lua instruction, charged to the script's work budget.
 pub const INSTRUCTION_STEPS: usize = 8;
-/// Lua instructions cost more once a script has a string of this many bytes. Their cost doubles at this length, triples
-/// at twice this length, and so on.
+/// Once a script has a string of this many bytes, each Lua instruction counts double towards its work limit, because
+/// comparing long strings is slow. At twice this length, each instruction counts triple, and so on.
 pub const LONG_BYTES: usize = 16 << 10;
 /// Lua instructions are charged to the budget in batches of this size.
 pub(super) const COUNTED_TOGETHER: u32 = 1_000;
@@ -41,11 +42,12 @@ pub(super) struct Budget {
     spent: Cell<usize>,
     /// The extra work budget that the script has earned by calling Redis commands. At most `MAX_CREDIT`.
     earned: Cell<usize>,
-    /// The unspent part of the extra budget (`earned`). It pays only for Lua instructions.
+    /// What is left of the extra work budget earned by calling Redis commands. It can be spent on Lua instructions, but
+    /// not on strings or library calls.
     credit: Cell<usize>,
-    /// The length of the longest string that the script has made or received, in bytes.
+    /// The size in bytes of the longest string that the script has created or received so far.
     longest: Cell<usize>,
-    /// The number of Lua instructions run so far, divided by [`COUNTED_TOGETHER`].
+    /// The number of Lua instructions run so far, in thousands.
     counts: Cell<u32>,
 }
 

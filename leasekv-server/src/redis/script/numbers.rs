@@ -1,4 +1,4 @@
-//! Lua's `bit` library, and deterministic replacements for the `math` functions that use randomness or the C library.
+//! Lua's `bit` library, and versions of Lua's `math` functions that give the same results on every machine.
 
 use std::cell::Cell;
 
@@ -44,7 +44,8 @@ impl Random {
     }
 }
 
-/// Replaces each NaN by the one that `0/0` gives on x86, because the bits of a NaN differ between processors.
+/// Gives every NaN the same bit pattern, so that a script's result does not depend on the CPU. The pattern is that of
+/// `0/0` on x86.
 pub(super) fn canonical(number: f64) -> f64 {
     match number.is_nan() {
         true => f64::from_bits(0xfff8 << 48),
@@ -58,8 +59,8 @@ macro_rules! of_one {
     };
 }
 
-/// Replacements for Lua's `math` functions. The originals use the C library, whose results differ slightly between
-/// processors.
+/// Replacements for Lua's `math` functions. The originals round differently on different CPUs, so replicas that run the
+/// same script could diverge.
 pub(super) const MATH: &[(&str, Function)] = &[
     ("acos", of_one!(libm::acos)),
     ("asin", of_one!(libm::asin)),
@@ -101,7 +102,7 @@ fn random(args: &Arguments, host: &Host) -> Result<MultiValue> {
     ((random * span).floor() + low as f64).into_lua_multi(args.lua)
 }
 
-/// The functions of `bit`, which calculate with 32-bit integers.
+/// Lua's `bit` library: bitwise operations on 32-bit integers.
 pub(super) const BIT: &[(&str, Function)] = &[
     ("arshift", |args, _| {
         shift(args, |value, by| {

@@ -11,14 +11,16 @@ use std::borrow::Cow;
 
 /// The prefix of our own Lua globals. Scripts must not use names that start with it.
 const RESERVED: &[u8] = b"__script_";
-/// The name of a Lua helper object that intercepts `..` and `^`. It is inserted as an extra operand, so that Lua calls
-/// its metamethod: `a .. b` becomes `a .. __script_joint .. b`.
+/// The name of the Lua object through which the server intercepts the operators `..` and `^`. For example, `a .. b` is
+/// rewritten to `a .. __script_joint .. b`. Lua then calls the object's metamethod, which counts the concatenation
+/// towards the script's work limit.
 pub(super) const JOINT: &str = "__script_joint";
 /// The name of a Lua helper function that is wrapped around each use of varargs (`...`). Expanding varargs copies every
 /// value, and the helper counts those copies towards the script's work limit.
 pub(super) const VALUES: &str = "__script_values";
 
-/// Whether a token is inside a function's parameter list, where `...` must not be rewritten.
+/// A token's position relative to a Lua function's parameter list. Inside the list, `...` only declares varargs.
+/// Elsewhere, `...` expands them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Outside,
@@ -35,8 +37,8 @@ pub(super) fn rewrite(text: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     let mut new = Vec::new();
     let (mut at, mut copied) = (0, 0);
     let mut place = Place::Outside;
-    // Whether we have just rewritten `...` to `values(...)`. If the next statement starts with `(`, we must insert a
-    // semicolon, or Lua would parse both as one call: `values(...)(x)`.
+    // Whether the previous token was `...`, now rewritten to `values(...)`. Lua would read a following statement such
+    // as `(f)()` as a continuation of that call, so a semicolon must go between them.
     let mut follows_values = false;
     while at < text.len() {
         let rest = &text[at..];
@@ -80,8 +82,8 @@ pub(super) fn rewrite(text: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     Ok(Cow::Owned(new))
 }
 
-/// The length of the first token in `text`. Comments, white space and invalid input also count as tokens. `text` must
-/// not be empty.
+/// Returns the length in bytes of the first Lua token in `text`, which must not be empty. Comments, white space and
+/// invalid input count as tokens too.
 fn token(text: &[u8]) -> usize {
     let while_from = |from: usize, is_part: fn(&u8) -> bool| {
         let rest = text[from..].iter();

@@ -1,4 +1,4 @@
-//! `INFO`: the fields of Redis that clients use, and some fields of our own.
+//! The `INFO` command. It reports the standard Redis fields that clients rely on, plus some that only leasekv has.
 
 use std::fmt::Write;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,8 +1,8 @@
-//! `SCRIPT`, and the lookup of scripts for `EVALSHA`.
+//! The `SCRIPT` command, and the lookup of scripts for `EVALSHA`.
 //!
-//! The log must contain a script's source, because other members may not know the script by its SHA-1. So a member
-//! rewrites `EVALSHA` as `EVAL` before the request enters the log or a transaction. If the member does not know the
-//! SHA-1 either, the request stays unchanged and fails when it is run.
+//! Every cluster member runs the scripts in the Raft log, but each has its own script cache. So the log must contain a
+//! script's source, not just its SHA-1. `EVALSHA` is therefore rewritten to `EVAL` before it enters the log or a
+//! transaction. An `EVALSHA` with an unknown SHA-1 is left unchanged, and fails when it is run.
 
 use std::sync::Arc;
 
@@ -18,9 +18,13 @@ fn name_place(args: &[&[u8]]) -> usize {
     }
 }
 
-/// For an `EVALSHA`, returns the script's source if it is cached. For an `EVAL`, caches the source and returns `None`.
+/// Returns the source of the script that an `EVALSHA` request names. Returns `None` if the script is not cached, or for
+/// any other command.
+///
+/// As a side effect, the script of an `EVAL` request is added to the cache.
 pub fn text_of(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<Arc<[u8]>> {
-    // Fast path: only `EVAL`, `EVALSHA` and the wrapper command `ONCE` matter here, so check the first letter.
+    // Rule out most requests by their first letter. A script call starts with `EVAL`, or with `ONCE`, our prefix for
+    // running a command at most once.
     if !matches!(args[0].first(), Some(b'e' | b'E' | b'o' | b'O')) || args.len() < 3 {
         return None;
     }

@@ -38,7 +38,8 @@ pub(super) fn copy(settings: &Settings, to: &mut impl Write) -> Result<(), Strin
             false => format!("a server uses {directory}, but not the one at --listen {listen}: {problem}"),
         })?;
     for _ in 0..MAX_LEADERS {
-        // Use `DBSIZE` as a probe. It succeeds only on a leader that has applied all acknowledged writes.
+        // Check that this server has the latest data: `DBSIZE` succeeds only on a leader that has applied all
+        // acknowledged writes.
         let Err(problem) = server.ask(&["DBSIZE"]) else {
             return copy_keys(&mut server, settings.max_request_bytes, to).map_err(|error| {
                 format!(

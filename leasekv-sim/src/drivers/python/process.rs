@@ -20,15 +20,13 @@ use leasekv::id::Id;
 
 /// The source of `sitecustomize.py`, which Python loads into each replica's process to put it on virtual time.
 pub(super) const MODULE: &str = include_str!("sitecustomize.py");
-/// The environment variable that passes settings to `sitecustomize.py`.
+/// The environment variable that passes the virtual-time settings to a replica's process.
 const VARIABLE: &str = "LEASEKV_VIRTUAL_TIME";
-/// How long a program may compute without blocking or reading the clock, in real time.
+/// A replica counts as hung if it neither blocks nor reads the clock for this much real time.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long the simulator waits for a new process to start up, in real time. On an overloaded machine, Python can take
-/// many seconds.
+/// How much real time a new process gets to start up. On an overloaded machine, Python can take many seconds.
 const PATIENCE_AT_START: Duration = Duration::from_secs(30);
-/// How long the simulator waits for a hung program to report its current line, in real time. A program counts as hung
-/// after [`PATIENCE`].
+/// How much real time a hung replica gets to report where in its source code it is stuck.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 /// A dummy port number for the replica's command line. The network is simulated, so no socket is bound to it.
 const PORT: u16 = 33_000;
@@ -48,15 +46,15 @@ pub(super) struct Printed {
 /// The report that a replica's process sends to the simulator each time it blocks, and when it exits.
 #[derive(Debug)]
 pub(super) struct Turn {
-    /// The datagrams that the replica has sent since it last blocked, each with its send time.
+    /// The virtual time at which the process blocked or exited.
     pub now: Duration,
-    /// The datagrams that the replica has sent since its last report, each with the time of sending.
+    /// The datagrams that the replica has sent since it last blocked, each with its send time.
     pub sent: Vec<(Duration, Vec<u8>)>,
     pub printed: Vec<Printed>,
     pub next: Next,
 }
 
-/// Why a replica's process has stopped running: it waits for a datagram, or it exits.
+/// What a replica's process does after it hands control back to the simulator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
     /// The replica waits for a datagram, with this deadline.
@@ -77,7 +75,7 @@ pub(super) struct Settings<'s> {
     pub start: Duration,
     /// The drift of the replica's clock, in parts per billion. A positive value makes it run fast.
     pub rate_ppb: i64,
-    /// The folder that contains `sitecustomize.py`. It is prepended to `PYTHONPATH`.
+    /// The directory to prepend to `PYTHONPATH`. It holds `sitecustomize.py`, which makes Python use virtual time.
     pub module: &'s Path,
     /// The replica's data directory; `None` if it runs without a disk.
     pub directory: Option<PathBuf>,
@@ -183,8 +181,8 @@ impl Process {
         }
     }
 
-    /// Handles a process that has been busy for too long: sends it SIGUSR1, so that it reports its current line.
-    /// Returns the error message for the user.
+    /// Sends SIGUSR1 to a hung process, which makes it report where in its source code it is stuck. Returns the error
+    /// message for the user.
     fn ask_where(&mut self) -> String {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         let asked = pid.is_some_and(|pid| kill_process(pid, Signal::USR1).is_ok());
@@ -286,7 +284,7 @@ impl Process {
 
     /// Waits for the end of the process. Returns its exit status as text.
     pub(super) fn end(mut self) -> String {
-        // A process that does not exit by itself must not delay the run.
+        // Give up after half a second, so that a stuck process cannot hold up the run.
         for _ in 0..100 {
             if let Ok(Some(status)) = self.child.try_wait() {
                 return status.to_string();
@@ -305,7 +303,7 @@ impl Drop for Process {
     }
 }
 
-/// Returns an empty exit report, for a process that has exited without sending one.
+/// Returns a placeholder result for a process that exited without notifying the simulator.
 fn ended(now: Duration) -> Turn {
     Turn {
         now,

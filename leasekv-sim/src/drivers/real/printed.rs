@@ -1,7 +1,7 @@
-//! The replicas' output: counted, shown on the terminal up to a limit, and kept for the trace.
+//! Collects what the replicas print, for the terminal and for the trace.
 //!
-//! A replica may print without end. So the terminal shows only a limited part of each replica's output, followed by a
-//! note that there is more. The trace gets all of it, up to a much higher limit that no sensible replica reaches.
+//! A replica may print endlessly, so its output is truncated. The limit is much higher for the trace than for the
+//! terminal.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(in crate::drivers) struct Outputs {
 #[derive(Clone, Debug)]
 pub struct OutputOf {
     own: Id,
-    /// The terminal, if the output is shown.
+    /// The handle for printing lines on the terminal. `None` if the replica's output is hidden.
     lines: Option<Lines>,
     /// Whether the output is kept for the trace.
     keep: bool,
@@ -114,7 +114,8 @@ impl Outputs {
 }
 
 impl OutputOf {
-    /// Processes a line that the replica printed.
+    /// Counts a line that the replica printed at time `came`. Also saves it for the trace and shows it on the terminal,
+    /// as far as the settings and size limits allow.
     pub(in crate::drivers) fn take(&self, came: Duration, stream: &'static str, line: &str) {
         let mut so_far = self.so_far();
         so_far.all.add(line);

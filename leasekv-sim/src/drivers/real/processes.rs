@@ -3,9 +3,6 @@
 //! The driver tells the simulation about datagrams, process exits and the time. The simulation makes all decisions, and
 //! the driver must only carry them out. Routing must be fast, because the driver's delays add to every measured
 //! latency.
-//!
-//! As in the university course's simulator, due client requests are sent only once per round of the main loop. So they
-//! can be late and come in bursts (see `world/turn.rs`).
 
 use std::fmt;
 use std::io;
@@ -42,26 +39,27 @@ use crate::world::simulation::Simulation;
 /// sleeping would inflate the measured latencies. At a few dozen requests per second, polling costs about 1 % of a
 /// core.
 const STAY_AWAKE: Duration = Duration::from_micros(300);
-/// The maximum time that the main loop sleeps. Other threads cannot wake the loop, so it must poll for events such as a
-/// closed output pipe.
+/// The maximum time that the main loop sleeps. It must wake up regularly to notice that stdout was closed, or that
+/// another thread has asked it to stop.
 const LONGEST_SLEEP: Duration = Duration::from_millis(500);
 /// How late a sleeping thread may wake up on an idle machine. To deliver a delayed datagram on time, the simulator
 /// wakes up this much earlier and then busy-polls.
 const WAIT_MAY_BE_LATE: Duration = Duration::from_micros(200);
-/// The pause between two requests of a burst. It imitates the university course's simulator, which takes 0.1 to 0.4 ms
-/// to create a request.
+/// The pause between client requests that are due at the same time. It imitates the university course's simulator,
+/// which takes 0.1 to 0.4 ms to create a request.
 ///
-/// Without the pause, a leader would batch twice as many puts per append, and so send fewer messages. It could then
-/// fail the course's tests, which require a minimum number of messages.
+/// The course's tests demand a minimum number of messages as proof of replication. Without the pause, a leader could
+/// batch so many puts per message that it would miss that minimum.
 const MAKING_A_REQUEST: Duration = Duration::from_micros(200);
-/// Parallel runs take turns to start their replicas. This is the time limit for one turn.
+/// Parallel runs start their replicas one run at a time. If a run takes longer than this to start, the next one goes
+/// ahead anyway.
 const LONGEST_START: Duration = Duration::from_secs(2);
 /// An iteration of the main loop is reported as slow if it starts at least this late, or takes at least this long.
 const LATE: Duration = Duration::from_millis(5);
 /// The time between two updates of the progress bar.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
-/// Process-wide resources, shared by all real-time runs.
+/// The resources that all real-time runs share.
 #[derive(Debug)]
 pub struct Stage<'s> {
     /// The watchdog, which kills the replicas if the simulator is killed.
@@ -77,14 +75,14 @@ pub struct Stage<'s> {
 pub struct Order<'o> {
     /// The replica's program.
     pub program: &'o Path,
-    /// The config.
+    /// The scenario to simulate.
     pub config: Arc<Config>,
-    /// The seed.
+    /// The seed for the run's random numbers.
     pub seed: u64,
     /// The parent directory for the replicas' data, which is then kept after the run. With `None`, replicas that need a
     /// disk get temporary directories.
     pub directories: Option<&'o Path>,
-    /// Whether to record all messages and changes of state.
+    /// Whether to record all messages and state changes, for the trace file and the HTML report.
     pub keep_recording: bool,
     /// Whether to show the simulator's own messages.
     pub show_notes: bool,
@@ -228,7 +226,7 @@ pub fn run(
 struct Starting {
     /// Whether the replica is to be restarted as soon as its earlier process is gone.
     is_due: bool,
-    /// Whether the replica gets an empty directory.
+    /// Whether the replica restarts with an empty data directory.
     wiped: bool,
 }
 
@@ -236,8 +234,8 @@ struct Driver<'s> {
     simulation: Simulation<Rc<[u8]>>,
     roster: Roster,
     started: Instant,
-    /// The startup lock, which makes parallel runs wait. It is released once all replicas have sent `hello`, or after
-    /// [`LONGEST_START`].
+    /// The lock that keeps other runs from starting their replicas. It is held until this run's replicas have all
+    /// started, or a timeout expires.
     start: Option<MutexGuard<'s, ()>>,
     sockets: Sockets,
     /// The time at which the last datagram was sent to a replica.
@@ -253,7 +251,8 @@ struct Driver<'s> {
     lateness: Lateness,
     terminal: &'s mut Terminal,
     show_notes: bool,
-    /// Whether requests can come in bursts, as in the simulator of the university course.
+    /// Whether client requests may pile up while the main loop waits for a datagram, and then go out in a burst. If
+    /// `false`, each request is sent on time.
     in_bursts: bool,
 }
 
@@ -311,7 +310,7 @@ impl Driver<'_> {
         }
     }
 
-    /// Fires everything that is due: client requests and scheduled events.
+    /// Sends the client requests that are due, and triggers the planned events that are due, such as kills.
     fn fire(&mut self) {
         while self.simulation.fire(self.started.elapsed()) {
             self.carry_out();
@@ -373,8 +372,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Reports replicas' exits to the simulation. An exit is postponed if `may_tell(has_unread_datagrams)` returns
-    /// `false` for that replica.
+    /// Tells the simulation which replicas have exited. `may_tell` can postpone the report for a replica by returning
+    /// `false`. Its argument is whether datagrams from that replica are still unread.
     fn tell_endings(&mut self, may_tell: impl Fn(bool) -> bool) {
         let endings = std::mem::take(&mut self.endings);
         for (replica, ending) in endings {

@@ -20,7 +20,7 @@ const IMPATIENT_AFTER: Duration = Duration::from_millis(300);
 /// The signals that request a stop.
 const REQUESTS: [i32; 3] = [SIGINT, SIGTERM, SIGHUP];
 
-/// Access to the simulator's signal handlers. After [`Signals::install`], they stay active until the process exits.
+/// A handle through which a thread learns about Unix signals. Dropping it does not uninstall the signal handlers.
 #[derive(Debug)]
 pub struct Signals {
     /// A socket that becomes readable on SIGCHLD or a stop signal.

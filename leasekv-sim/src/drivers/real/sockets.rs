@@ -13,7 +13,7 @@ use rustix::net::sockopt;
 
 /// The size of the buffer passed to `recv_from`: one byte more than the longest possible datagram.
 const DATAGRAM_BYTES: usize = 1 << 16;
-/// The size in bytes of a socket's buffer in the kernel. It holds about ten thousand datagrams.
+/// The size of the kernel's receive buffer for each socket: enough for about ten thousand datagrams.
 const BUFFER_BYTES: usize = 8 << 20;
 
 /// The sockets of a run.
@@ -33,7 +33,7 @@ struct Line {
     port: u16,
     /// The address from which the replica sent its first message, `hello`. `None` before that.
     replica: Option<SocketAddr>,
-    /// Whether there was a datagram to read at the end of the last wait.
+    /// Whether the most recent `poll` found a datagram to read on the socket.
     readable: bool,
 }
 
@@ -155,7 +155,8 @@ impl Sockets {
         line.readable = false;
     }
 
-    /// Ignores a replica and sends it nothing until [`Sockets::open_again`].
+    /// Disconnects a replica that is going down temporarily. Nothing is sent to it or read from it until
+    /// [`Sockets::open_again`] is called.
     pub(super) fn hang_up(&mut self, replica: usize) {
         let line = &mut self.lines[replica];
         if let Some(socket) = line.socket.take() {
@@ -184,11 +185,11 @@ impl Sockets {
     }
 }
 
-/// Enlarges a socket's receive buffer, so that it does not overflow while the simulator's thread is descheduled. An
-/// overflow could drop an answer to a client, and replicas never resend those.
+/// Enlarges a socket's receive buffer, so that no datagram is dropped while the simulator waits for a CPU. A replica
+/// does not resend its answer to a client, so a dropped answer would be lost for good.
 fn enlarge_buffer(socket: &UdpSocket) {
-    // Try to exceed the system's limit on buffer sizes, which needs privileges. Failure is harmless: even the default
-    // size handles a few thousand datagrams per second.
+    // A privileged process may exceed the system's limit on buffer sizes, so try that first. Failure is harmless: even
+    // the default size handles a few thousand datagrams per second.
     #[cfg(target_os = "linux")]
     if sockopt::set_socket_recv_buffer_size_force(socket, BUFFER_BYTES).is_ok() {
         return;
@@ -286,7 +287,7 @@ mod tests {
         assert!(!sockets.is_readable(0));
         assert_eq!(sockets.take(1).unwrap().0, b"b");
         sockets.send(0, b"nobody hears it");
-        // A failed delivery is only reported by the next `send`, so send twice.
+        // Send twice: with UDP, the first `send` to a closed port succeeds, and only the next one returns the error.
         let refused = (0..2).any(|_| replicas[0].send(b"c").is_err());
         assert!(refused, "nobody is there");
     }

@@ -16,9 +16,10 @@ use leasekv::id::Id;
 
 /// The interval between checks for scheduling delays.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The monitor looks for socket buffer overflows only once in this many checks.
+/// Socket buffers are checked for overflows once per this many iterations of the monitoring thread.
 const SOCKETS_EVERY: u32 = 10;
-/// A process is reported if it has waited at least this long for a processor between two checks.
+/// The shortest wait for a CPU that is reported as a sign of an overloaded host. A process's waits are summed over each
+/// sampling interval.
 const LONG_WAIT: Duration = Duration::from_millis(20);
 
 /// Monitors one run for signs of an overloaded host: scheduling delays and full socket buffers.
@@ -39,7 +40,7 @@ struct Found {
     overflowed: HashMap<u16, u64>,
 }
 
-/// A process that is being observed.
+/// A process whose scheduling delays are being measured.
 struct Watched {
     who: Waiter,
     /// The replica's index, or `None` for the simulator.
@@ -116,7 +117,7 @@ impl Watch {
         self.ports[replica].store(port, Ordering::Relaxed);
     }
 
-    /// Stops monitoring, and stores the results in `lateness`: waits for a CPU, and lost datagrams. `own` lists the
+    /// Stops monitoring, and stores the observed scheduling delays and buffer overflows in `lateness`. `own` lists the
     /// simulator's ports. Call this before any socket is closed.
     pub(super) fn end(&mut self, own: &[u16], lateness: &mut Lateness) {
         self.stop = None;
@@ -152,8 +153,7 @@ impl Found {
     }
 }
 
-/// Reads the total time that a thread has waited for a processor from its `schedstat` file. The file contains the time
-/// on a processor, the time waiting, and the number of time slices.
+/// Parses a thread's `schedstat` file in `/proc`. Returns the second field: the total time spent waiting for a CPU.
 fn waited(schedstat: &str) -> Option<Duration> {
     let nanoseconds = schedstat.split_whitespace().nth(1)?;
     nanoseconds.parse().ok().map(Duration::from_nanos)

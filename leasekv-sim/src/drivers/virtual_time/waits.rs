@@ -1,7 +1,9 @@
-//! Models the simulator's wake-up latency in virtual time.
+//! Makes the simulator oversleep in virtual time, as a real process does.
 //!
-//! A real process always sleeps slightly longer than it asked for. This can cause bursts: if requests are scheduled
-//! 0.1 s apart and a sleep lasts 0.101 s, two of them may be due at once.
+//! Oversleeping can bunch client requests together. If they are scheduled 0.1 s apart and the simulator always sleeps
+//! for 0.101 s, it sometimes has two requests to send when it wakes up.
+//!
+//! The constants come from timing Python's `select` with a timeout of 0.1 s.
 
 use std::time::Duration;
 
@@ -9,14 +11,13 @@ use rand::RngExt;
 
 use crate::world::random::{Stream, StreamRng, exponential};
 
-/// The minimum time by which a sleeping process wakes up late. This and the following constants were measured with
-/// Python's `select` and a timeout of 0.1 s.
+/// The minimum time by which the simulator oversleeps.
 const LEAST: Duration = Duration::from_micros(100);
-/// The mean wake-up latency on an idle machine, on top of `LEAST`.
+/// The simulator oversleeps by a fixed minimum plus a random time. This is the mean random time on an idle machine.
 const MEAN_AT_REST: Duration = Duration::from_micros(100);
-/// The mean wake-up latency on a busy machine, on top of `LEAST`.
+/// The simulator oversleeps by a fixed minimum plus a random time. This is the mean random time on a busy machine.
 const MEAN_WHEN_BUSY: Duration = Duration::from_millis(1);
-/// The longest time by which a simulated process oversleeps. No longer delay was measured on a real machine.
+/// The maximum time by which the simulator oversleeps. Measurements on a real machine never exceeded it.
 const MOST: Duration = Duration::from_millis(20);
 
 /// A source of random wake-up latencies for the simulator. Each run models either an idle or a busy machine, chosen at

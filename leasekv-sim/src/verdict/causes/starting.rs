@@ -14,7 +14,7 @@ const EXITS: [&str; 2] = ["exit status 0", "exit status: 0"];
 /// A replica counts as slow to start if it takes this long to send its `hello`.
 const START: Duration = Duration::from_secs(1);
 
-/// Finds replicas that ended before they had sent their hello message. The first such death ends the run.
+/// Finds replicas that died before sending their startup message (`hello`).
 pub(super) fn crash_at_start(seen: &Seen<'_>) -> Option<Cause> {
     let crashed = dead(seen, |replica| replica.hello.is_none());
     let (first, death) = crashed.first()?;
@@ -152,8 +152,7 @@ fn is_back(replica: &SeenReplica) -> bool {
 /// Finds replicas that were sent a message before they had announced themselves with `hello`. The university course's
 /// rules count such a replica as dead.
 ///
-/// The diagnosis normally blames the receiver for starting slowly. If the receiver started quickly and the sender is a
-/// replica, the sender is blamed.
+/// The diagnosis says either that the replica started too slowly, or that a peer did not give it enough time to start.
 pub(super) fn late_hello(seen: &Seen<'_>) -> Option<Cause> {
     let late = seen.observed.replicas.iter().filter_map(|replica| {
         let (early, by) = replica.too_early?;
@@ -207,8 +206,8 @@ fn dead<'a>(
     dead
 }
 
-/// Picks the line of stderr that best explains a replica's death. That is usually the last line, which names the
-/// exception. If a script's interpreter is missing, it is the first line, because the rest is only advice.
+/// Picks the line of stderr that best explains a replica's death. Normally picks the last line, where Python names the
+/// exception. For a missing interpreter, picks the first line, because the rest is only advice.
 fn telling_line(death: &Death) -> String {
     let words = death.last_words.iter().map(|line| line.trim());
     let mut said = words.filter(|it| !it.is_empty());

@@ -275,8 +275,8 @@ fn a_get_must_show_the_value_that_is_current_when_its_answer_arrives() {
         assert!(counts, "whatever its value");
         assert_eq!(bench.hear(&get, AnswerKind::Ok, wrong), Reaction::Duplicate);
     }
-    // Once a client's put is acknowledged, the client treats the old value as wrong. This applies even to a get that it
-    // sent earlier, although linearizability would allow the old value there.
+    // A client sends a get, and then a put to the same key. If the put is acknowledged first, the client rejects the
+    // old value as an answer to the get. This is stricter than linearizability.
     let get = bench.make().request;
     let client = usize::from(get.client.0) - 21;
     let put = loop {

@@ -62,8 +62,8 @@ const MOST_SEEDS: u64 = 100;
 const PINNED: &str =
     "lease=300ms,heartbeat_interval=1500ms,message_price=1ms,answerer_doubt=100ms,burst_routes=1";
 
-/// An option that limits each append to one entry. Repairing a log then takes many appends, so a fault can interrupt
-/// it.
+/// A replica option that limits each append to one entry. Followers then catch up slowly, so a fault is more likely to
+/// strike halfway through.
 const ONE_AT_A_TIME: &str = "max_append_entries=1";
 
 /// A replica option that lets the old leader's lease outlast the election of a new leader.
@@ -97,8 +97,8 @@ const SNAPSHOTS: &str = "log_floor=0,log_percent=0";
 
 /// Returns storage settings that inject the bug `mistake` and make log segments short.
 fn directories(mistake: DiskMistake) -> Settings {
-    // Most of the bugs show up only with many segments, so keep segments short. `DamageTakenForEnd` needs longer ones,
-    // because it shows up only when the middle of a segment is corrupted.
+    // Most storage bugs show up only if the log is split into many segment files, so keep the files short. The
+    // exception is a bug that needs corruption in the middle of a file.
     let segment_bytes = match mistake {
         DiskMistake::DamageTakenForEnd => 4_000,
         _ => 400,
@@ -175,7 +175,7 @@ fn every_built_in_mistake_is_found_and_the_honest_build_survives_the_same_runs()
     assert!(missed.is_empty(), "not found: {missed:?}");
 }
 
-/// With a very small limit for the log, all replicas constantly take and install snapshots.
+/// No invariant may break when the log's size limit is so low that replicas constantly take and install snapshots.
 #[test]
 fn snapshots_are_taken_and_installed_all_the_time_and_no_promise_is_broken() {
     let snapshots = |name: &str, text: &str| {
@@ -187,8 +187,10 @@ fn snapshots_are_taken_and_installed_all_the_time_and_no_promise_is_broken() {
         assert_eq!(run.report.counters.incorrect, 0, "{name} with {text}");
         run.snapshots
     };
-    // Test three cases: a snapshot fits in one message, a snapshot needs many messages, and compaction leaves a few
-    // entries in the log.
+    // The three sets of options cover:
+    // - snapshots that fit in one message
+    // - snapshots that are split into many messages
+    // - a log that may hold a few entries despite compaction
     let ways = [
         SNAPSHOTS,
         "log_floor=0,log_percent=0,max_append_bytes=400",
@@ -209,11 +211,12 @@ fn snapshots_are_taken_and_installed_all_the_time_and_no_promise_is_broken() {
         }
     }
     assert!(all.0 > 5_000 && all.1 > 100, "{all:?}");
-    // With the default limits, the university course's tests are too short for a snapshot.
+    // With the default options, the log never grows large enough in this scenario to trigger a snapshot.
     assert_eq!(snapshots("simple-2", ""), (0, 0));
 }
 
-/// A recording must not change the run, and its contents must agree with the simulator's counters.
+/// Recording a run's messages and state changes must not affect the run. The recorded messages must also match the
+/// simulator's counters.
 #[test]
 fn a_recording_changes_nothing_and_agrees_with_the_counters() {
     let chaos = |keep_recording| {
@@ -270,7 +273,7 @@ fn a_recording_changes_nothing_and_agrees_with_the_counters() {
     }
 }
 
-/// If an assertion in a replica's code fails, the recording of the events before it is still available.
+/// If a replica panics, the run must still return the messages and state changes recorded up to that point.
 #[test]
 fn a_core_that_stops_leaves_its_recording() {
     let config = course("advanced-4");

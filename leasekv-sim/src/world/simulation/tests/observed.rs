@@ -57,7 +57,7 @@ fn a_put_is_acknowledged_early_if_less_than_a_quorum_can_have_confirmed_it() {
             stage.send(to, Id(1), Body::Unicast(follower, 7));
             stage.send(follower, Id(1), Body::Unicast(to, 7));
         }
-        // One more follower receives the put, but does not acknowledge it.
+        // A follower that receives the put but never replies must not count towards the quorum.
         stage.send(to, Id(1), Body::Unicast((to + 4) % 5, 7));
         stage.answer(to, &put, AnswerKind::Ok);
         let seen = stage.report().observed.early;
@@ -85,7 +85,8 @@ fn messages_are_counted_in_the_phase_in_which_they_are_sent() {
     assert_eq!(seen.types.len(), 1);
     let phases: Vec<_> = Phase::ALL.iter().map(|it| it.name()).collect();
     assert_eq!(phases, ["idle", "steady", "elections", "partitions"]);
-    // The leader's first message counts towards the phase `elections`, because no leader was known before it.
+    // These are the message counts for the four phases above. The one in `elections` is the leader's first message,
+    // which was sent while no leader was known yet.
     assert_eq!(seen.types[0].phases, [5, 1, 1, 4]);
     assert_eq!(seen.types[0].senders, [10, 1, 0, 0, 0]);
 }
@@ -102,8 +103,8 @@ fn a_leader_is_followed_without_a_fault_or_with_one() {
     speak(&mut quiet, 1, 4.5);
     speak(&mut quiet, 0, 4.6);
     let seen = quiet.report().observed;
-    // Replica 0 leads, then replica 1, then replica 0 again: two leader changes. The observer must not report two
-    // simultaneous leaders, because replica 0 had been silent for over a second when replica 1 took over.
+    // Replica 0 claims to lead, then replica 1, then replica 0 again. This must count as two leader changes. It must
+    // not count as two simultaneous leaders, because the two claims of replica 0 are too far apart.
     assert_eq!(seen.deposed.count, 2);
     assert_eq!(seen.deposed.first[1].silence, Duration::from_millis(100));
     let deposed = &seen.deposed.first[0];
@@ -116,7 +117,7 @@ fn a_leader_is_followed_without_a_fault_or_with_one() {
     }
     let seen = both.report().observed;
     assert_eq!(seen.two_leaders.count, 2);
-    // `deposed` counts only leaders that were replaced without a fault. A pause is a fault, so the count stays 0.
+    // Replacing a paused leader is expected, so the observer must not count that leader as deposed.
     let pause = json!({"events": [{"type": "pause", "time": 1, "replica": "leader"}]});
     let mut paused = stage(pause).ready();
     speak(&mut paused, 0, 1.9);
