@@ -1,9 +1,11 @@
-//! Measures the time and the allocations that a replica needs to decode a message, handle it and encode the results.
-//! System calls are not included. Also counts the messages and bytes for each request.
+//! Measures what one message costs a replica: the time and the allocations to decode it, handle it and encode the
+//! output. Also counts the messages and bytes per client request. Five replicas run in one process, so system calls are
+//! not included.
 //!
-//! Run it with `cargo bench --bench message_cost [-- REQUESTS]`. Five replicas in one process exchange the same
-//! datagrams as separate processes would. To count the instructions per request, run it twice under callgrind, say with
-//! 1,000 and 3,000 requests. Then divide the extra instructions by the 2,000 extra requests.
+//! Usage: `cargo bench --bench message_cost [-- REQUESTS]`.
+//!
+//! To count instructions, run the benchmark under callgrind with 1,000 and with 3,000 requests. The difference is the
+//! cost of 2,000 requests, without the setup.
 
 use std::collections::VecDeque;
 use std::hint::black_box;
@@ -20,8 +22,7 @@ const CLIENT: Id = Id(0x20);
 /// One in every `GET_EVERY` requests is a get; the rest are puts. The university course's tests use a similar mix.
 const GET_EVERY: u64 = 4;
 
-/// The number of warm-up requests. The measured requests get higher message IDs, because a put with a reused ID would
-/// get no answer.
+/// The number of requests that are sent before the measurement starts.
 const WARM_UP: u64 = 1_000;
 
 /// A phase of handling a message.

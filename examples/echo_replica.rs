@@ -1,6 +1,7 @@
-//! A minimal replica in Rust. It answers clients from its own memory and replicates nothing, so every test fails.
+//! A minimal replica in Rust. It answers clients from its own memory and replicates nothing, so it fails all of the
+//! simulator's tests.
 //!
-//! Its answers take almost no time, so the latencies of a run with it are the overhead of the test harness.
+//! Because it answers almost instantly, it is useful for measuring the latency that the simulator itself adds.
 
 use std::collections::HashMap;
 use std::net::UdpSocket;

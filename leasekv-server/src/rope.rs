@@ -42,17 +42,18 @@ enum Node<T: Element> {
     Branch(Vec<Tree<T>>),
 }
 
-/// Dropped ropes are freed gradually, and their subtrees wait in this global list. Allocating a node frees a few of
-/// them, so the list cannot grow without bound.
+/// Locks the global list of subtrees that are waiting to be freed. The list cannot grow without bound, because a few
+/// subtrees are freed whenever a node is allocated.
 fn dropped() -> MutexGuard<'static, Vec<Box<dyn Send>>> {
     static DROPPED: Mutex<Vec<Box<dyn Send>>> = Mutex::new(Vec::new());
     DROPPED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Dropped ropes are freed incrementally. This call frees up to `branches` subtrees of at most 1,024 elements each.
+/// Frees some of the memory that dropped ropes have left behind: up to `branches` subtrees, of at most 1,024 elements
+/// each.
 pub fn free_some(branches: usize) {
     for _ in 0..branches {
-        // Release the lock before `children` is dropped, because their destructors may take it again.
+        // Dropping `children` may lock the list again, so do not hold the lock beyond this statement.
         let children = dropped().pop();
         if children.is_none() {
             return;
@@ -230,7 +231,8 @@ fn locate<T: Element>(children: &[Tree<T>], at: &mut usize) -> usize {
     number
 }
 
-/// Inserts into a node's vector. If that is full, its second half is split off and returned.
+/// Inserts `new` at position `at`. A full vector is split first: `all` keeps the left half, and the right half is
+/// returned.
 fn insert_or_split<E>(all: &mut Vec<E>, at: usize, new: E) -> Option<Vec<E>> {
     let mut right = (all.len() >= MAX_WIDTH).then(|| all.split_off(MAX_WIDTH / 2));
     match &mut right {
@@ -315,8 +317,8 @@ impl<T: Element> Tree<T> {
         old
     }
 
-    /// Removes a range of elements. Returns `false` if the range covers the whole tree, which the caller must then
-    /// drop.
+    /// Removes a range of elements, and returns `true`. If the range covers the whole tree, changes nothing and returns
+    /// `false`: a tree cannot be empty, so the caller must drop it.
     fn remove(&mut self, range: Range<usize>) -> bool {
         let mut range = range.start..range.end.min(self.len);
         if range.is_empty() || range.len() == self.len {

@@ -1,15 +1,16 @@
-//! Compares leasekv's put latency with a lower bound: that of a program that only forwards puts, without Raft.
+//! Compares leasekv's put latency with a lower bound: the latency of a *bare relay*, which forwards puts without Raft.
 //!
-//! This file contains two programs:
+//! `cargo bench --bench bare_relay [-- ROUNDS [SECONDS]]` runs the configs simple-1, simple-2 and unreliable-1 with
+//! both leasekv and the relay, and prints the median latencies and their ratio. Each run lasts SECONDS (5 to 86,400;
+//! default 30). The request rate is the same for any duration.
 //!
-//! - The *bare relay* is started like a replica, with `<UDP port> <own ID> <peer ID> ...`. The replica with the lowest
-//!   ID leads, without an election. A put travels from the leader through two fixed followers and back, and is then
-//!   answered. A get is answered immediately. There are no terms, no log and no lease, so all data would be lost with
-//!   the leader. The relay does resend a put that has not returned after 2 ms. This keeps the comparison fair, because
-//!   leasekv's latencies include resent puts too.
-//! - `cargo bench --bench bare_relay [-- ROUNDS [SECONDS]]` runs the configs simple-1, simple-2 and unreliable-1,
-//!   alternating between the bare relay and leasekv. It prints both median latencies and their ratio. Each run lasts
-//!   SECONDS (5 to 86,400; default 30, as in the university course). SECONDS does not affect the request rate.
+//! This binary acts as the bare relay when it gets a replica's arguments, `<UDP port> <own ID> <peer ID> ...`:
+//!
+//! - The replica with the lowest ID leads. There are no elections, no log and no lease, so the data dies with the
+//!   leader.
+//! - A get is answered immediately.
+//! - A put is answered after a round trip: leader, first follower, second follower, leader.
+//! - A put that is not back after 2 ms is resent. This is for fairness: leasekv's latencies include resent puts too.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -25,8 +26,7 @@ use serde_json::{Value, json};
 const CONFIGS: [&str; 3] = ["simple-1", "simple-2", "unreliable-1"];
 const ROUNDS: u64 = 3;
 const LIFETIME_SECONDS: u64 = 30;
-/// leasekv's median latency may be at most this multiple of the baseline's. The baseline only relays puts, without
-/// Raft.
+/// The highest acceptable ratio of leasekv's median latency to the bare relay's. The output flags higher ratios.
 const BOUND: f64 = 1.15;
 /// The timeout for resending a put. It equals leasekv's shortest retry timeout.
 const RETRY_AFTER: Duration = Duration::from_millis(2);
@@ -93,7 +93,7 @@ struct Relay {
     socket: UdpSocket,
     own: String,
     leader: String,
-    /// The replica to which this one forwards puts. The last follower in the chain forwards them back to the leader.
+    /// The next replica on a put's route, which goes from the leader through two followers and back to the leader.
     next: String,
     values: HashMap<String, String>,
     underway: HashMap<String, Underway>,
@@ -134,7 +134,8 @@ impl Relay {
         let mut bytes = vec![0; 65_536];
         let mut waits_briefly = false;
         loop {
-            // Change the timeout only when necessary, because every additional system call would increase the latency.
+            // The socket needs a read timeout only while a put may have to be resent. Setting the timeout costs a
+            // system call, so skip the call if nothing has changed.
             if waits_briefly == self.underway.is_empty() {
                 waits_briefly = !self.underway.is_empty();
                 let timeout = waits_briefly.then_some(RETRY_AFTER);
@@ -157,8 +158,8 @@ impl Relay {
         }
     }
 
-    /// Answers a put and stores its value. The put has travelled round a ring of followers, and its return to the
-    /// leader is the acknowledgement.
+    /// Handles a put that has passed through the followers and is back at the leader: answers the client, and stores
+    /// the value.
     fn come_round(&mut self, datagram: Datagram<'_>, mid: Cow<'_, str>) {
         if self.underway.remove(&*mid).is_some() {
             let client = datagram.client.unwrap_or_default();
@@ -256,7 +257,7 @@ struct Shown {
     per_request: f64,
 }
 
-/// Runs the configs alternately with both programs, and prints the results.
+/// Runs each config `rounds` times with the bare relay and with leasekv, and prints their latencies side by side.
 fn compare(rounds: u64, seconds: u64) -> Result<(), String> {
     let bare = std::env::current_exe().map_err(|error| format!("this program: {error}"))?;
     let leasekv = Path::new(env!("CARGO_BIN_EXE_leasekv-sim"));

@@ -1,7 +1,7 @@
-//! The part of gRPC that etcd's puts and gets need: HTTP/2 with one request at a time.
+//! A minimal gRPC client for etcd's puts and gets. It sends one request at a time over HTTP/2.
 //!
-//! The server's flow-control windows are ignored when sending. They have at least 64 KiB, and the server extends them
-//! after each request, so a single request always fits.
+//! The client sends without checking HTTP/2's flow-control windows. A single request always fits: each window is at
+//! least 64 KiB, and etcd extends it after every request.
 
 use crate::language::{Answer, Language, VALUE};
 
@@ -128,7 +128,7 @@ impl Language for Grpc {
                         frame(WINDOW_UPDATE, 0, 0, &told.to_be_bytes(), output);
                     }
                 }
-                // These are the last headers of a response. If no message came before them, the call has failed.
+                // A gRPC response ends with trailing headers. A response without a body means that the call failed.
                 HEADERS if flags & END_STREAM != 0 => {
                     let answer = match std::mem::take(&mut self.message_bytes) {
                         0 => Answer::Refused("etcd has refused it".to_owned()),

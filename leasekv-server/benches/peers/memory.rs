@@ -10,8 +10,8 @@ const KEYS: u64 = 1_000_000;
 /// How long to wait before measuring memory, so that the servers can finish their background work.
 const REST: Duration = Duration::from_secs(5);
 
-/// Fills each system under test (leasekv, Redis, ...) with keys, and reports its memory use. For a cluster, the server
-/// that uses the most counts.
+/// Fills each system under test (leasekv, Redis, ...) with keys, and reports the memory use of its largest server
+/// process.
 pub(crate) fn measure(systems: &mut [System], table: &mut Table) {
     let before: Vec<u64> = systems.iter().map(largest).collect();
     for system in systems.iter_mut() {

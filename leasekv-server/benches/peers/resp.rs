@@ -30,7 +30,7 @@ impl Language for Resp {
             b'-' => return (line + 1, Some(Answer::Refused(text()))),
             b'$' => match text().parse::<usize>() {
                 Ok(length) => line + 1 + length + 2,
-                // The length is -1, because the key does not exist.
+                // `$-1` is the null reply for a missing key. No data follows.
                 Err(_) => line + 1,
             },
             _ => line + 1,

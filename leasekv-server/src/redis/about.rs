@@ -6,7 +6,7 @@ use super::reply::Reply;
 use super::specs::SPECS;
 use super::table::{Command, Spec, find, look_up};
 
-/// Answers COMMAND or one of its subcommands. `spec` is the result of [`look_up`] for the request `args`.
+/// Answers COMMAND or a subcommand such as COMMAND INFO. `spec` says which one was requested.
 pub fn answer_command(spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
     let names = args.get(2..).unwrap_or_default();
     match spec.command {
@@ -108,8 +108,9 @@ fn counted_keys(spec: &Spec, reply: &mut Reply) {
             ),
             reply,
         ),
-        // XREAD and XREADGROUP end with `STREAMS key1 key2 id1 id2`. The earliest possible position of STREAMS is
-        // `arity - 3`. A `limit` of 2 tells clients that only half of the arguments after STREAMS are keys.
+        // XREAD and XREADGROUP end with `STREAMS key1 key2 id1 id2`. Tell clients to search for STREAMS, starting at
+        // the position that it has in the shortest valid request. `limit` is a divisor: 2 means that the first half of
+        // the remaining arguments are keys.
         None => search(
             flags,
             ("keyword", spec.arity.abs() - 3),

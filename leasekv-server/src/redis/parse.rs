@@ -232,8 +232,7 @@ fn bulk_length(line: &[u8], limits: &Limits) -> Result<usize, Error> {
 mod tests {
     use super::*;
 
-    /// Parses a stream that arrives in pieces of the given size. Returns the requests, and the error that has ended
-    /// the parsing.
+    /// Feeds `stream` to a parser, `piece` bytes at a time. Returns the parsed requests and the first error, if any.
     fn requests(
         stream: &[u8],
         piece: usize,

@@ -1,7 +1,7 @@
-//! The options of the command line and the config file. Both have the same options.
+//! Reads the server's options from the command line and the config file.
 //!
-//! `--listen 127.0.0.1:7001` on the command line corresponds to `listen = 127.0.0.1:7001` in the file. The command line
-//! takes precedence. This module must not interpret the values of options.
+//! An option can be set in either place: as `--listen 127.0.0.1:7001`, or as `listen = 127.0.0.1:7001`. The command
+//! line takes precedence. Interpreting the values is left to the caller.
 
 use std::collections::BTreeMap;
 
@@ -54,8 +54,8 @@ pub const WORDS: &[Word] = &[
 pub struct Said(BTreeMap<&'static str, (String, String)>);
 
 impl Said {
-    /// Parses a command line, and stores the server's options in `self`. The caller can allow extra options by listing
-    /// them in `others`. Returns the values of those extra options, by name.
+    /// Parses a command line, and stores the server's options in `self`. The options listed in `others` are accepted
+    /// too, but are returned instead of stored.
     ///
     /// # Errors
     ///

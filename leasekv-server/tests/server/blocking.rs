@@ -51,7 +51,7 @@ fn elements_go_to_the_clients_that_have_waited_longest() {
         &cluster,
         ["BLPOP a b 0", "BLMOVE b c LEFT LEFT 0", "BRPOP c b 0"],
     );
-    // The first client is woken for both keys, but takes only one element.
+    // Fill both lists at once. `BLPOP a b` must pop only from `a`, and leave `b` to the next client.
     client
         .send(b"MULTI\r\nRPUSH b 2\r\nRPUSH a 1\r\nEXEC\r\n")
         .expect("a connection");

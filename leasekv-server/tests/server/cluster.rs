@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use crate::addresses::free_addresses;
 use crate::client::{Client, Value};
 
-/// The timeout of [`wait_until`]. It is long enough for any machine.
+/// The timeout of [`wait_until`]. It is generous, because the machine may be busy.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The server processes of one test: either a cluster or a single standalone server.
@@ -24,7 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Cluster {
     directory: TempDir,
     addresses: Vec<SocketAddr>,
-    /// The addresses to pass in `--peers`. Servers beyond this list are started without `--id` and `--peers`.
+    /// The addresses to pass in `--peers`. A server whose index is `peers.len()` or higher gets neither `--peers` nor
+    /// `--id`.
     peers: Vec<SocketAddr>,
     /// Additional command-line options for all servers.
     words: Vec<String>,
@@ -79,7 +80,7 @@ impl Cluster {
         self.addresses.len() - 1
     }
 
-    /// Gives a stopped server a new address to listen on. `--peers` stays as it is.
+    /// Moves a stopped server to a free address, and returns that address. The `--peers` option is not updated.
     pub(crate) fn relocate(&mut self, place: usize) -> SocketAddr {
         self.addresses[place] = free_addresses(1)[0];
         self.addresses[place]
@@ -100,7 +101,7 @@ impl Cluster {
         self.directory.path().join(format!("{}", place + 1))
     }
 
-    /// The log output of a server, including that from before its restarts.
+    /// Returns everything that a server has logged, across all its restarts.
     pub(crate) fn log(&self, place: usize) -> String {
         let path = self.directory.path().join(format!("{}.log", place + 1));
         fs::read_to_string(path).unwrap_or_default()
@@ -121,7 +122,7 @@ impl Cluster {
         self.restart_with(place, &[]);
     }
 
-    /// Like [`restart`](Self::restart), with additional options for this server only.
+    /// Starts a stopped server with the extra command-line options `words`, and waits until it answers.
     pub(crate) fn restart_with(&mut self, place: usize, words: &[&str]) {
         self.spawn(place, words);
         wait_until("it answers", || {

@@ -1,4 +1,4 @@
-//! The commands of the program. This module connects all others.
+//! The simulator's command-line application, built on top of all other modules.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -8,7 +8,7 @@
 //! | [`plan`] | the list of runs, and the files for their results |
 //! | [`runner`] | executes a plan in real or virtual time, and shows each run when it ends |
 //! | [`jobs`] | distributes runs over threads |
-//! | [`again`] | plays failed runs of Python replicas again |
+//! | [`again`] | checks that failed runs of Python replicas are reproducible |
 //! | [`kept`] | keeps the worst failed run of each kind |
 //! | [`perform`] | executes a batch of runs in virtual time, and shows a summary at the end |
 //! | [`seeds`] | the seeds that the user has selected |
@@ -16,7 +16,7 @@
 //! | [`merge`] | `--merge`: combines several result files |
 //! | [`baseline`] | `--baseline`: compares results with earlier ones |
 //! | [`ends`] | the summary of many runs: the last line and the HTML page |
-//! | [`narrator`] | shows the log messages of embedded replicas |
+//! | [`narrator`] | shows the log messages of replicas that run inside the simulator |
 //! | [`panics`] | catches panics and returns their messages |
 //! | [`check`] | `--check`: checks a history file |
 //! | [`disk`] | `--disk`: describes a replica's directory |
@@ -24,7 +24,7 @@
 //! | [`configs`] | finds the config for a TEST argument |
 //! | [`program`] | finds the replica's program, and checks that it can be started |
 //! | [`places`] | opens the files to be written |
-//! | [`replay`] | the commands that repeat a run and draw a trace |
+//! | [`replay`] | suggests shell commands that repeat a run or convert a trace to a page |
 //!
 //! No other module may use this one.
 

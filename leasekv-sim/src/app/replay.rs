@@ -8,18 +8,18 @@ use leasekv::course::arguments::OPTIONS_VARIABLE;
 /// The environment variable in which a wrapper script, such as `./run`, passes its own name to the simulator.
 pub const VARIABLE: &str = "LEASEKV_COMMAND";
 
-/// Returns the command with which the user started the simulator, for use in suggested commands.
+/// Returns the name under which the user started the simulator, such as `./run`, quoted for a shell.
 pub fn program() -> String {
     let called = env::var(VARIABLE).ok().or_else(|| env::args().next());
     let called = called.filter(|called| !called.is_empty());
     called.map_or_else(|| "leasekv-sim".to_owned(), |called| quoted(&called))
 }
 
-/// Builds the shell command that repeats a run. The caller appends the seed.
+/// Builds the shell command that repeats a run. The caller must append `--seed`.
 ///
-/// - `called`: the config's name or path.
-/// - `replica`: the replica program, or `None` for this project's own replica.
-/// - `options`: the settings for this project's own replica.
+/// - `called`: the name or path of the run's config.
+/// - `replica`: the program under test, or `None` for leasekv itself.
+/// - `options`: leasekv's settings, which the command passes in an environment variable.
 pub fn command(called: &str, replica: Option<&str>, options: &str, is_virtual: bool) -> String {
     command_of(&program(), called, replica, options, is_virtual)
 }

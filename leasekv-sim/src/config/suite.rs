@@ -27,7 +27,7 @@ const CRASH: &str = "Crash failure";
 const PARTITION: &str = "Partition";
 const ADVANCED: &str = "Advanced";
 
-/// The seventeen tests, in the order in which `all` runs them.
+/// The university course's seventeen tests, in the order in which they are run.
 pub const TESTS: [Test; 17] = [
     test("simple-1", BASIC, "no faults, 80 % gets"),
     test("simple-2", BASIC, "no faults, 80 % puts"),
@@ -71,8 +71,9 @@ mod tests {
     use std::path::Path;
     use std::time::Duration;
 
-    /// The values that the university course specifies for its tests: name, requests, mix, drops, end_wait, events, and
-    /// the thresholds of total_msgs, failures, duplicates and median_latency.
+    /// The university course's settings, one test per line. The first columns are the test's name and the config fields
+    /// `requests`, `mix`, `drops`, `end_wait` and `events`. The last four columns hold three grading thresholds each,
+    /// for `total_msgs`, `failures`, `duplicates` and `median_latency`.
     const TABLE: &str = "\
 simple-1 500 0.8 0 2 - 1200/3000/5000 0/1/2 0/2/5 .0004/.002/.05
 simple-2 500 0.2 0 2 - 2200/4000/5000 0/1/2 0/2/5 .001/.005/.05

@@ -23,7 +23,7 @@ use crate::verdict::scoring::Tier;
 /// The largest number of failed runs that are described for each test.
 const MAX_DESCRIBED: usize = 10;
 
-/// Whether a run has passed without a violation. The simulator's exit status uses the same rule for a single run.
+/// Whether a run passed, with no broken invariant, wrong answer or non-linearizable history.
 fn is_good(sample: &Sample) -> bool {
     sample.passed && sample.violation.is_none()
 }
@@ -47,8 +47,8 @@ fn why(sample: &Sample) -> &str {
     }
 }
 
-/// Summarizes a test for the user: how many runs passed, and how to repeat the failed ones. Adds the metrics if all
-/// runs passed. `sweep` holds the test's runs; there may be none if the simulator was interrupted.
+/// Summarizes the runs of one test: how many passed, and how to repeat the failed ones. If all passed, the summary
+/// includes the metrics.
 fn description(sweep: &Sweep) -> String {
     let (good, all) = (good_runs(sweep), sweep.samples.len());
     let mut text = match (good, all) {

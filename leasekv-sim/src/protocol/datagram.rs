@@ -22,18 +22,18 @@ const QUOTED_CHARACTERS: usize = 120;
 pub enum Refused {
     /// The datagram is empty or not UTF-8 text.
     Unreadable(String),
-    /// The datagram is text, but not a valid message of the protocol.
+    /// The datagram is valid UTF-8, but not a valid message. For example, it is not JSON or lacks a required field.
     Malformed(String),
 }
 
-/// Decodes and validates a datagram from a replica. If it is addressed to another replica, the result includes the raw
-/// bytes for forwarding.
+/// Decodes and validates a datagram from a replica. A message to another replica keeps its raw bytes, for forwarding.
+///
+/// If the header is well-formed, the result is `Ok`, so that the caller can use the header. An unknown destination or
+/// an invalid answer to a client then shows up as [`Body::Wrong`].
 ///
 /// # Errors
 ///
-/// If the datagram is not a valid message. Two cases return `Ok` with [`Body::Wrong`] instead:
-/// - The destination is unknown.
-/// - An answer to a client has a valid header, but an invalid body.
+/// If the datagram is not a JSON object with a well-formed header (`src`, `dst`, `leader` and `type`).
 pub fn read<'a>(bytes: &'a [u8], roster: &Roster) -> Result<Envelope<'a, &'a [u8]>, Refused> {
     if bytes.is_empty() {
         return Err(Refused::Unreadable("empty".to_owned()));
@@ -86,7 +86,7 @@ fn read_text<'a>(text: &'a str, roster: &Roster) -> Result<Envelope<'a, &'a [u8]
     })
 }
 
-/// Returns advice if `text` shows a common Python mistake in encoding JSON.
+/// Returns a hint if a Python replica seems to have encoded `text` with `str`, or with `json.dumps` twice.
 fn mistake(text: &str) -> Option<&'static str> {
     let inner = serde_json::from_str::<String>(text).unwrap_or_default();
     if inner.starts_with('{') {
@@ -254,8 +254,8 @@ impl<'a> Loose<'a> {
         let shown = quoted(&text);
         match is_proper(&text) {
             true => text.parse().map_err(|_| ()),
-            // The university course's simulator compares IDs as strings: `000a` is valid, but does not match `000A`. Do
-            // the same, and treat such an ID as an unknown participant.
+            // An oddly spelt ID, such as `000a` for `000A`, is accepted but matches no replica or client. The
+            // university course's simulator behaves the same way, because it compares IDs as strings.
             false if python::reads_as_id(&text) => Ok(Roster::STRANGER),
             false => Err(()),
         }

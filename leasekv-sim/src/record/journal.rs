@@ -25,10 +25,10 @@ pub struct Journal<P> {
     left_out: usize,
 }
 
-/// A message and what happened to it. A trace file has one such line per message.
+/// The record of a message and of what happened to it. Each record becomes one line in a trace file.
 ///
-/// `D` is the type of the content. In a trace, it is the encoded datagram. During a run, it is [`Data`], to save the
-/// time for encoding.
+/// `D` is the type of the message's content: [`Data`] during the run, and JSON in the trace. Encoding is put off so
+/// that it does not slow down the run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Message<D = Box<RawValue>> {
     /// The message's number.
@@ -54,14 +54,14 @@ pub struct Message<D = Box<RawValue>> {
     /// The number of the original message, if this one is a duplicate that the network made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<Number>,
-    /// The message ID that the client chose for this try of its request; each retry has a new one. `None` for messages
-    /// between replicas.
+    /// The ID that pairs a client's request with its answer. Each retry gets a new ID. `None` for messages between
+    /// replicas.
     #[serde(default, rename = "MID", skip_serializing_if = "Option::is_none")]
     pub mid: Option<String>,
     /// For a client's request, its sequence number, starting at 0. Retries keep the number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<u32>,
-    /// The effect on the client, if this message is an answer that arrived.
+    /// For an answer that reached its client: the outcome, for example that the client retried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub effect: Option<Effect>,
     /// The content. In a trace, a datagram that is not valid JSON is stored as a string.
@@ -133,7 +133,7 @@ pub enum Fate {
     Delivered,
     /// The network lost the message.
     Lost,
-    /// A partition or a one-way cut blocked the message.
+    /// A network partition blocked the message. This includes links that are down in only one direction.
     Cut,
     /// The receiver was dead, or died before the message arrived.
     Dead,
@@ -155,7 +155,7 @@ pub enum Effect {
     Completed,
     /// The client tries again.
     Retry,
-    /// The client had already received an `ok` for the same message ID.
+    /// The answer is a duplicate: the client had already received an `ok` with this answer's message ID.
     Duplicate,
     /// The request is completed, but the value is wrong.
     Wrong,
@@ -189,7 +189,7 @@ impl<P> Journal<P> {
         self.messages.len() + self.left_out
     }
 
-    /// Sets the send time of the messages from the sender `from`, starting at message number `first`.
+    /// Records `time` as the send time of every message whose sender is `from` and whose number is at least `first`.
     pub fn sent(&mut self, first: Number, from: Id, time: Duration) {
         for message in self.messages.iter_mut().skip(first) {
             if message.from == from {
@@ -206,14 +206,14 @@ impl<P> Journal<P> {
         }
     }
 
-    /// Records that a message did not arrive after all. `fate` is the reason.
+    /// Marks a recorded message as undelivered, with `fate` as the reason.
     pub fn failed(&mut self, number: Number, fate: Fate) {
         if let Some(message) = self.messages.get_mut(number) {
             message.fate = fate;
         }
     }
 
-    /// Returns the number of messages that were not kept.
+    /// Returns the number of messages that were not recorded because the journal was full.
     pub fn left_out(&self) -> usize {
         self.left_out
     }

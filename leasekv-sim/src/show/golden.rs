@@ -24,7 +24,7 @@ use crate::verdict::scoring::Tier;
 use crate::verdict::scoring::Verdict;
 use leasekv::id::Id;
 
-/// The report of a run that has passed. Its numbers are not consistent with each other.
+/// Returns a made-up report of a successful run. The numbers are arbitrary, so they do not add up.
 pub(crate) fn report() -> Report {
     let microseconds = |times: &[u64]| -> Vec<Duration> {
         times.iter().copied().map(Duration::from_micros).collect()

@@ -19,7 +19,7 @@ use leasekv::linearizability::{self, Kind};
 pub struct Circumstances {
     /// Whether the run was made in virtual time.
     pub is_virtual: bool,
-    /// The program that each replica runs. If the replicas run inside the simulator, this is only a display name.
+    /// The replica program's path, or a descriptive name if the replicas run inside the simulator.
     pub program: String,
     /// The replicas' settings, such as timeouts. Known only for replicas that run inside the simulator.
     pub constants: Value,
@@ -93,7 +93,8 @@ pub fn violations(report: &Report, broken: Option<&violation::Violation>) -> Vec
             operations: Vec::new(),
         });
     }
-    // If a broken invariant aborted the run, the linearizability check was skipped. In that case, do it here.
+    // Run the linearizability check in two cases: to get the details of a known violation, or because a broken
+    // invariant aborted the run before its history was checked.
     let doubtful = match report.linearizability {
         Linearizability::Violated(_) => true,
         Linearizability::Unchecked => broken.is_some(),

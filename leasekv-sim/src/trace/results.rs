@@ -22,11 +22,11 @@ const MAX_LISTED: usize = 200;
 ///
 /// - `linearizable`: `null` if the history was not checked or the check took too long
 /// - `late`: signs that the host machine was overloaded, such as stalls; `null` if there were none
-/// - `reachable`: for each metric, the best grade that any implementation could have earned in this run
+/// - `reachable`: for each metric, the grade that ideal replicas would have earned, given this run's faults
 /// - `doomed`: the number of request messages whose receiver was killed before it could answer
 /// - `bursts`: a histogram of how many requests the simulator sent in each iteration of its main loop
 /// - `bursts_with_events`: like `bursts`, but events such as faults are counted too
-/// - `jobs`: the number of runs in parallel
+/// - `jobs`: the number of simulations that ran in parallel
 pub fn object(report: &Report) -> Value {
     let Report {
         config,

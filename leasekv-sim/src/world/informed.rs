@@ -1,8 +1,7 @@
-//! Detects puts that are acknowledged before a quorum could have confirmed them.
+//! Detects a replica that answers a put with `ok` before it can know that a majority has the put.
 //!
-//! A replica can learn that others hold a put only through messages, so this module tracks who sent a message to whom.
-//! It gives replicas the benefit of the doubt: it assumes that every message arrives at once and carries everything
-//! that its sender knows.
+//! Such knowledge spreads only through messages, so this module tracks who sent a message to whom. To avoid false
+//! alarms, it assumes that every message arrives at once and carries everything that its sender knows.
 
 use std::collections::VecDeque;
 
@@ -21,8 +20,8 @@ pub struct Puts {
 #[derive(Debug)]
 struct Put {
     request: u32,
-    /// For each replica, the set of replicas that have the put, as far as that replica could know. The set is empty
-    /// until the put can have reached the replica.
+    /// What each replica may know about the put: `known[i]` contains `j` if replica `i` may have learned that replica
+    /// `j` has the put.
     known: Vec<Replicas>,
 }
 
@@ -52,8 +51,8 @@ impl Puts {
         }
     }
 
-    /// Records that replica `by` has acknowledged a put to the client. Returns the replicas that have the put, as far
-    /// as `by` can know. Returns `None` if the put is not tracked.
+    /// Stops tracking a put, because the replica with index `by` has answered the client. Returns the set of replicas
+    /// that have the put, to the best of that replica's knowledge. Returns `None` if the put was not tracked.
     pub fn acknowledge(&mut self, request: u32, by: usize) -> Option<Replicas> {
         let place = self.open.iter().position(|put| put.request == request)?;
         let put = self.open.remove(place)?;

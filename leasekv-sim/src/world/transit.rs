@@ -1,7 +1,8 @@
 //! Random network faults. Messages between replicas can be delayed, reordered or duplicated. Messages between clients
 //! and replicas can be lost.
 //!
-//! This module only makes the decisions, and must never deliver a message. A disabled fault uses no random numbers.
+//! This module only decides what happens to a message; the caller delivers it. Random numbers are drawn only for the
+//! faults that the config enables.
 
 use std::time::Duration;
 
@@ -44,7 +45,8 @@ impl Transit {
         }
     }
 
-    /// Draws the delays of the next message between replicas. It must not be called for lost messages.
+    /// Decides how long a message between replicas is delayed, and whether it is duplicated. Call it once for each
+    /// message that is to be delivered.
     pub fn arrival(&mut self) -> Arrival {
         let mut after = match self.faults.latency {
             Latency::None => Duration::ZERO,

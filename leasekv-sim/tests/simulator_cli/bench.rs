@@ -108,7 +108,7 @@ pub(crate) fn processes_with(text: &str) -> Vec<u32> {
         let Ok(pid) = entry.file_name().to_string_lossy().parse() else {
             continue;
         };
-        // The command line of a zombie is empty.
+        // Zombies never match, because their command line is empty.
         let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
         let line = String::from_utf8_lossy(&line).into_owned();
         if pid != std::process::id() && line.contains(text) {

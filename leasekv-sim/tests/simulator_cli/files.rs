@@ -1,5 +1,5 @@
-//! Tests of the files that the program reads and writes. It must accept line ends and byte order marks as Windows
-//! editors write them, and `-` for the standard input and output.
+//! Tests of the simulator's input and output files, including Windows line endings, byte order marks, and `-` for stdin
+//! or stdout.
 
 use std::fs;
 use std::process::{Command, Output, Stdio};

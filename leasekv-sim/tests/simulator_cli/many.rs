@@ -11,7 +11,8 @@ use crate::bench::{
     Bench, echo, ignores, processes_with, send_signal, simulator, stderr, stdout, wait_until,
 };
 
-/// Runs the simulator on `short.json` in virtual time. `options` sets `LEASEKV_OPTIONS`.
+/// Runs the simulator on `short.json` in virtual time. `options` configures the replicas, and `arguments` go to the
+/// simulator.
 fn sweep(bench: &Bench, options: &str, arguments: &[&str]) -> Output {
     let mut command = Command::new(simulator());
     command.current_dir(bench.directory.path());
@@ -150,7 +151,7 @@ fn ports_of(name: &str) -> BTreeSet<String> {
 fn many_runs_that_are_interrupted_leave_no_process_no_port_and_no_half_file() {
     let wrapped = r#""$ECHO" "$@" "$0"
 exit"#;
-    // Use SIGTERM if SIGINT is ignored. That happens when a shell runs the tests in the background.
+    // If a shell runs this test in the background, the test and its children ignore SIGINT. Use SIGTERM in that case.
     let (request, status) = match ignores(std::process::id(), 2) {
         true => ("-TERM", 143),
         false => ("-INT", 130),
@@ -183,9 +184,9 @@ exit"#;
         command.args(["--runs", "5", "--jobs", "3", "--report", "report.html"]);
         let child = command.stdout(Stdio::piped()).spawn().unwrap();
         let name = replica.display().to_string();
-        // Expect the simulator plus 15 replicas (3 runs of 5). A wrapper script adds one process per replica.
+        // Expect 1 simulator and 15 replicas (3 runs of 5), plus 15 shells if a wrapper script starts the replicas.
         let expected = if own { 16 } else { 31 };
-        // Also wait until all 15 replicas show a port in their command line. Between `fork` and `exec`, they do not.
+        // Wait for the ports too: a newly forked replica shows its port argument only after `exec`.
         wait_until("all run", || {
             processes_with(&name).len() == expected && ports_of(&name).len() == 15
         });

@@ -141,8 +141,8 @@ fn a_stand_in_without_replication_fails_and_every_file_is_well_formed() {
 
 #[test]
 fn a_history_that_cannot_be_explained_is_a_finding_beside_the_courses_verdict() {
-    // The replicas here are stubs that replicate nothing, so the linearizability check must fail. The university
-    // course's grading does not notice, because it ignores the returned values when clients share keys.
+    // When clients share keys, the university course's rules do not check the values that clients read. So only the
+    // linearizability check can catch the wrong values in this run.
     let bench = Bench::new(json!({
         "shared_keys": 2, "tests": {
             "maximum_appends_batched_fraction": 1,
@@ -196,8 +196,8 @@ fn a_broken_promise_in_virtual_time_is_told_and_fails() {
     assert_eq!(output.status.code(), Some(1), "{}", stdout(&output));
 }
 
-/// Checks that a history is well-formed. `doomed` requests are expected to have no answer, because they reached the
-/// leader just as it was killed.
+/// Checks that a history of client requests and answers is well-formed. `doomed` is the expected number of unanswered
+/// requests.
 fn check_history(text: &str, doomed: u64) {
     let events: Vec<Value> = text
         .lines()
@@ -363,7 +363,8 @@ fn what_cannot_be_written_costs_no_result() {
 #[test]
 fn what_a_replica_sent_before_its_death_is_heard_first() {
     let bench = Bench::new(json!({"start_wait": 3}));
-    // The replica suspends the simulator, sends `hello`, and dies. On resuming, the simulator must see `hello` first.
+    // Replica 0004 sends `hello` and dies while the simulator is suspended. The simulator then finds both events
+    // waiting, and must handle the `hello` before the death.
     let script = r#"[ "$2" = 0004 ] || exec "$ECHO" "$@"
 kill -STOP $PPID
 "$ECHO" "$@" &

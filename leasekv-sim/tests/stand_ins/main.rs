@@ -1,4 +1,4 @@
-//! Tests with replicas that have one known mistake each. The test bench must name the mistake in the terminal, in the
+//! Tests with replicas that have one known mistake each. The simulator must name the mistake in the terminal, in the
 //! JSON results and on the HTML page about the run.
 //!
 //! These replicas are Python programs in this directory. They are called *stand-ins*, because they take the place of a
@@ -25,15 +25,15 @@ use webdriver::Browser;
 
 /// The time limit for drawing an HTML page about a run.
 const PAGE_WITHIN: Duration = Duration::from_secs(3);
-/// The maximum size of an HTML page about a run, in bytes.
+/// The largest HTML report that these tests accept, in bytes.
 const PAGE_BYTES: u64 = 10_000_000;
 
-/// A replica with a known bug, and the diagnosis that the bench must give.
+/// A replica with a known bug, and the diagnosis that the simulator must give.
 struct StandIn {
     /// The name of the program's file, without its extension.
     name: &'static str,
-    /// The bug's expected name in the JSON results. It must appear as `causes[i].kind`, or as the name of a non-empty
-    /// top-level list.
+    /// The name under which the JSON results must report the bug: either the `kind` of an entry in `causes`, or a
+    /// top-level key.
     cause: &'static str,
     /// Phrases that the simulator's diagnosis must contain, in this order.
     says: &'static [&'static str],
@@ -50,8 +50,8 @@ struct StandIn {
 enum Clock {
     /// Virtual time, in which a run takes less than a second.
     Virtual,
-    /// Real time. Needed for bugs that involve real processes, their output or their disks. Also used where simulating
-    /// would take longer, as with endless redirects.
+    /// Real time. Used for bugs that involve real processes, their output or their disks. Also used for replicas that
+    /// send so many messages that virtual time would be slower.
     Real,
 }
 
@@ -225,9 +225,9 @@ fn main() {
     libtest_mimic::run(&arguments, trials).exit();
 }
 
-/// Kills all replicas at once. These replicas store each put before they acknowledge it, so no data may be lost.
+/// Tests that no data is lost in a power failure if the replicas save each put before they acknowledge it.
 ///
-/// The test ignores unanswered requests, because their number depends on the machine.
+/// Unanswered requests are not checked, because their number depends on the machine.
 fn remembers() {
     let directory = tempfile::tempdir().expect("a directory");
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stand_ins/remembers.py");
@@ -245,7 +245,7 @@ fn has_browser() -> bool {
     is_required || Browser::is_installed()
 }
 
-/// The expected failure cause for each example program in `docs/protocol.md`. `None` means that the program passes.
+/// `docs/protocol.md` builds a replica in three steps. This lists why each step's program fails; `None` if it passes.
 const STEPS: [Option<&str>; 3] = [Some("no_answers"), Some("early_answer"), None];
 
 /// Runs a program from `docs/protocol.md`, and checks its result.
@@ -299,7 +299,7 @@ fn play(directory: &Path, program: &Path, events: &str, time: Clock) -> (Value, 
     (serde_json::from_str(&text).expect("JSON"), terminal)
 }
 
-/// Runs a replica with a known mistake, and checks that the bench names the mistake.
+/// Runs a replica with a known bug, and checks the simulator's diagnosis.
 fn try_out(stand_in: &StandIn) {
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name);
@@ -326,8 +326,7 @@ fn try_out(stand_in: &StandIn) {
     assert!(terminal.len() < 4_000_000, "{} bytes", terminal.len());
 }
 
-/// Checks the terminal output of a failed run. The `FAILED` and `Why:` lines must name the mistake, and there must be
-/// no praise such as `Bonus!`. Does nothing if the run passed.
+/// If the run failed, checks that the terminal output names the replica's bug and awards no bonus.
 fn of_failure(stand_in: &StandIn, terminal: &str, results: &Value) {
     if results["passed"] != false {
         return;
@@ -344,7 +343,7 @@ fn of_failure(stand_in: &StandIn, terminal: &str, results: &Value) {
     }
 }
 
-/// Checks that the JSON results report the mistake: either in `causes`, or in a top-level list named `stand_in.cause`.
+/// Checks that the JSON results report the replica's bug.
 fn names(stand_in: &StandIn, results: &Value, terminal: &str) {
     let causes = results["causes"].as_array().expect("causes");
     if let Some(cause) = causes.iter().find(|it| it["kind"] == stand_in.cause) {

@@ -1,26 +1,27 @@
 //! Immutable copies of a keyspace, and their encoding in snapshots.
 //!
-//! A snapshot is a sequence of items. Each is [packed](crate::redis::pack) like a request, and its first word is its
-//! type:
+//! A snapshot is a sequence of *items*. An item is a list of byte strings, [packed](crate::redis::pack) like the
+//! arguments of a request. The first string is the item's type:
 //!
-//! | type | other words |
-//! | --- | --- |
-//! | `t` | the clock for key expiry, the hash seed; from log format 2 on, also the format and the leader's Unix time |
-//! | `o` | the token (request ID) of an at-most-once `ONCE` command, and its saved reply |
-//! | `s` | a key with a string: the expiry time on the clock in `t`, the key, the value |
-//! | `l`, `e`, `h`, `z`, `x` | a key with a collection: the expiry time as above, the key, elements (`types/rows.rs`) |
-//! | `w` | a watched key that has not changed: its database, its hash, the number of the `WATCH` |
+//! | type | meaning | remaining strings |
+//! | --- | --- | --- |
+//! | `t` | the header | the time on the clock that expires keys, the hash seed |
+//! | `o` | a finished `ONCE` command | its idempotency token, its reply |
+//! | `s` | a string | the expiry time, the key, the value |
+//! | `l`, `e`, `h`, `z`, `x` | a collection | the expiry time, the key, the elements (see `types/rows.rs`) |
+//! | `w` | a watch on a key that is still unchanged | the database, the key's hash, the ID of the `WATCH` request |
 //!
-//! A snapshot begins with its only `t` item. Then come the tokens, oldest first, then the keys in hash order, and then
-//! the watched keys. Numbers are 64-bit little-endian. A missing expiry time is an empty word. All members produce
-//! identical bytes.
+//! The header comes first, followed by the tokens (oldest first), the keys (in hash order) and the watches. Numbers are
+//! 64-bit little-endian. An expiry time refers to the header's clock, and is empty if the key never expires. All
+//! members produce identical bytes.
 //!
-//! From version 3 on, a large collection is split into consecutive items with the same key. An item's number then has
-//! two parts: the high 32 bits select the key (or other item), and the low 32 bits are an offset into the collection.
+//! The encoding depends on the log format version:
 //!
-//! Keys outside database 0 carry a database [prefix](crate::redis::database), as requests do. The keys of database 0
-//! come last. The reason is that a backup may be restored into a store with only one database. If key names collide
-//! there, the key from database 0 must win.
+//! - From version 2 on, the header also holds the version and the leader's Unix time.
+//! - From version 3 on, a large collection is split into consecutive items with the same key.
+//!
+//! Keys outside database 0 carry a database [prefix](crate::redis::database). Database 0 is written last, so that its
+//! keys win any name collision when a backup is restored into a store with only one database.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ use crate::redis::packed::{pack, unpack};
 use crate::redis::types::Collection;
 use crate::trie::Trie;
 
-/// A snapshot's trie is freed gradually. Each call of `dismantle` frees this many leaves.
+/// The number of trie leaves to free at a time when a snapshot is discarded.
 const DISMANTLED_AT_ONCE: usize = 128;
 
 /// The target size of one item (record) in a snapshot, in bytes. A larger collection is split into several items.
@@ -50,7 +51,7 @@ pub struct Frozen {
     tokens: VecDeque<Arc<Answered>>,
     /// The databases that are not empty, with their numbers, the highest number first.
     databases: Vec<(usize, Trie<Item>)>,
-    /// The active `WATCH`es whose key has not changed yet, as (database, key's hash, request ID).
+    /// The watches on keys that are still unchanged, as (database, key hash, ID of the `WATCH` request).
     watched: Vec<[u64; 3]>,
 }
 
@@ -71,16 +72,16 @@ impl Frozen {
         }
     }
 
-    /// An exclusive upper bound for the numbers of the snapshot's items. Items are numbered with gaps, so this is not
-    /// their count.
+    /// Returns the item number that marks the end of the snapshot. It can far exceed the count of items, because each
+    /// key reserves a range of numbers for its elements.
     pub fn items(&self) -> u64 {
         let keys = self.databases.iter().map(|(_, keys)| keys.len());
         ((1 + self.tokens.len() + keys.sum::<usize>() + self.watched.len()) as u64)
             << self.row_bits()
     }
 
-    /// The number of low bits in a snapshot position that hold an offset into a collection. The high bits select the
-    /// key. With the offset, encoding can resume in the middle of a large collection.
+    /// A snapshot item's number has two parts: the high bits select a key, and the low bits select an element in that
+    /// key's collection. Returns how many low bits there are: 0 in old formats, which never split a collection.
     fn row_bits(&self) -> u32 {
         if self.clock.version() < TYPES_VERSION {
             0
@@ -95,8 +96,8 @@ impl Frozen {
         let mut part = Vec::new();
         let (mut next, bits) = (start, self.row_bits());
         let (start, mut row) = (start >> bits, (start % (1 << bits)) as usize);
-        // Appends an item to `part` if it fits. A large collection takes several items; `rest` is then the index of the
-        // first element that is still to be encoded.
+        // Appends an item to `part`, and returns `false` if there is no room. If the item ends in the middle of a
+        // collection, `rest` is the index of the collection's next element.
         let mut add = |args: &[&[u8]], rest: Option<usize>| {
             let bytes: usize = args.iter().map(|arg| arg.len() + 5).sum();
             let has_room = part.is_empty() || part.len() + bytes <= max_bytes;
@@ -146,14 +147,13 @@ impl Frozen {
         (part, next)
     }
 
-    /// Converts a key's expiry time to Unix milliseconds. `end_ms` is measured on the cluster's own clock, which can
-    /// differ from Unix time.
+    /// Converts a key's expiry time from the cluster's internal clock to Unix time in milliseconds.
     pub fn since_1970_ms(&self, end_ms: u64) -> u64 {
         self.clock.since_1970(end_ms)
     }
 
-    /// Frees some of this snapshot's keys, and returns whether any are left. Freeing a million keys at once would take
-    /// too long. After the first call the snapshot is incomplete, so no other method may be called.
+    /// Frees a batch of this snapshot's keys, and returns whether any are left. Call it repeatedly to discard a large
+    /// snapshot without a long pause. After the first call, no other method may be used.
     pub fn dismantle(&mut self) -> bool {
         let Some((_, keys)) = self.databases.last_mut() else {
             return false;
@@ -182,7 +182,8 @@ fn packed(
     let mut rest = collection.rows_from(row);
     loop {
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        // Each snapshot item repeats the key. To limit this overhead, make the payload at least as long as the key.
+        // A large collection is split into several items, and each one repeats the key. If the key is very long, make
+        // the items larger, so that the copies of the key do not dominate the snapshot.
         while bytes < item_bytes.max(item.key().len())
             && let Some(next) = rest.next()
         {
@@ -264,8 +265,7 @@ pub(super) fn take_in(
     Ok(())
 }
 
-/// Reads two fields of a snapshot into `clock`: the log format version and the wall-clock time. Snapshots of version 1
-/// have neither.
+/// Reads the log format version and the leader's Unix time from a snapshot's header into `clock`.
 fn set_version(clock: &mut Clock, words: &[&[u8]]) -> Result<(), String> {
     let version = number(words[0]).ok_or("a version without eight bytes")?;
     let known = u32::try_from(version).ok();

@@ -73,9 +73,9 @@ impl<'a> Cut<'a> {
                 .ranked()
                 .partition_point(|it| it.score < score || with_equal && it.score == score),
             Cut::Name(name, with_equal) => {
-                // Ranges by name assume equal scores. Otherwise the names are not sorted, and the result depends on the
-                // path of the search. All servers must get the same result, but their trees differ in shape. So do a
-                // binary search by rank instead of descending the tree.
+                // Binary-search by rank, so that all servers get the same result. In a set with unequal scores, the
+                // names are not sorted. Descending the tree would then give a result that depends on the tree's shape,
+                // which varies between servers.
                 let is_below = |it: &Scored| *it.name < *name || with_equal && *it.name == *name;
                 let mut rest = 0..set.len();
                 while !rest.is_empty() {

@@ -1,5 +1,7 @@
-//! The idempotency tokens of `ONCE token command ...`, with the stored replies, so that a retried command is not run
-//! twice.
+//! Remembers the replies to recent `ONCE` requests.
+//!
+//! A client sends `ONCE <token> <command>` to make a command safe to retry. If the token is already known, the client
+//! gets the stored reply, and the command does not run again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -8,13 +10,13 @@ use std::sync::Arc;
 const MAX_TOKENS: usize = 65_536;
 /// The memory limit for tokens and replies, in bytes. The newest token is kept even if it exceeds the limit.
 const MAX_BYTES: usize = 16 * 1024 * 1024;
-/// The maximum size of a stored reply, in bytes. When a snapshot is sent to another member, each reply must fit into a
-/// single message.
+/// The size in bytes of the largest reply that is stored for retries. Stored replies are sent to other members as part
+/// of snapshots, and one reply cannot be split across messages.
 const MAX_REPLY_BYTES: usize = 32 << 20;
 /// The error that is stored instead of a reply that exceeds `MAX_REPLY_BYTES`.
 const TOO_LONG: &[u8] =
     b"-ERR the command with this token was run, but its reply was too long to keep\r\n";
-/// The approximate bookkeeping overhead per stored token, in bytes.
+/// The approximate memory that each idempotency token needs in addition to its own bytes and its reply.
 const OVERHEAD_BYTES: usize = 128;
 
 #[derive(Debug, Eq, PartialEq)]
@@ -34,9 +36,9 @@ impl Answered {
 pub(super) struct Tokens {
     /// The tokens and replies, the oldest first.
     all: VecDeque<Arc<Answered>>,
-    /// Each token's sequence number. Subtracting `first` gives the token's position in `all`.
+    /// An index for finding a token in `all`. A token that maps to `n` is at `all[n - first]`.
     numbers: BTreeMap<Arc<[u8]>, u64>,
-    /// The number of the first token in `all`.
+    /// The count of tokens evicted from the front of `all` so far.
     first: u64,
     bytes: usize,
 }

@@ -1,7 +1,8 @@
 //! The keys that clients watch with `WATCH`.
 //!
-//! `WATCH` goes through the log, so all members have the same set of watches. When a key changes, its watches are
-//! removed from the set. A [transaction](crate::redis::transaction) aborts if one of its watches is missing.
+//! `WATCH` goes through the Raft log, so all members have the same set of watches. Changing a key removes its watches
+//! from the set. At `EXEC`, a missing watch therefore counts as a changed key, and aborts the
+//! [transaction](crate::redis::transaction).
 
 use std::collections::BTreeSet;
 
@@ -13,8 +14,10 @@ use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::transaction::watches;
 
-/// The maximum number of watches in a database. If it is exceeded, all watches are dropped, and their transactions
-/// abort. Without the limit, watches would leak whenever a leader fails before its clients send `EXEC`.
+/// The maximum number of watches in a database. Adding one more drops all the others, which aborts their transactions.
+///
+/// The limit bounds a leak: watches are replicated, so they stay behind when a leader crashes and its clients
+/// disconnect.
 const MAX_WATCHED: usize = 65_536;
 
 /// A database's watches, as (key hash, ID of the `WATCH` request). A watch is removed when its key changes.
@@ -54,12 +57,12 @@ impl Watched {
     }
 }
 
-/// Runs `WATCH`. In the log, the request has a random ID appended: `watch KEY … ID`.
+/// Runs `WATCH`. The last argument is a random ID that the server has added, to tell apart watches on the same key.
 pub(super) fn watch(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (keys, number) = keys(args).ok_or(Error::SYNTAX)?;
     for key in keys {
-        // `items.place` deletes the key if it has expired. That must happen before the watch starts, or the deletion
-        // would count as a change and abort the transaction.
+        // If the key has already expired, this lookup deletes it. Deleting it after the watch is added would count as a
+        // change, and abort the transaction.
         let hash = items.place(key).hash();
         items.watched.add(hash, number);
     }
@@ -67,8 +70,7 @@ pub(super) fn watch(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     Ok(())
 }
 
-/// Removes a transaction's watches, and returns whether all watched keys are unchanged. `args` is the transaction as it
-/// is stored in the log: `exec COMMANDS WATCHES`.
+/// Removes the watches of the transaction encoded in `args`. Returns whether all its watched keys are unchanged.
 pub(super) fn end(databases: &mut Databases, args: &[&[u8]]) -> bool {
     let mut all = Vec::new();
     for args in watches(args) {
@@ -76,8 +78,7 @@ pub(super) fn end(databases: &mut Databases, args: &[&[u8]]) -> bool {
         let Some((keys, number)) = keys(args) else {
             return false;
         };
-        // A key that has expired since `WATCH` must count as changed. Looking the key up with `items.place` deletes it,
-        // which invalidates its watches.
+        // Look up each key, so that expired keys are deleted now and count as changed.
         let items = databases.get_mut(database);
         let hashes = keys.iter().map(|key| items.place(key).hash());
         all.extend(hashes.map(|hash| (database, (hash, number))));
@@ -90,7 +91,7 @@ pub(super) fn end(databases: &mut Databases, args: &[&[u8]]) -> bool {
     are_unchanged
 }
 
-/// Parses `watch KEY … ID` into the keys and the ID. This is the form that `WATCH` has in the log.
+/// Splits a `WATCH` request from the log into its keys and the random ID that identifies the request.
 fn keys<'a, 'b>(args: &'a [&'b [u8]]) -> Option<(&'a [&'b [u8]], u64)> {
     let [_, keys @ .., number] = args else {
         return None;

@@ -14,7 +14,7 @@ use super::thrown::Thrown;
 const MAX_PACKED_DEPTH: usize = 16;
 /// The maximum nesting depth that `unpack` accepts.
 const MAX_UNPACKED_DEPTH: usize = 1000;
-/// The cost of packing or unpacking one value. It is deducted from the script's execution budget.
+/// The cost of packing or unpacking one value, in steps. A script may only use a limited number of steps.
 const VALUE_STEPS: usize = 10;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
@@ -28,8 +28,8 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     }),
 ];
 
-// MessagePack's type markers. A `FIX` marker holds the length in its low bits. Each doubling of a width adds 1 to the
-// marker: for example, uint 16 is `UINT_8 + 1`.
+// MessagePack's type markers. A `FIX` marker holds the length in its low bits. The sizes of one type have consecutive
+// markers: uint 16 is `UINT_8 + 1`, uint 32 is `UINT_8 + 2`, and so on.
 const FIX_MAP: u8 = 0x80;
 const FIX_ARRAY: u8 = 0x90;
 const FIX_STR: u8 = 0xa0;
@@ -105,8 +105,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes an integer in as few bytes as possible, but at least `width`. `marker` is the MessagePack type byte for
-    /// that minimum width. Each doubling of the width adds 1 to the type byte.
+    /// Writes a type marker and `number`, in the smallest encoding that fits. `marker` and `width` (in bytes) describe
+    /// the first encoding to try, for example `UINT_8` and 1.
     fn narrowest(&mut self, mut marker: u8, mut width: usize, number: i64) {
         let bits = match number < 0 {
             true => 65 - number.leading_ones(),
@@ -124,8 +124,8 @@ impl Writer<'_> {
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         let (mut count, mut highest) = (0, 0);
         let (mut has_only_indexes, mut has_order) = (true, true);
-        // Do not exit this loop early. Each visited key is charged to the script's execution budget. With an early
-        // exit, the charge would depend on the iteration order.
+        // Visit every key, even after an invalid one. Each visit counts towards the script's work limit. That count
+        // must be the same on all members, so it must not depend on the iteration order.
         for pair in table.pairs::<Value, Value>() {
             self.budget.spend(VALUE_STEPS)?;
             count += 1;
@@ -168,7 +168,7 @@ fn unpack(args: &Arguments, host: &Host, limit: i64, offset: i64) -> Result<Mult
     let text = args.text(1)?;
     let (len, shown) = (text.len(), offset as i32);
     let (Ok(limit), Ok(offset)) = (usize::try_from(limit), usize::try_from(offset)) else {
-        // The message says "limit" but prints the input's length, because Redis does so too.
+        // Printing `len` as the limit is deliberate: it matches Redis' error message.
         let text = format!("Invalid request to unpack with offset of {shown} and limit of {len}.");
         return Err(args.fail(&text));
     };

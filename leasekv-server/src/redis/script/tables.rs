@@ -1,5 +1,6 @@
-//! Lua's `table` library, except for functions that take a callback. A call is charged to the script's execution budget
-//! according to the number of elements that it moves.
+//! Lua's `table` library. The functions that take a callback are in `library.lua` instead.
+//!
+//! Each element that a function moves counts towards the script's work limit.
 
 use mlua::{IntoLuaMulti, MultiValue, Result, Table, Value};
 
@@ -18,7 +19,7 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("remove", remove),
     ("setn", |args, _| Err(args.fail("'setn' is obsolete"))),
 ];
-/// Internal helper functions for `library.lua`.
+/// Helpers for the part of the `table` library that is written in Lua (`library.lua`).
 pub(super) const PARTS: &[(&str, Function)] = &[("sort", sort)];
 
 fn concat(args: &Arguments, host: &Host) -> Result<MultiValue> {
@@ -48,8 +49,7 @@ fn concat(args: &Arguments, host: &Host) -> Result<MultiValue> {
     made(args, host, &result)
 }
 
-/// Returns the first argument as a table that may be modified. Library tables such as `string` are read-only, and give
-/// an error.
+/// Returns the table in the first argument. Fails if the table is read-only, as libraries such as `string` are.
 fn changed<'a>(args: &'a Arguments) -> Result<&'a Table> {
     let table = args.table(1)?;
     let metatable = table.metatable();
@@ -78,8 +78,7 @@ fn insert(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(MultiValue::new())
 }
 
-/// Runs `table.insert` for a position outside `1..=len`. Lua allows this: inserting at 0, for example, shifts the whole
-/// array up by one.
+/// Runs `table.insert` for a position outside `1..=len`, which is legal in Redis' version of Lua.
 fn insert_outside(table: &Table, len: i64, place: i64, value: &Value) -> Result<()> {
     for place in (place..=len).rev() {
         let moved: Value = table.raw_get(place)?;
@@ -101,11 +100,12 @@ fn remove(args: &Arguments, host: &Host) -> Result<MultiValue> {
     removed.into_lua_multi(args.lua)
 }
 
-/// A fast path for `table.sort` on a table of only strings or only numbers. Returns whether it could be used.
+/// The fast path of `table.sort`, for tables of only strings or only numbers. Returns `true` if it sorted the table,
+/// and `false` if the caller must use the general algorithm.
 fn sort(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let table = args.table(1)?;
     let len = table.raw_len();
-    // Sorting takes about log2(len) comparisons per element. Charge them to the script's budget.
+    // Sorting takes about log2(len) comparisons per element. They count towards the script's work limit.
     let comparisons = len.checked_ilog2().unwrap_or(0) as usize + 1;
     let (mut texts, mut numbers) = (Vec::new(), Vec::new());
     for place in 1..=len {
@@ -119,8 +119,8 @@ fn sort(args: &Arguments, host: &Host) -> Result<MultiValue> {
                 texts.push(text.to_vec());
             }
             Value::Integer(number) => numbers.push(number as f64),
-            // Fall back to the general sort for NaN, 0.0 and -0.0. NaN is unordered and the zeros compare equal, so
-            // Rust's sort might order them differently.
+            // Give up on NaN and zeros. Lua's `<` cannot order NaN, or 0.0 against -0.0, so only Lua's own algorithm
+            // puts them where Redis would.
             Value::Number(number) if number.abs() > 0.0 => numbers.push(number),
             _ => return false.into_lua_multi(args.lua),
         }

@@ -76,8 +76,8 @@ impl Collection {
         }
     }
 
-    /// The number of records ([rows]) that this collection takes in a snapshot. Each element takes one, and a stream
-    /// has extra ones for its metadata. Zero means that the collection is empty, and its key is deleted.
+    /// The number of [rows] that encode this collection in a snapshot: one per element, plus some for a stream's
+    /// metadata. A key whose collection has no rows is deleted.
     pub(super) fn rows(&self) -> usize {
         match self {
             Collection::List(list) => list.len(),
@@ -88,8 +88,10 @@ impl Collection {
         }
     }
 
-    /// The collection's approximate memory use, in bytes. The result must not depend on the platform or compiler.
-    /// Otherwise a script that stores the result of MEMORY USAGE would write different data on different members.
+    /// The collection's approximate memory use, in bytes.
+    ///
+    /// The result must not depend on the platform or compiler. Scripts run on every member, and a script that stores
+    /// the result of MEMORY USAGE must write the same data everywhere.
     pub(super) fn memory(&self) -> usize {
         /// The fixed memory overhead of a collection, for the root nodes of its trees.
         const ROOT_BYTES: usize = 160;

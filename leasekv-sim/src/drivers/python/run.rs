@@ -1,8 +1,7 @@
 //! Runs one simulation with Python replicas in virtual time.
 //!
-//! Replicas take turns: each one runs until its program blocks. Datagrams that arrive during a replica's turn are
-//! received in its next turn. A program uses up virtual time only when it starts up, receives datagrams or waits. All
-//! other computing is free.
+//! Replicas take turns: each one runs until it blocks. A datagram that arrives during a replica's turn waits for that
+//! replica's next turn. Starting up, receiving datagrams and waiting take virtual time; computation takes none.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -43,7 +42,8 @@ const HOP: [Duration; 2] = [Duration::from_micros(20), Duration::from_micros(50)
 const MAX_WAITING: usize = 300;
 /// The number of lines of stderr that are kept for the report of a crash.
 const TAIL_LINES: usize = 60;
-/// The maximum number of times that replicas may wake up during a run. It stops runs whose replicas busy-poll.
+/// The limit on the total number of replica wake-ups in a run. Beyond it, the replicas are assumed to be busy-polling,
+/// and the run is aborted.
 const MAX_TURNS: u64 = 5_000_000;
 /// The interval, in real time, at which signals are checked and the progress bar is updated.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -61,7 +61,7 @@ pub struct Order<'o> {
     pub machine: Machine,
     /// Whether to record all messages and changes of state.
     pub keep_recording: bool,
-    /// Whether to show the simulator's own messages.
+    /// Whether to show the simulator's own log lines.
     pub show_notes: bool,
     /// Whether to show the replicas' output.
     pub show_output: bool,
@@ -88,8 +88,8 @@ pub fn run(
     stage.terminal.end_progress();
     result?;
     let (mut report, recording) = driver.finish();
-    // Ctrl-C also kills replicas that are just starting, which looks like a crash. Mark the run as interrupted, so that
-    // it does not count as failed.
+    // If the user pressed Ctrl-C, mark the run as interrupted. The signal may have killed a replica during its startup,
+    // and that must not count as a failed run.
     report.complete &= !stage.signals.stop_requested();
     Ok((report, recording))
 }
@@ -138,8 +138,8 @@ struct Driver<'o> {
     hops: StreamRng,
     rates: StreamRng,
     pace: Pace,
-    /// The source of random timer jitter, which makes client requests slightly late. `None` if the config requires
-    /// exact times.
+    /// The source of small random delays for client requests. The delays imitate the imprecise timers of a real
+    /// machine. `None` if the config requires exact times.
     waits: Option<Waits>,
     now: Duration,
 }
@@ -258,7 +258,7 @@ impl<'o> Driver<'o> {
         turns.min().unwrap_or((Duration::MAX, 0))
     }
 
-    /// Fires everything that is due: client requests and scheduled events.
+    /// Triggers the client requests and planned faults whose time has come.
     fn fire(&mut self, stage: &mut Stage<'_>) -> Result<(), String> {
         while self.simulation.fire(self.now) {
             self.carry_out(stage)?;
@@ -364,8 +364,7 @@ impl<'o> Driver<'o> {
             Next::Waits(until) => replica.waits_until = until,
             Next::Ends => {
                 let how = replica.process.take().map(Process::end);
-                // Everything that the replica has sent must arrive before the simulation learns that the replica has
-                // ended.
+                // Report the exit with a delay, so that the replica's last datagrams arrive first.
                 let known_at = turn.now + 2 * HOP[1];
                 let died = Event::Died(how.unwrap_or_default());
                 self.queue.push(known_at, (index, died));

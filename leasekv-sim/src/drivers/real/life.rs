@@ -1,6 +1,7 @@
-//! One process of a replica, from its start until it and all its descendants are gone.
+//! Manages a replica's process, from its start until it and all its descendants are gone.
 //!
-//! Descendants that have left the process group are tracked only as far as the module `strays` can find them.
+//! A descendant that leaves the process group is found by an inherited environment variable. It is missed if it clears
+//! its environment, or if the system has no `/proc`.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt;
@@ -31,8 +32,8 @@ pub(super) struct Life {
     mark: Mark,
     phase: Phase,
     said: Said,
-    /// A background thread for killing descendants outside the process group. It starts when the replica is stopped or
-    /// dies.
+    /// The cleanup thread, which kills any descendants that have left the process group. `None` until the replica is
+    /// stopped or dies.
     hunt: Option<JoinHandle<()>>,
 }
 
@@ -45,7 +46,7 @@ enum Phase {
     Killed,
     /// The process exited on its own at the given time. Some of its output may still be unread.
     Ended(Instant),
-    /// The process is gone, and there is nothing more to report about it.
+    /// The final phase: the process has exited, and no longer needs to be polled.
     Over,
 }
 
@@ -109,7 +110,7 @@ impl Life {
         may_be
     }
 
-    /// Like [`terminate`](Self::terminate), but also ends descendants outside the process group.
+    /// Sends SIGTERM to the process group, and also stops any descendants that have left the group.
     pub(super) fn terminate_all(&mut self, now: Instant) {
         if self.terminate(now) {
             let (mark, group) = (self.mark.clone(), self.group);
@@ -166,8 +167,8 @@ impl Life {
                 self.hunt_strays();
             }
             (phase, Some(status)) => {
-                // Report a process that ignored SIGTERM and needed SIGKILL. Another thread may have sent the SIGKILL,
-                // so only the exit status shows whether that happened.
+                // Report a process that did not exit after SIGTERM and had to be killed. Use the exit status to tell,
+                // because the SIGKILL may have come from another thread.
                 let was_killed = status.signal() == Some(Signal::KILL.as_raw());
                 if was_killed && matches!(phase, Phase::Asked(_)) {
                     endings.push(Ending::HadToBeKilled);

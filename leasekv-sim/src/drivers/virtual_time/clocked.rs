@@ -1,5 +1,5 @@
-//! Defines `Core`, a replica that runs inside the simulator's process. Each has its own clock, which starts at a random
-//! value and may drift.
+//! Replicas that run inside the simulator's process. Each replica has its own clock, which starts at a random value and
+//! may drift.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,22 +20,23 @@ pub(super) struct Core {
     pub(super) alive: bool,
     /// The replica's disk, if the run has disks. Without one, a restart loses all data.
     pub(super) disk: Option<Disk<Command>>,
-    /// The seed of the replica's first start.
+    /// The replica's initial random seed. Each restart derives a new seed from it.
     seed: u64,
     /// The number of times that the replica has been started.
     lives: u64,
-    /// Whether this replica's disk was ever wiped. Peers ignore a replica that has lost its data.
+    /// Whether a simulated fault has ever erased this replica's disk. Such a replica is not expected to catch up,
+    /// because its peers ignore a member that has lost its data.
     pub(super) is_wiped: bool,
     pub(super) clock: Clock,
     /// The inputs that have queued up while the replica is paused. `None` if it is not paused.
     pub(super) paused: Option<VecDeque<Input>>,
-    /// The time at which the replica was paused. Only set when a test injects the bug `ClockReadTooEarly`, which makes
-    /// the replica use this stale time for one step after it resumes.
+    /// A stale clock reading from the start of a pause, which the replica uses in its first step after resuming. Only
+    /// set by tests that deliberately inject this mistake (`ClockReadTooEarly`).
     pub(super) clock_read_at: Option<Duration>,
     /// The time at which the replica's next timer fires, on the simulator's clock.
     pub(super) deadline: Duration,
-    /// The latest arrival time scheduled for a datagram to this replica. The next datagram arrives no earlier, because
-    /// local sockets preserve order. Only an injected network delay can reorder datagrams.
+    /// The arrival time of the previous datagram to this replica. Used to deliver datagrams in order, except for those
+    /// that a network fault delays.
     pub(super) last_in: Duration,
 }
 

@@ -11,7 +11,7 @@ fn parse(text: &str) -> Result<Envelope<'_, &[u8]>, String> {
     })
 }
 
-/// Parses a message that is expected to yield `Body::Wrong`, such as one to an unknown destination. Returns the reason.
+/// Parses a message that has an unknown destination or is an invalid answer to a client. Returns the error text.
 fn wrong(text: &str) -> String {
     match parse(text).unwrap().body {
         Body::Wrong(why) => why,
@@ -63,7 +63,7 @@ fn an_answer_has_a_kind_a_mid_and_perhaps_a_value() {
     assert!(wrong(&text("done", r#","MID":"m""#)).contains("unknown type"));
 }
 
-/// The simulator must read a message's `leader` field even if the message's destination is unknown.
+/// An unknown destination or an invalid body must not keep the `leader` field from being decoded.
 #[test]
 fn what_is_wrong_only_where_it_goes_is_a_message_with_a_leader() {
     let text = r#"{"src":"0000","dst":"0009","leader":"0003","type":"x"}"#;
