@@ -29,12 +29,13 @@ type Measure = fn(&Path);
 
 /// All benchmarks, with their command-line names.
 const ROWS: [(&str, Measure); 7] = [
+    // This must run first, because the process keeps memory that the other benchmarks have freed.
+    ("memory", memory),
     ("bytes", bytes),
     ("syncs", syncs),
     ("put", put),
     ("start", start::start),
     ("stall", stall),
-    ("memory", memory),
     ("virtual", virtual_time),
 ];
 
