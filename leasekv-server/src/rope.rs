@@ -42,15 +42,15 @@ enum Node<T: Element> {
     Branch(Vec<Tree<T>>),
 }
 
-/// Locks the global list of subtrees that are waiting to be freed. The list cannot grow without bound, because a few
-/// subtrees are freed whenever a node is allocated.
+/// Locks the global list of subtrees that are waiting to be freed. Some of them are freed whenever a rope grows by a
+/// node, so that freeing keeps pace with growth.
 fn dropped() -> MutexGuard<'static, Vec<Box<dyn Send>>> {
     static DROPPED: Mutex<Vec<Box<dyn Send>>> = Mutex::new(Vec::new());
     DROPPED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Frees some of the memory that dropped ropes have left behind: up to `branches` subtrees, of at most 1,024 elements
-/// each.
+/// Frees some of the memory that dropped ropes have left behind: the children of up to `branches` branch nodes. That is
+/// at most 1,024 elements per branch, because deeper levels are queued again.
 pub fn free_some(branches: usize) {
     for _ in 0..branches {
         // Dropping `children` may lock the list again, so do not hold the lock beyond this statement.

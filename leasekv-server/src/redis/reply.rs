@@ -251,10 +251,11 @@ impl<'a> Reply<'a> {
         self.to.len()
     }
 
-    /// The approximate size of the reply so far, counting only strings and scores. It is the same in RESP2 and RESP3.
+    /// The approximate size of all bulk strings and scores that this encoder has written. It is the same in RESP2 and
+    /// RESP3.
     ///
-    /// Size limits must use this instead of the exact length. Every member applies each write and must reach the same
-    /// result, but followers do not know the client's protocol version.
+    /// A size limit that can stop a write must use this instead of the exact length. Every member applies the write and
+    /// must reach the same result, but followers do not know the client's protocol version.
     pub(super) fn weight(&self) -> usize {
         self.weight
     }

@@ -11,8 +11,8 @@ use super::table::Kind::{Connection, Read, Write};
 use super::table::{Command, Kind, Run, Spec};
 use super::types::{Hash, Set, SortedSet};
 
-/// A template for the `Spec` of a command without a handler function. A handler can access only the keys of one
-/// database, so commands that need more are built into the keyspace or the server.
+/// A template for the `Spec` of a command without a handler function. The keyspace or the server runs such a command in
+/// a `match` on `Command`.
 const fn special(command: Command, kind: Kind) -> Spec {
     let version = match kind {
         Connection => FIRST_VERSION,

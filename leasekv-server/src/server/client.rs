@@ -28,7 +28,8 @@ pub struct Client {
     pub is_readonly: bool,
     /// Whether the client has sent a request that only the leader answers.
     pub needs_leader: bool,
-    /// The start of the client's current streak of redirected requests; `None` if its last request was not redirected.
+    /// Since when all of the client's reads and writes have been redirected to the leader; `None` if the last one was
+    /// not.
     pub redirected_since: Option<Time>,
     /// The commands since `MULTI`; `None` outside a transaction.
     pub transaction: Option<Box<Transaction>>,

@@ -71,7 +71,7 @@ use super::reply::{Protocol, Reply};
 use super::script::texts::Texts;
 use super::table::{Command, Kind, Run, Spec, look_up};
 
-/// Each time a log entry advances the clock, at most this many expired keys are removed from each database.
+/// Each time a log entry sets the clock, at most this many expired keys are removed from each database.
 const REMOVED_WITH_TIME: usize = 1000;
 /// Before each write command, up to this many expired keys are removed, so that cleanup keeps pace with the writes.
 const REMOVED_WITH_WRITE: usize = 2;
@@ -348,7 +348,8 @@ impl Keyspace {
 
     /// Whether a read must wait for a new log entry. Only entries advance the keyspace's time, so that time can lag
     /// behind `now_ms`. The lag would give a wrong result in two cases:
-    /// - A requested key has expired since the last entry. For a command without key arguments, any key counts.
+    /// - A requested key has expired since the last entry. If the command has no keys at fixed positions, as with
+    ///   `SCAN` or `XREAD`, any expired key in the database counts.
     /// - The command reports idle times (`XPENDING`, `XINFO CONSUMERS`).
     pub fn is_due(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
         let (database, args) = split(args);

@@ -34,7 +34,7 @@ impl Keyspace {
         script::eval(version, args, false, day_ms, &mut run, reply)
     }
 
-    /// Runs EVAL_RO. `now_ms` is the current time, used to tell which keys have expired.
+    /// Runs EVAL_RO. `now_ms` is the cluster's current time, which commands such as TTL and TIME need.
     pub(super) fn eval_ro(
         &self,
         database: usize,

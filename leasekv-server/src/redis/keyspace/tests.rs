@@ -49,7 +49,7 @@ fn check(keyspace: &Keyspace) {
         .for_each(|(_, items)| items.check());
 }
 
-/// The encoded snapshot of a keyspace, in parts of at most `max_bytes`.
+/// The encoded snapshot of a keyspace, in parts of up to `max_bytes`. A larger item gets a part of its own.
 fn parts(keyspace: &Keyspace, max_bytes: usize) -> Vec<Vec<u8>> {
     let frozen = keyspace.freeze();
     let (mut parts, mut next) = (Vec::new(), 0);

@@ -22,7 +22,7 @@ const OVERHEAD_BYTES: usize = 128;
 #[derive(Debug, Eq, PartialEq)]
 pub(super) struct Answered {
     pub(super) token: Arc<[u8]>,
-    /// The reply, encoded in RESP3.
+    /// The reply, in RESP3 or in the superset of it that `Reply::stored` writes.
     pub(super) reply: Box<[u8]>,
 }
 

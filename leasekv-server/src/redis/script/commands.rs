@@ -29,7 +29,7 @@ pub(super) struct Commands<'a> {
     pub(super) run: &'a mut Run<'a>,
     /// Whether writes are refused.
     pub(super) is_readonly: bool,
-    /// The current Unix time as the script sees it, in milliseconds. It comes from the log, so all members agree on it.
+    /// The Unix time that the script sees, in milliseconds. For a script in the log, it is the same on all members.
     pub(super) day_ms: u64,
 }
 

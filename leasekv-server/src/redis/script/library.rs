@@ -247,7 +247,6 @@ fn compile(
     })
 }
 
-/// Creates a table of functions.
 fn functions(lua: &Lua, host: &Rc<Host>, functions: &[(&'static str, Function)]) -> Result<Table> {
     let table = lua.create_table()?;
     add(lua, host, functions, &table)?;
@@ -271,7 +270,6 @@ fn add(
     Ok(())
 }
 
-/// Copies the fields with these names from one table to another.
 fn copy(names: &[&str], from: &Table, to: &Table) -> Result<()> {
     names
         .iter()

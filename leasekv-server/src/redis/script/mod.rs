@@ -93,9 +93,9 @@ fn with_machine<R>(version: u32, run: impl FnOnce(&Machine) -> R) -> R {
 
 /// Runs `EVAL script numkeys [key ...] [arg ...]`, or `EVAL_RO` if `is_readonly` is set.
 ///
-/// - `version` is the log format version. It determines which Lua functions exist, and how much of the script's step
-///   budget each one uses.
-/// - `day_ms` is the current Unix time in milliseconds. It comes from the Raft log, so all members agree on it.
+/// - `version` is the log format version. It determines which Lua libraries exist, and how much of the script's step
+///   budget `redis.call` uses.
+/// - `day_ms` is the current Unix time in milliseconds. For a script in the log, it must be the same on all members.
 /// - `run` executes the Redis commands that the script calls.
 ///
 /// # Errors

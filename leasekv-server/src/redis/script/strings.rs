@@ -262,7 +262,7 @@ fn gsub(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(results)
 }
 
-/// The Rust half of `string.gsub`: finds the matches, which Lua code then replaces. Returns two tables:
+/// Finds the matches for a `string.gsub` whose replacement is a table or a function. Returns two tables:
 ///
 /// 1. The text around the matches, at indices 1, 3, 5 and so on. The replacements will go at the even indices.
 /// 2. For each match, a table of its captures. The field `count` says how many, and `whole` is the matched text.

@@ -119,8 +119,8 @@ fn sort(args: &Arguments, host: &Host) -> Result<MultiValue> {
                 texts.push(text.to_vec());
             }
             Value::Integer(number) => numbers.push(number as f64),
-            // Give up on NaN and zeros. Lua's `<` cannot order NaN, or 0.0 against -0.0, so only Lua's own algorithm
-            // puts them where Redis would.
+            // Leave NaN and -0.0 to the general algorithm. Lua's `<` cannot order NaN, or 0.0 against -0.0, so only
+            // Lua's own algorithm puts them where Redis would.
             Value::Number(number) if number.abs() > 0.0 => numbers.push(number),
             _ => return false.into_lua_multi(args.lua),
         }

@@ -60,7 +60,7 @@ fn endless_loops_end_whatever_they_catch() {
     }
 }
 
-/// These scripts create huge strings with few instructions, so only the limit on bytes can stop them.
+/// These scripts create huge strings with few instructions. They must be stopped, because bytes cost steps too.
 #[test]
 fn strings_are_counted_before_they_are_made() {
     assert!(is_stopped("return #string.rep('x', 1e9)"));

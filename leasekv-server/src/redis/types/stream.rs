@@ -69,7 +69,7 @@ pub(crate) struct Group {
 pub(crate) struct Consumer {
     pub group: Text,
     pub name: Text,
-    /// The time of the consumer's last request, in milliseconds on the cluster's clock.
+    /// When the consumer was created, or last read or claimed entries. In milliseconds on the cluster's clock.
     pub seen_ms: u64,
 }
 
