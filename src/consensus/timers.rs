@@ -52,7 +52,6 @@ impl Timers {
         *slot = (*slot).max(Some(end));
     }
 
-    /// Stops all timers.
     pub(super) fn stop_all(&mut self) {
         *self = Timers::default();
     }

@@ -147,7 +147,7 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// The last index that a quorum has acknowledged; 0 if this replica does not lead.
+    /// The last index that a quorum has, counting the leader's unsynced entries; 0 if this replica does not lead.
     pub(crate) fn held_by_quorum(&self) -> Index {
         let replicator = self.replicator();
         replicator.map_or(Index::ZERO, |it| it.held_by_quorum(&self.core))

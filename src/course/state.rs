@@ -24,8 +24,8 @@ const MAX_ENTRIES: usize = 25;
 /// Reports truncate a client's message ID to this length. The simulator's clients use only 16 characters.
 const MAX_MID_CHARACTERS: usize = 32;
 
-/// The changes since the last report. A field is `None` if it has not changed. The first report of a replica contains
-/// all fields.
+/// The changes since the last report. A field is `None` if it has not changed. A replica's first report has all fields,
+/// but omits `log` if the log is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StateChange {
@@ -52,7 +52,7 @@ pub struct StateChange {
     /// The number of client requests that are queued outside the log, waiting for a leader, a quorum or a lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<usize>,
-    /// The number of puts in the log that this replica may still have to answer. Followers answer puts too.
+    /// The number of puts that this replica appended as leader, and has not yet applied or found to be overwritten.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owed: Option<usize>,
     /// The changes of the log.

@@ -72,7 +72,7 @@ pub(super) fn read_receipt((follower, life, outcome): WireReceipt) -> Option<Rec
     })
 }
 
-/// Encodes a time for a message, as nanoseconds since the epoch of the sender's clock.
+/// Encodes a time for a message, as nanoseconds since its clock's epoch.
 pub(super) fn write_time(time: Time) -> u64 {
     u64::try_from(time.since_epoch().as_nanos()).unwrap_or(u64::MAX)
 }

@@ -62,7 +62,6 @@ impl<F: Files> Access<F> {
         read.map_err(|error| self.told("read it", name, &error))
     }
 
-    /// Creates a file.
     pub(super) fn create(&mut self, name: &str) -> Result<Handle<F::File>, Failure> {
         let file = self.change("create it", name, |files| files.create(name))?;
         let name = name.to_owned();

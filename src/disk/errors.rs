@@ -44,8 +44,8 @@ impl fmt::Display for TornTail {
     }
 }
 
-/// The reason why a directory cannot be opened. Opening has changed nothing in the directory, except that unfinished
-/// files may have been removed.
+/// The reason why a directory cannot be opened. The failed attempt has not changed the stored state, but may have
+/// removed unfinished or obsolete data.
 #[derive(Debug)]
 pub enum OpenError {
     /// Another process uses the directory.
@@ -124,7 +124,7 @@ impl From<Failure> for OpenError {
     }
 }
 
-/// A write or sync that failed. It is not retried, and nothing else is written after it.
+/// A file operation that failed. It is not retried. After a failed write or sync, nothing more is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The operation that failed.

@@ -1,7 +1,7 @@
 //! Frames: the unit in which files are written, synced and checked.
 //!
-//! A frame contains everything that one sync makes durable. So a crash can tear at most one frame of a log: the last. A
-//! checksum over the frame shows whether it is complete, whichever parts of it reached the disk.
+//! The log is synced after each frame, so a crash can tear only its last frame. A checksum over the frame shows whether
+//! it is complete, whichever parts of it reached the disk.
 //!
 //! | bytes | contents |
 //! | --- | --- |
@@ -113,7 +113,6 @@ fn blank_sectors(bytes: &[u8], offset: usize) -> u32 {
     count.count() as u32 + u32::from(blank(first))
 }
 
-/// The decoded header of a frame.
 struct Header {
     length: usize,
     number: u64,

@@ -37,7 +37,8 @@ pub struct Contents {
     pub snapshots: Vec<SnapshotFound>,
     /// A partial write at the end of the log, left by a crash. It does not count as damage.
     pub torn: Option<TornTail>,
-    /// A description of each damaged place. A directory with any damage cannot be opened.
+    /// A description of each damaged place. Damage to the header, the log or the newest snapshot keeps the directory
+    /// from being opened.
     pub damage: Vec<String>,
     /// Unfinished files. They are removed when the directory is opened.
     pub temporary: Vec<String>,
@@ -50,7 +51,7 @@ pub struct Contents {
 pub struct EntriesFound {
     /// The indices of the first and the last entry.
     pub indices: (u64, u64),
-    /// The terms of the first and the last entry.
+    /// The lowest and the highest term of the entries.
     pub terms: (u64, u64),
     /// The total length of the entries, in bytes.
     pub bytes: u64,

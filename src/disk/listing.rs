@@ -21,7 +21,6 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    /// Lists a directory.
     pub(super) fn of<F: Files>(access: &Access<F>) -> Result<Listing, Failure> {
         let mut listing = Listing::default();
         for name in access.list()? {

@@ -12,7 +12,7 @@ pub enum Mistake {
     SyncRetried,
     /// Accepting any frame that has the right length, without verifying its checksum.
     TornTakenForWhole,
-    /// Treating corruption anywhere in the log as a torn final write.
+    /// Treating corruption in the newest log segment as a torn final write.
     DamageTakenForEnd,
     /// Relying on the data found at startup without syncing it first. It may exist only in the page cache.
     StartNotSynced,

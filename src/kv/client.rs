@@ -52,6 +52,6 @@ pub enum Outcome {
     Value(String),
     /// The request had no effect. The client should resend it to the leader named in the answer.
     Redirect,
-    /// The request had no effect, because this replica has no capacity for it at present.
+    /// The request had no effect. Either this replica's queue is full, or the put is too large.
     Fail,
 }

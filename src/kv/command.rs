@@ -105,7 +105,7 @@ pub(super) fn text_size_bound(texts: [&str; 3]) -> usize {
     texts.into_iter().map(escaped_size_bound).sum()
 }
 
-/// An upper bound for the size of `text` as a quoted string, in bytes.
+/// An upper bound for the size of `text` in JSON, in bytes. Escape sequences count; the enclosing quotes do not.
 pub(super) fn escaped_size_bound(text: &str) -> usize {
     // Most strings need no escapes. This loop has no early exit, so that the compiler can process many bytes in one
     // step.

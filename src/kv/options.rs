@@ -32,9 +32,8 @@ pub struct Timing {
     ///
     /// The wait can be short, because on such a network silence usually means a crash.
     pub answerer_patience: Duration,
-    /// How long the leader waits on a lossy network before it answers a put that it had delegated to a now silent
-    /// follower. The follower may have answered already, so a short wait would risk a duplicate. Reads of the put's key
-    /// are delayed too.
+    /// Like `answerer_patience`, but for a lossy network. The silent follower may have answered the put already, so a
+    /// short wait would risk a second answer. Meanwhile, the same client's gets of that key wait too.
     pub answerer_doubt: Duration,
     /// How long the leader waits before it answers a put from an earlier term, if the replica assigned to answer it is
     /// silent. The wait is long because the client probably has its answer already.

@@ -35,8 +35,7 @@ pub struct Service {
     compactor: Compactor<Store>,
     /// A snapshot that has been taken but not yet handed to Raft, as (last applied index, copy of the store).
     next_snapshot: Option<(Index, Arc<dyn State>)>,
-    /// Whether the last step had more committed entries than it could apply in one batch. If so, the next step must run
-    /// immediately.
+    /// The index of the last entry that has been applied to the store.
     applied: Index,
     /// Whether the last step hit the limit `MOST_AT_ONCE` and left committed entries unapplied. If so, the next step
     /// must run immediately.

@@ -275,7 +275,8 @@ impl PreCandidate {
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
     campaign: Campaign,
-    /// The replicas to ask for votes: usually only those that granted the pre-vote.
+    /// The replicas to ask for votes. With disks, these are all other voters. Otherwise they are usually those that
+    /// granted the pre-vote.
     voters: Vec<Id>,
 }
 

@@ -20,7 +20,6 @@ use crate::consensus::timers::Timer;
 use crate::consensus::types::Term;
 use crate::id::Id;
 
-/// A follower's state.
 #[derive(Clone, Debug)]
 pub(crate) struct Follower {
     /// The time of the leader's last message; `None` if the leader is unknown or seems to have failed.

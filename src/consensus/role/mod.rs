@@ -6,7 +6,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | [`follower`] | waiting for the leader, and starting a campaign if it is silent (Raft §5.2) |
-//! | [`voter`] | votes and pre-votes, which every role can give (§5.2, §5.4.1) |
+//! | [`voter`] | the shared rules for granting votes and pre-votes (§5.2, §5.4.1) |
 //! | [`candidate`] | asking for pre-votes and votes (§5.2; thesis §9.6) |
 //! | [`leader`] | committing entries, and the lease (§5.4.2; the LeaseGuard paper) |
 
@@ -20,7 +20,6 @@ use candidate::{Candidate, PreCandidate};
 use follower::Follower;
 use leader::Leader;
 
-/// A replica's role.
 #[derive(Clone, Debug)]
 pub(super) enum Role {
     Follower(Follower),

@@ -1,4 +1,4 @@
-//! The rules for granting votes and pre-votes. They are the same in every role.
+//! The basic rules for granting votes and pre-votes, shared by the roles.
 //!
 //! A replica votes once in a term, and only for a candidate whose log is at least as up to date as its own (Raft §5.2,
 //! §5.4.1). A pre-vote is not binding.

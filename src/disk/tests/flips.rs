@@ -238,7 +238,7 @@ fn zeros_behind_the_end_are_room() {
             .expect("written");
         assert_eq!(reopen(&torn).expect("it is sound"), state, "{zeros} zeros");
     }
-    // After the last frame, any bytes other than zeros are damage.
+    // This garbage after the last frame has no blank sector, so it counts as damage and not as a torn write.
     let mut bad = disk.copy(0);
     let mut file = bad.open(name).expect("it is there");
     bad.write(&mut file, *length as u64, &[9; 600])

@@ -108,7 +108,6 @@ pub(super) fn open(
     Ok((directory, state, recovered.torn))
 }
 
-/// Creates a batch with these changes.
 pub(super) fn batch(changes: &[Change]) -> Batch {
     let mut batch = Batch::new();
     for change in changes {

@@ -66,10 +66,9 @@ pub(super) struct Ledger {
     items: VecDeque<(Index, Item)>,
     /// The index of the last log entry that this table reflects.
     seen: Index,
-    /// For each replica, the number of puts that it may still have to answer, including uncommitted ones.
+    /// The hash of each put's key, in the order of `items`. A separate array is faster to search.
     keys: VecDeque<u64>,
-    /// The number of open client replies assigned to each replica. (The leader can assign a put's reply to a follower.)
-    /// Uncommitted puts count, too.
+    /// For each replica, the number of puts that it may still have to answer, including uncommitted ones.
     holders: Vec<(Id, usize)>,
     /// The number of possibly unanswered puts, keyed by a hash of `(client, key)`. A get must wait for the same
     /// client's puts to the same key, and this map makes that check fast.
