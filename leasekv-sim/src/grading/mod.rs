@@ -37,7 +37,6 @@ fn good_runs(sweep: &Sweep) -> usize {
         .count()
 }
 
-/// The reason why a run failed.
 fn why(sample: &Sample) -> &str {
     let said = sample.violation.as_deref().unwrap_or(&sample.why);
     if said.is_empty() {

@@ -4,8 +4,8 @@
 //! into a *band*, which keeps only the first message, the last one and a count. Messages are similar if they are close
 //! in time and have the same sender, receiver, type and outcome (such as delivered or lost).
 //!
-//! The most informative messages are always shown separately: each request's first and last attempt, the answer that
-//! completed the request, and failures.
+//! As far as space allows, the most informative messages are shown separately: each request's first and last attempt,
+//! the answer that completed the request, and failures.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 

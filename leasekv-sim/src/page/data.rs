@@ -67,7 +67,8 @@ struct Messages<'a> {
     to: Vec<i32>,
     kind: Vec<usize>,
     sent: Vec<u64>,
-    /// Each message's arrival time. A negative value `-t` means that the simulator dropped the message at time `t`.
+    /// Each message's arrival time. A negative value `-t` means that the simulator processed the message at time `t`,
+    /// but it never arrived.
     end: Vec<i64>,
     fate: Vec<u8>,
     effect: Vec<i8>,

@@ -20,7 +20,8 @@ pub struct Ended {
     pub seed: u64,
     /// The run's duration.
     pub lasted: Duration,
-    /// `false` if the run was interrupted from outside. A run that stops early by itself counts as complete.
+    /// `false` if the run was aborted: by Ctrl-C, a broken invariant or a panic. A run that the simulation itself ends
+    /// early, as in a message storm, counts as complete.
     pub complete: bool,
     /// The leader that the simulator knew at the end, or [`Id::UNKNOWN`].
     pub leader: Id,
@@ -49,8 +50,7 @@ pub struct Evidence {
     pub unanswered_put: u64,
     /// The number of unanswered requests that reached a replica just as the simulator killed it.
     pub doomed: u64,
-    /// The number of planned requests that were still unsent when the run ended. Always 0 if the user interrupted the
-    /// run.
+    /// The number of planned requests that were still unsent when the run ended. Always 0 if the run was aborted.
     pub not_made: u64,
     /// Whether any put was answered with `ok`.
     pub stored: bool,

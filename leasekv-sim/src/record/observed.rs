@@ -32,13 +32,13 @@ pub struct Observed {
     pub types: Vec<SeenType>,
     /// The number of messages between replicas in each second of the run.
     pub per_second: Vec<u64>,
-    /// Puts that were acknowledged before a majority of the replicas could have stored them.
+    /// Puts that a replica acknowledged before it could know that a majority had them.
     pub early: Counted<EarlyAnswer>,
     /// The first wrong value that a get returned.
     pub wrong_value: Option<WrongValue>,
     /// The first answer that a replica sent to itself instead of to a client.
     pub misdirected: Option<Misdirected>,
-    /// Leaders that were replaced although no fault had occurred.
+    /// Living leaders that were replaced although there was no partition and no recent fault.
     pub deposed: Counted<Deposed>,
     /// Cases of two apparent leaders: A claimed to lead, then B, then A again.
     pub two_leaders: Counted<TwoLeaders>,
@@ -251,11 +251,11 @@ pub struct Unanswered {
     pub op: Op,
     /// The replica that the request was sent to. `None` if the client knew of no live replica.
     pub to: Option<Id>,
-    /// The request message's delivery status, such as "lost".
+    /// What the network did with the request message. `UnderWay` means that it was passed on to the replica.
     pub fate: Fate,
 }
 
-/// A put that was acknowledged too early: a quorum could not have stored it yet.
+/// A put that a replica acknowledged before it could know that a majority had it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EarlyAnswer {
     /// The time of the acknowledgement.
@@ -319,7 +319,7 @@ pub struct Misdirected {
     pub kind: String,
 }
 
-/// A leader that was replaced although the simulator had injected no fault.
+/// A living leader that was replaced although there was no partition and no recent fault.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Deposed {
     /// The time at which the new leader first claimed the leadership.

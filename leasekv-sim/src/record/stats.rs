@@ -53,7 +53,7 @@ pub struct Counters {
     pub answer_latencies: Vec<Duration>,
     /// The time from each completed request's first attempt to its `ok`, in the order of completion.
     pub request_latencies: Vec<Duration>,
-    /// For each killed leader, the time until another replica acknowledged a put.
+    /// For each killed leader, the time until the next acknowledged put, or until the end of the run if there was none.
     pub outages: Vec<Duration>,
 }
 

@@ -106,7 +106,7 @@ fn write_evidence(text: &mut String, cause: &Cause, indent: &str) -> std::fmt::R
     Ok(())
 }
 
-/// Explains why the run did not get the top grade for `metric`.
+/// Explains why the run missed the best grade that was possible for `metric`.
 pub(super) fn write_costs(text: &mut String, report: &Report, metric: Metric) -> std::fmt::Result {
     for line in costs::lines(report, metric) {
         writeln!(text, "    {}", shown(&line))?;

@@ -1,7 +1,7 @@
 //! A text chart of a run: the leader, faults and the number of waiting requests, with one column for each slice of
 //! time.
 //!
-//! This module only draws. No line is wider than the given width.
+//! This module only draws. The chart adapts to the terminal's width, down to a minimum size.
 
 use std::time::Duration;
 

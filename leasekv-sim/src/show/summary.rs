@@ -177,7 +177,7 @@ fn doomed(sweeps: &[Sweep], text: &mut String) {
     }
 }
 
-/// Lists a config's failed runs, each with a shell command that reproduces it.
+/// Lists the first of a config's failed runs, each with a shell command that reproduces it. The rest are only counted.
 pub fn failures(sweep: &Sweep) -> String {
     let command = &sweep.command;
     let mut text = String::new();

@@ -101,7 +101,7 @@ impl Terminal {
         self.moving
     }
 
-    /// Whether stdout is not read any more, or cannot be written.
+    /// Whether a write to stdout has failed, for example because the pipe was closed.
     pub fn is_closed(&self) -> bool {
         self.broken.get().is_some()
     }

@@ -115,7 +115,7 @@ impl Played {
             .strip_suffix(&format!(" --seed {seed}"))
             .unwrap_or(command);
         let way = Way {
-            // Older files lack this field. Their runs were always in virtual time.
+            // Older files lack this field. Back then, results of many runs were written only in virtual time.
             is_virtual: line.r#virtual.unwrap_or(true),
             at_a_time: line.jobs.max(1),
         };
@@ -225,8 +225,7 @@ mod tests {
         };
         let expected = Sample {
             violation: Some("it broke".to_owned()),
-            // The fixture is inconsistent: its actual grades are better than its "best reachable" grades. In that case
-            // the parser uses the actual grades for both.
+            // The parser never lets the best reachable grade be worse than the actual grade.
             reachable: std::array::from_fn(|at| {
                 report.verdict.reachable[at].min(report.verdict.tiers[at])
             }),

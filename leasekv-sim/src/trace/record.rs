@@ -113,7 +113,7 @@ pub struct State {
     /// `None` if the cause is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub causes: Option<Vec<usize>>,
-    /// The new state.
+    /// The parts of the state that changed, with their new values.
     #[serde(flatten)]
     pub change: StateChange,
 }
@@ -200,7 +200,7 @@ pub struct Operation {
 pub struct End {
     /// The time of the end.
     pub time_ns: u64,
-    /// Whether the run ended by itself. `false` if it was interrupted.
+    /// `false` if the run was aborted: by Ctrl-C, a broken invariant or a panic.
     pub complete: bool,
     /// Whether the run has passed without any violation.
     pub passed: bool,

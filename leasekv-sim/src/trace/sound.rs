@@ -9,7 +9,8 @@ use crate::record::timeline::Fault;
 use leasekv::course::state::LogChange;
 use leasekv::id::Id;
 
-/// The highest accepted snapshot index. The HTML report uses JavaScript, which would round very large integers.
+/// The highest index at which a log may begin after a snapshot. The HTML report uses JavaScript, which would round very
+/// large integers.
 const MAX_INDEX: u64 = 1 << 32;
 
 /// The length of each replica's log, according to that replica's state reports.

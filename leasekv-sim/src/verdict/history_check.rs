@@ -51,7 +51,7 @@ pub fn operations(history: &[HistoryEvent]) -> Vec<Operation> {
 /// The result of the linearizability check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Linearizability {
-    /// Not checked: no history was kept, or the run is incomplete.
+    /// Not checked: no history was kept, the run was aborted, or no request was completed.
     #[default]
     Unchecked,
     /// The history is linearizable.
@@ -65,9 +65,8 @@ pub enum Linearizability {
 impl Linearizability {
     /// Checks whether the history of a run is linearizable.
     ///
-    /// Puts that were answered with `redirect` or `fail` are left out, although they may still take effect. This causes
-    /// no false alarm: the client immediately retries with the same value, so the checker attributes that value to the
-    /// retry.
+    /// Puts that were answered with `redirect` or `fail` are left out. If such a put takes effect after that answer,
+    /// the checker attributes the value to the retry, which the client sends at once.
     pub fn of(history: &[HistoryEvent]) -> Linearizability {
         match check(&operations(history)) {
             Outcome::Linearizable { .. } => Linearizability::Holds,

@@ -26,7 +26,7 @@ pub struct Report {
     pub seed: u64,
     /// The run's duration.
     pub lasted: Duration,
-    /// `false` only if the run was interrupted from outside, for example by Ctrl-C.
+    /// `false` if the run was aborted: by Ctrl-C, a broken invariant or a panic.
     pub complete: bool,
     /// The replica that the simulator believed to be the leader when the run ended, or [`Id::UNKNOWN`].
     pub leader: Id,
@@ -38,8 +38,7 @@ pub struct Report {
     pub warnings: Vec<String>,
     /// The verdict by the university course's rules.
     pub verdict: Verdict,
-    /// Explanations of why the run failed. Definite causes come first, starting with the root cause. Likely causes
-    /// follow.
+    /// The problems found in the run, with the best explanation first. A run that passed can have some too.
     pub causes: Vec<Cause>,
     /// Diagnostic data, such as redirects and duplicate answers. `causes` is derived from it.
     pub observed: Observed,

@@ -23,7 +23,7 @@ pub struct Sample {
     pub reachable: [Tier; 4],
     /// Whether the run passed under the university course's rules and broke no consensus invariant.
     pub passed: bool,
-    /// The best available explanation of why the run failed. Empty if none was found.
+    /// The main problem found in the run, or empty if there was none. For a failed run, this says why it failed.
     pub why: String,
     /// The first broken invariant, wrong answer or non-linearizable history in the run, if any.
     pub violation: Option<String>,
@@ -31,7 +31,7 @@ pub struct Sample {
     pub doomed: u64,
     /// The median, the 99th percentile and the maximum of the time from a request's first attempt to its `ok`.
     pub request_latency: Option<[Duration; 3]>,
-    /// The length of each failover: the time from killing a leader until another replica acknowledged a put.
+    /// For each killed leader, the time until the next acknowledged put, or until the end of the run if there was none.
     pub outages: Vec<Duration>,
     /// The run's results as one line of JSON. `None` unless the simulator needs them for its output.
     pub json: Option<String>,

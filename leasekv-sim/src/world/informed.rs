@@ -51,8 +51,8 @@ impl Puts {
         }
     }
 
-    /// Stops tracking a put, because the replica with index `by` has answered the client. Returns the set of replicas
-    /// that have the put, to the best of that replica's knowledge. Returns `None` if the put was not tracked.
+    /// Stops tracking a put, because replica `by` has answered it with `ok`. Returns the replicas that `by` can know to
+    /// have the put, or `None` if the put was not tracked.
     pub fn acknowledge(&mut self, request: u32, by: usize) -> Option<Replicas> {
         let place = self.open.iter().position(|put| put.request == request)?;
         let put = self.open.remove(place)?;

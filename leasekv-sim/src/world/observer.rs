@@ -252,7 +252,7 @@ impl Observer {
         self.seen.replicas[from].last_led = Some(now);
     }
 
-    /// Records that a replica receives a message from another one.
+    /// Records that the network lets a message from one replica through to another. It may arrive later.
     pub fn passed_on(&mut self, from: usize, to: usize) {
         self.puts.pass_on(from, to);
     }
@@ -312,7 +312,7 @@ impl Observer {
     }
 
     /// Records that replica `by` answered a get with a wrong value, and gave `named` as its leader. `is_first` says
-    /// whether the run was free of errors until now.
+    /// whether this is the run's first incorrect message or value.
     pub fn wrong_value(
         &mut self,
         (by, named): (usize, Id),

@@ -20,8 +20,8 @@ const MEAN_WHEN_BUSY: Duration = Duration::from_millis(1);
 /// The maximum time by which the simulator oversleeps. Measurements on a real machine never exceeded it.
 const MOST: Duration = Duration::from_millis(20);
 
-/// A source of random wake-up latencies for the simulator. Each run models either an idle or a busy machine, chosen at
-/// random.
+/// A source of random wake-up latencies for the simulator. Each run picks its mean at random, between that of an idle
+/// machine and that of a busy one.
 #[derive(Debug)]
 pub(in crate::drivers) struct Waits {
     mean: Duration,

@@ -238,7 +238,8 @@ pub(super) fn redirects_in_a_circle(seen: &Seen<'_>) -> Option<Cause> {
         dead.any(|it| it.id == id)
     };
     let to_the_living = most.hops.iter().filter(|(_, to)| !dead(*to)).count();
-    // Report a redirect loop only if the request was redirected many times, at least half of them to living replicas.
+    // Report a loop only if the request was redirected many times, and at most half of its latest redirects led to dead
+    // replicas.
     let least = match seen.failed() {
         true => GOES_ROUND,
         false => GOES_ROUND_OFTEN,

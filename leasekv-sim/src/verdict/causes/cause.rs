@@ -23,9 +23,9 @@ pub struct Cause {
     pub kind: &'static str,
     /// A description in one sentence, without a full stop.
     pub text: String,
-    /// Whether the cause is only likely, not certain.
+    /// Whether this is only a hint: a guess, or a real problem that does not explain a failure.
     pub hint: bool,
-    /// The pieces of evidence, in chronological order.
+    /// The observations that support this diagnosis.
     pub evidence: Vec<Evidence>,
     /// The number of items omitted from `evidence` to keep that list short.
     pub left_out: u64,

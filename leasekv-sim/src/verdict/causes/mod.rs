@@ -23,8 +23,9 @@ pub use cause::{Cause, Evidence, Seen};
 pub(super) use cause::{list, milliseconds, plural, seconds};
 pub(super) use traffic::by_count;
 
-/// Diagnoses a run. Returns the definite causes, root cause first, and then the hints, which are only likely causes.
-/// For a failed run the list is never empty, and its first item is the best explanation.
+/// Diagnoses a run. Returns the definite causes, root cause first, and then the hints. If a failed run has no definite
+/// cause, the verdict's first error is added after the hints. For a failed run the list is never empty, and its first
+/// item is the best explanation.
 pub fn causes(seen: &Seen<'_>) -> Vec<Cause> {
     type Rule = fn(&Seen<'_>) -> Option<Cause>;
     const RULES: [Rule; 22] = [

@@ -18,8 +18,8 @@ const STILL: Duration = Duration::from_secs(1);
 pub(super) fn misdirected(seen: &Seen<'_>) -> Option<Cause> {
     let first = seen.observed.misdirected.as_ref()?;
     let all = &seen.observed.replicas;
-    // A replica may address an answer to itself on purpose. Report a wrong address only if the run failed and this
-    // replica never answered any client.
+    // A replica may use types such as `ok` for its own messages. So report a wrong address only if the run failed and
+    // this replica never answered any client.
     let answers = all.iter().any(|it| it.id == first.by && it.answers > 0);
     if answers || !seen.failed() {
         return None;

@@ -35,8 +35,8 @@ pub(super) fn crash_at_start(seen: &Seen<'_>) -> Option<Cause> {
     Some(told("crash_at_start", text, &crashed))
 }
 
-/// Finds replicas that died after sending `hello`. This includes replicas that the simulator killed because they had
-/// sent a malformed datagram.
+/// Finds replicas that died after sending `hello`. This includes replicas that the simulator killed for sending a
+/// datagram that was empty or not UTF-8.
 pub(super) fn crash(seen: &Seen<'_>) -> Option<Cause> {
     let crashed = dead(seen, |replica| replica.hello.is_some());
     let (first, death) = crashed.first()?;

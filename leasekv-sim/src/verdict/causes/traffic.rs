@@ -1,4 +1,4 @@
-//! Diagnoses failed runs by looking at the replicas' network traffic and printed output.
+//! Finds problems in the replicas' network traffic and printed output, even if the run passed.
 
 use super::cause::{Cause, Evidence, Seen, list, milliseconds, plural, seconds};
 use crate::record::observed::SeenType;

@@ -150,7 +150,7 @@ fn stale_gets(history: &[HistoryEvent]) -> Vec<String> {
     stale
 }
 
-/// Returns the first error of a run, if there is one.
+/// Describes a broken invariant, an incorrect answer or a stale read, if the run has one.
 fn broken(run: &Run) -> Option<String> {
     let violation = run.violation.as_ref().map(ToString::to_string);
     let incorrect = || run.report.evidence.incorrect.first().cloned();
