@@ -50,7 +50,7 @@ pub enum Group {
     Timing,
     /// Size limits.
     Limits,
-    /// Settings for how entries are routed between replicas. They trade message count against latency.
+    /// How entries are routed between replicas, and whether they are stored on disk.
     Tuning,
 }
 

@@ -27,7 +27,6 @@ const WHOSE: DirectoryOwner = DirectoryOwner {
 /// The environment variable that tells a test's child process which data directory to use.
 const DIRECTORY_VARIABLE: &str = "LEASEKV_TEST_DIRECTORY";
 
-/// The contents of a directory.
 #[derive(Debug, Default)]
 struct Contents {
     recovered: Recovered,
@@ -217,7 +216,7 @@ fn another_process_is_kept_out() {
     );
 }
 
-/// Writes entries one after the other, and prints the index of the last durable entry each time it changes.
+/// Writes entries without end. Prints the index of the last durable entry whenever the writer reports progress.
 #[test]
 #[ignore = "run by another test, as another process"]
 fn writes_until_it_is_killed() {

@@ -226,7 +226,7 @@ fn absurd_messages_between_replicas_stop_none_of_them() {
     assert_eq!(net.get("new"), "v");
 }
 
-/// Makes the replicas exchange messages of all types, and returns one of each.
+/// Makes the replicas exchange messages of all types except `TimeoutNow`, and returns one of each.
 fn messages_of_all_types(net: &mut Net) -> Vec<Value> {
     net.put("k", "v");
     let leader = net.ask(json!({"type": "get", "key": "k"}))["leader"].clone();

@@ -89,7 +89,7 @@ pub fn check_within(operations: &[Operation], max_states_per_key: u64) -> Outcom
 /// The indices of the operations, grouped by key. The keys are in the order of their first operation.
 struct Groups {
     members: Vec<usize>,
-    /// The end offset of each key's group in the vector above.
+    /// The end offset of each key's group in `members`.
     ends: Vec<usize>,
 }
 

@@ -53,7 +53,7 @@ pub struct DiskFaults {
     pub fail: f64,
     /// The share of syncs that find the disk full. The replica then exits.
     pub full: f64,
-    /// The probability that a replica reads a flipped bit at startup. It then fails to start.
+    /// The probability that a replica reads a flipped bit at startup. It may then fail to start.
     pub flip: f64,
 }
 

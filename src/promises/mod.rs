@@ -1,7 +1,7 @@
 //! An invariant checker for a whole cluster. It runs each time a replica takes a step.
 //!
 //! The simulator, the randomized tests and the model checker all use it. It only reads the replicas' state, so it never
-//! influences a run. It is incremental: a check's cost depends only on what the step changed.
+//! influences a run. Most checks are incremental: they look only at what the step changed.
 //!
 //! | file | content |
 //! | --- | --- |
@@ -201,11 +201,12 @@ impl Promises {
         self.raft.snapshot_synced(id, snapshot);
     }
 
-    /// Checks that a replica restarts with everything that was durable.
+    /// Records a restart, and checks the recovered term, vote, log and snapshot. It does not notice missing log
+    /// entries.
     ///
     /// # Errors
     ///
-    /// If something is missing.
+    /// If a durable term or vote is lost, the log violates Log Matching, or the snapshot is wrong.
     pub fn restarted(&mut self, view: &View<'_>, restored: &Restored<Command>) -> Checked {
         self.raft.restarted(view.consensus(), restored)?;
         match restored.snapshot {

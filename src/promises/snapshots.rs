@@ -65,7 +65,6 @@ impl Promises {
         Ok(())
     }
 
-    /// The committed command at an index.
     fn committed_command(&self, index: Index) -> Option<&Command> {
         self.raft.committed_entry(index)?.command()
     }

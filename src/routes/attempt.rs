@@ -36,7 +36,7 @@ pub(crate) struct Attempt {
 /// The leader's decision when an acknowledgement is overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Resend all unacknowledged entries.
+    /// Retry in full: resend the unacknowledged entries, or poll the follower that answers the clients.
     Again,
     /// Retry cheaply, by sending the unacknowledged entries to a single follower. The caller must then ask for the next
     /// decision at once, because further retries may be due.

@@ -57,7 +57,8 @@ fn has_acknowledged(progress: &Progress) -> bool {
     progress.matched > Index::ZERO
 }
 
-/// The least recently contacted follower. Followers that seem to have failed are a last resort.
+/// The least recently contacted follower. Followers that seem to have failed, or have acknowledged nothing in this
+/// term, are a last resort.
 pub(super) fn next_in_turn<'a>(
     followers: impl Iterator<Item = (Id, &'a Progress)>,
     delivery: Delivery,

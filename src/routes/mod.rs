@@ -90,8 +90,7 @@ pub struct Silence {
 enum Way {
     /// Send one append, to be forwarded along a chain of the followers that are most likely to respond.
     Route,
-    /// Send no entries, and only ask this follower for its applied index. The leader has delegated answering some puts
-    /// to the follower, and needs to know whether that has been done.
+    /// Send the entries directly to each follower that lacks them. The leader does this if it seems to be cut off.
     Everybody,
     /// Send no entries, because a quorum has them. Only ask this follower for its applied index. The follower answers
     /// clients as it applies their puts, so the index shows which puts are answered.
@@ -241,7 +240,8 @@ impl Routes {
     /// The time from which the leader suspects that it has lost its quorum. Its messages then carry a flag, so that
     /// followers do not take them as proof of a working leader.
     ///
-    /// To avoid false alarms, this is `None` until a retry to all followers has gone unanswered.
+    /// With `Plan::Route`, this is `None` until a direct retry to the followers has gone unanswered. That avoids false
+    /// alarms.
     pub fn doubts_from<C: Command>(&self, consensus: &Consensus<C>) -> Option<Time> {
         if self.options.plan == Plan::Star {
             return consensus.doubts_from();

@@ -220,7 +220,7 @@ impl<M: Machine> Cluster<M> {
         self.network.clear();
     }
 
-    /// Cuts all links between the group and the other machines.
+    /// Cuts all links between the group and the other machines, and restores all other links.
     pub(crate) fn partition(&mut self, group: &[Id]) {
         self.cut.clear();
         for &one in self.nodes.keys() {

@@ -1,5 +1,5 @@
-//! The replica options for the scripted tests and the model check. Every value is spelled out here, so that changing a
-//! default does not change the tests' expected output. A test that needs another value overrides it.
+//! The replica options for the scripted tests and the model check. Every timeout and limit is spelled out here, so that
+//! changing its default does not change the tests' expected output. A test that needs another value overrides it.
 
 use std::time::Duration;
 

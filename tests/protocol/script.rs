@@ -86,7 +86,7 @@ pub(crate) trait Subject: Machine {
     /// that must answer the client.
     fn command(name: &str, at: LogId, named: Id) -> Self::Command;
 
-    /// Describes this replica's state, for the output of the script command `status`.
+    /// Extra text that the script command `status` shows after the replica's Raft state.
     fn state(&self) -> String;
 }
 

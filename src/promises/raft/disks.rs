@@ -57,7 +57,7 @@ impl<C: Command> Disks<C> {
         }
     }
 
-    /// Checks the state with which a replica restarts. `restored` is `None` if the stored state was lost.
+    /// Checks that a restarted replica still has its durable term and vote. `restored` is `None` if its disk was wiped.
     pub(super) fn restarted(&mut self, id: Id, restored: Option<&Restored<C>>) -> Checked {
         let Some(disk) = self.0.get_mut(usize::from(id.0)) else {
             return Ok(());

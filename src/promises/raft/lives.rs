@@ -30,11 +30,11 @@ impl<C: Command> Raft<C> {
         self.disks.snapshot_synced(id, snapshot);
     }
 
-    /// Checks that a replica restarts with everything that was durable.
+    /// Records a restart, and checks the recovered Raft state. It does not notice missing log entries.
     ///
     /// # Errors
     ///
-    /// If something is missing.
+    /// If a durable term or vote is lost, the log violates Log Matching, or the snapshot covers uncommitted entries.
     pub fn restarted(&mut self, replica: &Consensus<C>, restored: &Restored<C>) -> Checked {
         let id = replica.members().own();
         let known = &mut self.replicas[usize::from(id.0)];

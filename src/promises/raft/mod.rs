@@ -75,7 +75,8 @@ pub struct Raft<C> {
     /// The latest term in which an entry was committed.
     committing_term: Term,
     disks: Disks<C>,
-    /// The number of log compactions, summed over all replicas.
+    /// The number of log compactions, summed over all replicas. Installing a snapshot or restarting from one counts
+    /// too.
     compactions: u64,
     installs: u64,
     /// A function that labels a command in error messages.
@@ -222,7 +223,7 @@ impl<C: Command> Raft<C> {
         })
     }
 
-    /// Checks a snapshot that a replica has installed.
+    /// Checks that a snapshot that a replica has installed ends at a committed entry.
     fn check_installed(&mut self, replica: &Consensus<C>) -> Checked {
         let (id, base) = (replica.members().own(), replica.log().base());
         let covered = self.committed.get(..base.index.0 as usize);
@@ -412,7 +413,7 @@ impl<C: Command> Raft<C> {
             // Not hashed: this is a copy of the replicas' state, which the model checker already hashes.
             replicas: _,
             leaders,
-            // Not hashed: this is only a lookup table that speeds up comparing logs.
+            // Not hashed: this is the record of all entries ever seen, including overwritten ones. See above.
             entries: _,
             committed,
             // Not hashed: this can be derived from `committed`.

@@ -40,7 +40,8 @@ pub(crate) enum Action {
     /// `Elect(candidate, voters)`: the candidate wins an election with exactly these voters. The model checker treats
     /// the whole exchange of messages as one step.
     Elect(Id, Vec<Id>),
-    /// A replica is cut off or fails: messages from it and to it are lost.
+    /// A replica is cut off or fails. It can neither send nor receive, but messages that it sent earlier may still
+    /// arrive.
     Leave(Id),
     /// A replica that was cut off can be reached again.
     Return(Id),

@@ -36,8 +36,9 @@ struct Found {
     broken: Option<Broken>,
 }
 
-/// Searches all states within the limits. Fails if a guarantee is violated, an expected event never occurs, or there
-/// are too many states. For a violation, it prints the steps that lead there.
+/// Searches all states within the limits. Fails if a guarantee is violated, an expected event never occurs, the search
+/// is incomplete, or its counts in `docs/model-check.md` are out of date. For a violation, it prints the steps that
+/// lead there.
 fn check(name: &str, bounded: Bounded) {
     let found = search(name, &bounded, 1, Duration::from_secs(600));
     if let Some(broken) = found.broken {

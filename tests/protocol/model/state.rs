@@ -100,7 +100,6 @@ impl Node {
     }
 }
 
-/// The input with which a replica is called.
 enum Input {
     Letter(Arc<Envelope>),
     Request(Request),
