@@ -14,7 +14,7 @@ const INDEX_BITS: u32 = 20;
 /// idle.
 const KEPT_BYTES: usize = 4 << 10;
 
-/// An incoming connection, from a client or another member.
+/// An incoming connection, from a Redis client, another member or an HTTP client.
 #[derive(Debug)]
 pub struct Connection {
     /// The connection's ID, which this process never reuses. Its low bits are the slot index in [`Connections`].
@@ -67,7 +67,7 @@ impl Held {
 /// The kind of program that has opened a connection.
 #[derive(Debug)]
 pub enum Remote {
-    /// The kind of connection is not known yet, because no bytes have arrived.
+    /// The kind of connection is not known yet: no bytes have arrived, or only part of a member's handshake.
     Unknown {
         /// Whether the server was already at its client limit when it accepted the connection. If so, the connection is
         /// kept only if it comes from another member.

@@ -29,7 +29,7 @@ pub struct Directory {
     writer: Writer,
     /// The ticket of the latest submission to the disk thread.
     submitted: Ticket,
-    /// The on-disk format version that the directory was last upgraded to.
+    /// The highest on-disk format version that this process has asked the disk thread for. Starts at 0.
     format: u32,
     /// Metadata that is stored outside the Raft log, such as the list of this member's startups. It is read once, when
     /// the directory is opened.

@@ -47,9 +47,10 @@ const MAX_UNACCEPTED: i32 = 4_096;
 const SPARE_CONNECTIONS: usize = 32;
 /// The maximum number of bytes to read from one connection per iteration of the event loop.
 const READ_BYTES: usize = 256 << 10;
-/// The write timeout: a connection is closed if sending makes no progress for this long.
+/// A connection with unsent output is closed if no bytes move in either direction for this long.
 const READER_PATIENCE: Duration = Duration::from_secs(60);
-/// When reply buffers exceed the memory limit, a client that has read nothing for this long may be disconnected.
+/// When reply buffers exceed the memory limit, a client that has neither read nor sent anything for this long may be
+/// disconnected.
 const CROWDED_PATIENCE: Duration = Duration::from_secs(5);
 /// When the client limit is reached, a new connection has this long to identify itself as a cluster member. Otherwise
 /// it is closed.
@@ -343,7 +344,8 @@ impl Server {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    // Give up for now. The periodic housekeeping (`tend`) will try to accept the connection again.
+                    // Give up for now. `tend` retries the main listener. The HTTP listener is tried again when its next
+                    // connection arrives.
                     return warn!("no connection can be accepted: {error}");
                 }
             }
@@ -531,8 +533,8 @@ impl Server {
 
     /// Copies finished replies to the clients' output buffers.
     ///
-    /// `is_replaced` means that this member has just lost leadership. In that case, a client that would be redirected
-    /// with `MOVED` is disconnected instead, unless it is `READONLY`. See [`dismiss`](Self::dismiss) for the reason.
+    /// `is_replaced` means that this member has just learned who replaced it as the leader. A client that would get
+    /// `MOVED` is then disconnected instead, unless it is `READONLY`. See [`dismiss`](Self::dismiss) for the reason.
     fn answer(&mut self, is_replaced: bool) {
         let Shared {
             node,
@@ -570,8 +572,8 @@ impl Server {
         });
     }
 
-    /// Disconnects clients after this member has lost leadership. Some clients cannot follow redirects, and look for
-    /// the new leader only when their connection closes.
+    /// Disconnects clients after another member has taken over as the leader. Some clients cannot follow redirects, and
+    /// look for the new leader only when their connection closes.
     ///
     /// Pending replies are sent first. A client stays connected if it is `READONLY` or has never accessed a key.
     fn dismiss(&mut self) {

@@ -46,8 +46,8 @@ pub fn identity(directory: &Path) -> io::Result<String> {
 ///
 /// - `LEASEKV.DUMP DIRECTORY id` lets the client check that it has reached the right server. The command fails unless
 ///   `id` is the [`identity`] of this server's data directory.
-/// - `LEASEKV.DUMP KEYS n` exports all keys as Redis commands of at most `n` bytes each. The reply is a series of bulk
-///   strings that ends with an empty one.
+/// - `LEASEKV.DUMP KEYS n` exports all keys as Redis commands, of at most `n` bytes each where possible. The reply is a
+///   series of bulk strings that ends with an empty one.
 ///
 /// Returns `None` for any other command. `Some(true)` means that an export is starting, so the caller must take the
 /// connection out of the event loop.

@@ -14,7 +14,10 @@ use leasekv::consensus::Time;
 pub const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// Determines whether a connection comes from a client or from another member, and sets `connection.remote`. For a
-/// member, also verifies and answers the handshake. Returns the number of bytes consumed, or 0 if more are needed.
+/// member, also verifies and answers the handshake.
+///
+/// Returns the number of bytes consumed. That is 0 if more bytes are needed, and also for an accepted client, whose
+/// bytes are already requests.
 ///
 /// # Errors
 ///

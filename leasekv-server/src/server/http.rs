@@ -16,7 +16,6 @@ pub fn answer(bytes: &[u8], shared: &Shared, links: &Links, to: &mut Vec<u8>) ->
     respond(bytes, |path| page(path, shared, links), to)
 }
 
-/// Returns the page for a path, or `None` if there is no such page.
 fn page(path: &str, shared: &Shared, links: &Links) -> Option<Response> {
     let node = &shared.node;
     Some(match path {

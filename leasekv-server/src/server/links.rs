@@ -458,7 +458,8 @@ impl Link {
         }
     }
 
-    /// Closes the link, and schedules the next attempt to open it. Logs the problem if it differs from the last one.
+    /// Closes the link, and schedules the next attempt to open it. Logs the problem only if it is new and concerns the
+    /// peer's first address.
     fn give_up(&mut self, now: Time, problem: &Problem, peers: &mut Peers) {
         let text = problem.to_string();
         if self.problem != text && self.address == self.addresses[0] {

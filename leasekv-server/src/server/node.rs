@@ -224,9 +224,8 @@ impl Node {
     /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
     pub fn speak(&mut self, links: &mut Links) {
         let now = self.now();
-        // Send the status update before any vote. If this member were later restored from an older backup, it could
-        // forget its vote and vote twice. The update tells the peers of the latest startup, so they can recognize a
-        // backup that predates that startup.
+        // Send the status update before any vote, so that the peers know of this startup. They can then refuse an older
+        // backup of the data directory, which lacks the vote and would let this member vote twice.
         if let Some(notice) = self.peers.notice(now) {
             links.tell(&notice);
         }
@@ -243,8 +242,8 @@ impl Node {
         self.member.consensus().members().own() == member || self.peers.is_reachable(member)
     }
 
-    /// An upper bound on how stale this member's data is, compared with the leader's. `None` until the first contact
-    /// with a leader.
+    /// An upper bound on how stale this member's data is. `None` after a start, until the member has caught up with a
+    /// leader.
     pub fn age(&self) -> Option<Duration> {
         self.member.age(self.now())
     }
@@ -346,7 +345,7 @@ impl Node {
     }
 }
 
-/// Checks options such as `--peers` and `--join` against the cluster membership stored in the data directory.
+/// Checks `--peers`, `--join` and `--tls-ca` against the cluster membership stored in the data directory.
 fn check_options(settings: &Settings, member: &Member) -> Result<(), String> {
     let (members, configuration) = (
         member.consensus().members(),

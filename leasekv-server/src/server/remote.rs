@@ -84,7 +84,8 @@ impl Server {
 
     /// Connects to `address` and sends the password, if there is one.
     ///
-    /// - `name`: the server's advertised "host:port". With TLS, its certificate must be valid for this host.
+    /// - `name`: the server's advertised "host:port". With TLS, its certificate must be valid for this host, or be the
+    ///   one in `--tls-cert`.
     /// - `patience`: the timeout for connecting, and for each read or write.
     pub(super) fn connect(
         address: SocketAddr,

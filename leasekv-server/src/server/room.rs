@@ -32,8 +32,7 @@ pub struct Room {
 /// What the background thread found when it last checked the data directory and its disk.
 #[derive(Debug)]
 struct Seen {
-    /// The available disk space in bytes. Space taken by unfinished or obsolete snapshots counts as available, because
-    /// it is needed only temporarily.
+    /// The available disk space in bytes. Space taken by unfinished or obsolete snapshots counts as available.
     free_bytes: AtomicU64,
     /// Whether the directory is empty or does not exist.
     is_emptied: AtomicBool,

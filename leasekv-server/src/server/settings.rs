@@ -69,8 +69,8 @@ pub struct Settings {
 pub enum Purpose {
     /// Run a server.
     Serve,
-    /// Print all keys, from a running server or from its data directory. Reading the directory must work without the
-    /// password file, because systemd removes that file when the service stops.
+    /// Run `--dump` or `member recover`. On a stopped server, both must work without the password file, because systemd
+    /// removes that file when the service stops.
     Dump,
     /// Act as a client of a running server. No data directory is needed.
     Ask,
@@ -83,7 +83,7 @@ pub struct TlsFiles {
     pub certificates: PathBuf,
     /// The private key of the server's certificate.
     pub key: PathBuf,
-    /// The certificates of the authorities that sign the members' certificates. `None` if there are no other members.
+    /// The certificates of the authorities that sign the members' certificates. Optional for a server without peers.
     pub authorities: Option<PathBuf>,
 }
 

@@ -27,7 +27,7 @@ pub trait Item: Clone + Default {
     /// The key under which the trie stores this item.
     fn key(&self) -> &[u8];
 
-    /// Reads the item's reference count to load it into the CPU cache. The return value is meaningless.
+    /// Loads the item's reference count into the CPU cache by reading data next to it. The return value is meaningless.
     ///
     /// Cloning many items is several times faster if this is first called on all of them. The CPU can overlap the cache
     /// misses of plain reads, but not those of atomic increments.
@@ -105,7 +105,6 @@ impl<T: Item> Trie<T> {
         self.len() == 0
     }
 
-    /// Returns the leaf for a hash.
     fn leaf(&self, hash: u64) -> Found<'_, T> {
         let (mut node, mut level) = (&self.root, 0);
         loop {
@@ -265,8 +264,8 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// Returns mutable access to the leaf for a hash, and the number of branches above the leaf. Copies the leaf and
-    /// the branches if they are shared.
+    /// Returns mutable access to the leaf for a hash, and the number of branches above the leaf. Copies those branches
+    /// if they are shared. The leaf's entries are copied only when they are changed.
     fn leaf_mut(&mut self, hash: u64) -> (&mut Leaf<T>, u32) {
         let (mut node, mut level) = (self, 0);
         loop {

@@ -2,7 +2,8 @@
 //!
 //! The main tests put a cluster of three servers under load, while killing and stopping its leaders. They check that:
 //!
-//! - The client reports no error to its user. The only exceptions are redis-py's Sentinel client and redis-rs.
+//! - The client reports no error to its user. The exceptions are redis-py's Sentinel client, redis-rs and redis-cli,
+//!   for which the test itself retries.
 //! - The history of all requests is linearizable.
 //! - No acknowledged write is lost.
 //!

@@ -37,7 +37,7 @@ struct Library {
     restart: Restart,
 }
 
-/// The condition under which a worker must be restarted after a change of the leader.
+/// Whether a worker must be restarted after a leader change.
 #[derive(Clone, Copy, PartialEq)]
 enum Restart {
     Never,

@@ -247,7 +247,8 @@ pub(crate) fn compare(protocol: Protocol) {
     }
 }
 
-/// Compares our `COMMAND INFO` replies with those of Redis. Skips XADD, whose key spec has an extra note in Redis.
+/// Compares our `COMMAND INFO` replies with those of Redis. Skips commands with subcommands. Also skips XADD, whose key
+/// spec has an extra note in Redis.
 pub(crate) fn compare_the_table() {
     let redis = Redis::start();
     let typed = table::all()

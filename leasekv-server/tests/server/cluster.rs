@@ -151,7 +151,6 @@ impl Cluster {
         self.processes[place] = Some(child);
     }
 
-    /// Returns the command that starts a server.
     fn command(&self, place: usize) -> Command {
         let peers = self.peers.iter().zip(1..);
         let peers: Vec<String> = peers

@@ -12,7 +12,6 @@ use crate::server::node::Node;
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
-/// The highest slot number.
 const LAST_SLOT: i64 = 16_383;
 
 /// The details of a member that are reported to Redis clients.

@@ -12,7 +12,7 @@ const OUT_OF_RANGE: Error =
 
 /// Returns the number of databases that clients can select. The number is 1 if either of these holds:
 /// - The store was created as a cluster. Redis Cluster also has only one database.
-/// - The Raft log still uses format version 1, for compatibility with the previous release.
+/// - The Raft log is held at format version 1 (`--hold-version`), for compatibility with the previous release.
 pub(super) fn count(shared: &Shared) -> usize {
     match !has_databases(shared) || is_held_back(shared) {
         true => 1,

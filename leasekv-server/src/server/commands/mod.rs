@@ -1,6 +1,6 @@
 //! Commands about connections, the server and the cluster.
 //!
-//! The replies match those of Redis wherever clients depend on them. This module must never change the keyspace.
+//! The replies match those of Redis wherever clients depend on them. This module must never change keys directly.
 
 pub mod channels;
 mod cluster;

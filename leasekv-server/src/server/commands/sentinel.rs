@@ -4,8 +4,8 @@
 //! leader that can reach a majority, it gives no address and reports the master as down. Clients then ask the other
 //! members, and try again later.
 //!
-//! Followers are not listed as replicas, because many client libraries would send reads to them. A follower would
-//! answer with a redirect, which only Redis Cluster clients understand.
+//! `SENTINEL` does not list followers as replicas, because many client libraries would send reads to them. A follower
+//! would answer with a redirect, which only Redis Cluster clients understand.
 
 use super::cluster::{self, Seen};
 use crate::redis::{Error, Reply};
@@ -58,7 +58,7 @@ pub(super) fn master(shared: &Shared, reply: &mut Reply<'_>) {
     state(NAME, &members[0], flags, &more, reply);
 }
 
-/// Replies to `SENTINEL SENTINELS`: all members except this one.
+/// Replies to `SENTINEL SENTINELS`: lists the other members, without learners.
 pub(super) fn sentinels(shared: &Shared, reply: &mut Reply<'_>) {
     let own = cluster::own_id(shared);
     let mut others = cluster::members(shared);

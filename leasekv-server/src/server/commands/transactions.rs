@@ -33,15 +33,16 @@ const ABORTED: Error =
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
 const NESTED: Error = Error::constant("ERR MULTI calls can not be nested");
 const NO_WATCH_INSIDE: Error = Error::constant("ERR WATCH inside MULTI is not allowed");
-/// The error for `SELECT` in a transaction that follows `WATCH`. The server assigns each request to a database on
-/// arrival. For a request pipelined after `EXEC`, it could not know yet whether the `SELECT` ran or was aborted.
+/// The error for `SELECT` in a transaction that follows `WATCH`. Such a transaction may or may not run. Until that is
+/// decided, the server would not know which database the client's next request is for.
 const NO_SELECT_AFTER_WATCH: Error =
     Error::constant("ERR SELECT is not allowed in a transaction after WATCH");
 
 /// The commands that a client has sent since `MULTI`.
 #[derive(Debug, Default)]
 pub struct Transaction {
-    /// The queued commands, encoded one after another. Each has a prefix that identifies its database.
+    /// The queued commands, encoded one after another. Commands for a database other than 0 have a prefix that names
+    /// it.
     packed: Vec<u8>,
     count: usize,
     /// The database that will be selected once the queued commands have run.
@@ -272,9 +273,10 @@ fn check(
     }
 }
 
-/// Handles an invalid request during a transaction: an unknown command, or a wrong number of arguments. An invalid
-/// `EXEC` ends the transaction. After any other invalid request, the next `EXEC` will run nothing. Returns the error to
-/// reply with.
+/// Handles an invalid request: an unknown command, or a wrong number of arguments. Returns the error to reply with.
+///
+/// An invalid `EXEC` ends the transaction and all watches. Any other invalid request inside a transaction makes its
+/// `EXEC` run nothing.
 pub fn abort(
     client: &mut Client,
     name: &[u8],

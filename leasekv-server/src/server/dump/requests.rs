@@ -71,7 +71,8 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
             let (item, behind) = unpack(rest).map_err(io::Error::other)?;
             rest = behind;
             let (database, item) = split(&item);
-            // Dump only keys. Skip the server's own bookkeeping, such as its clock and the `WATCH` state.
+            // Dump only keys. Skip the server's own bookkeeping: its clock (`t`), `ONCE` tokens (`o`) and watches
+            // (`w`).
             let &[letter, end, key, ref rows @ ..] = item else {
                 continue;
             };
