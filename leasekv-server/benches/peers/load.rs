@@ -13,7 +13,7 @@ use crate::language::{Answer, Language, VALUE, key};
 
 /// The timeout for connecting to a server, and for each wait for responses.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The warm-up period of a benchmark run. Responses during this period are not counted.
+/// The warm-up period of a timed benchmark run. Responses during this period are not counted.
 pub(crate) const WARM_UP: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug)]

@@ -241,7 +241,6 @@ impl System {
         panic!("{} cannot be measured", self.kind.name());
     }
 
-    /// Fills the store with `keys` keys.
     pub(crate) fn fill(&mut self, keys: u64) {
         let pipeline = if self.kind == Kind::Etcd { 1 } else { 16 };
         self.load(&Load {

@@ -75,7 +75,7 @@ pub use store::run_without_replies;
 /// Roughly how many bytes of committed requests are applied per iteration of the event loop. The limit keeps a large
 /// backlog from stalling the loop.
 const APPLIED_AT_ONCE: usize = 1 << 20;
-/// The retry interval for the leadership transfer during a shutdown. The successor is usually elected within this time.
+/// The retry interval for a leadership transfer. The successor is usually elected within this time.
 const HANDOVER_PATIENCE: Duration = Duration::from_millis(30);
 
 /// The error for a write that is refused for lack of disk space. The text is the same as in Redis.
@@ -610,15 +610,15 @@ impl Member {
     }
 
     /// Whether this leader has finished its work before a leadership transfer: it has answered all requests in its log,
-    /// and has logged the current time so that the next leader expires keys punctually.
+    /// and has logged the current time for the next leader.
     fn can_hand_over(&self) -> bool {
         self.leadership.term().is_some()
             && self.requests.proposed().len() == 0
             && !self.must_inform_successor()
     }
 
-    /// Whether this leader must log the current time before it hands over the leadership. The next leader's clock for
-    /// key expiry resumes from the last logged time, so an old value would make keys expire late.
+    /// Whether this leader must log the current time before it hands over the leadership. The next leader counts time
+    /// from the arrival of the last entry. If that entry was already old when it arrived, keys would expire late.
     fn must_inform_successor(&self) -> bool {
         let consensus = &self.consensus;
         let has_peers = !consensus.members().votes_alone();
@@ -743,8 +743,8 @@ impl Member {
         self.stored_version.max(self.version()) > FIRST_VERSION
     }
 
-    /// An upper bound on how stale this member's data is at `now`. `None` after a start, until the member has caught up
-    /// with the leader.
+    /// How stale this member's data may be at `now`. An idle leader assumes for a few seconds that its data is current.
+    /// `None` after a start, until the member has caught up with the leader.
     pub fn age(&self, now: Time) -> Option<Duration> {
         self.freshness.age(&self.consensus, now)
     }

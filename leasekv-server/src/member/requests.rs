@@ -129,7 +129,8 @@ pub(super) struct Requests {
     /// Requests that wait until a leader is available, the oldest first.
     held: VecDeque<Packed>,
     held_bytes: usize,
-    /// The number of waiting requests of each connection. Connections without waiting requests have no entry.
+    /// The number of waiting requests of each connection, not counting those in `blocked`. Connections without waiting
+    /// requests have no entry.
     waiting: HashMap<Connection, u32, BuildHasherDefault<rustc_hash::FxHasher>>,
     pub blocked: Blocked,
     pub replies: Replies,

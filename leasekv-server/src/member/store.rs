@@ -19,7 +19,7 @@ use leasekv::stored::opening::Rebuilt;
 /// The in-memory log may always grow to 1/16 of the keyspace's size, so that snapshots of a large keyspace are rare.
 /// Snapshots are copy-on-write, so each one slows down the writes that follow it.
 const SHARE_OF_KEYS: usize = 16;
-/// Large collections are stored as trees. After one is deleted, each call of `compact` frees this many tree nodes.
+/// Large collections are stored as trees. After one is deleted, each call of `compact` frees this many branches.
 const FREED_AT_ONCE: usize = 16;
 /// The number of requests whose keys are prefetched together.
 const FETCHED_AT_ONCE: usize = 16;
@@ -63,7 +63,7 @@ impl Store {
     }
 
     /// Takes a snapshot if the log has become too long. Also does a little cleanup on each call, freeing old log
-    /// entries and old snapshots. `log_bytes` is the configured size limit of the in-memory log.
+    /// entries and old snapshots. `log_bytes` is how much log to keep in memory. With a large keyspace, more is kept.
     pub(super) fn compact(&mut self, consensus: &mut Consensus<Batch>, log_bytes: usize) {
         let limit = log_bytes.max(self.keyspace.bytes() / SHARE_OF_KEYS);
         if self.compactor.is_due(consensus, limit) {
@@ -107,7 +107,7 @@ pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
     });
 }
 
-/// Advances the keyspace's clock to the batch's timestamp.
+/// Applies the batch's timestamp and metadata records to the keyspace's clock.
 fn set_clock(keyspace: &mut Keyspace, batch: &Batch) {
     let mut clock = keyspace.clock();
     batch.set(&mut clock);

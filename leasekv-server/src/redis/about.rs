@@ -89,7 +89,7 @@ fn key_spec(flags: &str, (first, range, step): (i8, i8, i8), reply: &mut Reply) 
     search(flags, ("index", first), ("range", &numbers), reply);
 }
 
-/// Writes the key specifications for a command with a variable number of keys, such as
+/// Writes the key specifications for a command whose arguments say where its keys are, such as
 /// `ZUNIONSTORE destination numkeys key...` or XREAD.
 fn counted_keys(spec: &Spec, reply: &mut Reply) {
     let mut flags = spec.key_flags;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-/// An error message quotes at most this many bytes of the request.
+/// The error for an unknown command quotes at most this many bytes of its name, and as many of its arguments.
 const MAX_REPEATED_BYTES: usize = 128;
 
 /// The text of an error reply: a code in capital letters, a space and a sentence, without line ends.
@@ -21,7 +21,7 @@ impl Error {
 
     /// The error for a client that has not sent the password yet.
     pub const NO_AUTH: Error = Error::constant("NOAUTH Authentication required.");
-    /// The error that clients get while no leader is known.
+    /// The error for a request that cannot be served or redirected, usually because no leader was found in time.
     pub const CLUSTER_DOWN: Error = Error::constant("CLUSTERDOWN The cluster is down");
 
     /// Creates an error from a constant text, which must not have line ends.

@@ -100,7 +100,8 @@ impl Pushed {
 pub(super) struct Client {
     id: Id,
     connection: Connection,
-    /// Whether the client sends only reads. Such a client uses Redis's `READONLY` mode, in which followers serve reads.
+    /// Whether the client uses Redis's `READONLY` mode, in which followers serve reads. Such a client sends only reads,
+    /// except at the very start of a run.
     pub(super) is_readonly: bool,
     waiting: VecDeque<Act>,
     /// The inputs for the client's next transaction: the length of the list that it watches, and its `WATCH` request.
@@ -216,7 +217,7 @@ impl Clients {
         }
     }
 
-    /// The number of acknowledged writes that were sent at `since` or later.
+    /// The number of write-once keys whose write was sent at `since` or later, and was acknowledged.
     pub(super) fn written_since(&self, since: Duration) -> usize {
         let things = self.things.iter();
         let written = things.filter(|it| it.asked_at >= since && it.fate == Fate::Done);

@@ -68,7 +68,7 @@ pub(super) struct Cluster {
     /// The time at which members are allowed to use the latest version of the log format.
     switches_at: Duration,
     pub(super) options: Options,
-    /// The number of bytes that a connection between members carries in a second; `None` if there is no limit.
+    /// The bytes of snapshot data that a connection between members carries in a second; `None` if there is no limit.
     pub(super) bandwidth: Option<u32>,
     /// The total bytes of snapshot data that members have sent.
     pub(super) snapshot_bytes: usize,
@@ -813,8 +813,8 @@ impl Cluster {
         self.tell(|| format!("nothing breaks any more; all lose power first: {lose_power}"));
         for at in 0..self.nodes.len() {
             self.nodes[at].disk.calm();
-            // A leader that is shutting down would exit later and stay down. Crash it now, so that the loop below
-            // restarts it.
+            // A member that is shutting down accepts no writes as leader, and only a fault would restart it. Crash it
+            // now, so that the loop below restarts it.
             let member = self.nodes[at].member.as_ref();
             if member.is_some_and(|member| {
                 lose_power || member.resigns_at.is_some() && member.steps_down_at.is_none()

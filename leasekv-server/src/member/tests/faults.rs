@@ -94,7 +94,7 @@ pub(super) fn break_something(cluster: &mut Cluster, operators: &mut Operators) 
     }
     let next = Duration::from_millis(cluster.rng.random_range(50..1_500));
     cluster.after(next, Event::Fault);
-    // A real server exits after it has resigned as leader. Simulate that with a crash.
+    // A real server exits once its orderly shutdown is complete. Simulate that with a crash.
     for at in 0..cluster.nodes.len() {
         let member = cluster.nodes[at].member.as_ref();
         if member.is_some_and(|member| member.has_resigned()) {

@@ -202,8 +202,8 @@ fn rare_mistakes_are_found() {
     }
 }
 
-/// Injects each consensus bug that no other test covers, and prints its name if the simulation misses it. A miss does
-/// not fail the test, because finding the bug may just take more seeds.
+/// Injects the consensus bugs that are hardest to find here, and prints the name of each one that the simulation
+/// misses. A miss does not fail the test, because finding the bug may just take more seeds.
 #[test]
 #[ignore = "takes many minutes; for a person who changes what breaks by chance"]
 fn search_for_the_rarest_mistakes() {

@@ -15,7 +15,7 @@ use leasekv::id::Id;
 
 /// The number of operators who work at the same time.
 pub(super) const OPERATORS: usize = 2;
-/// The pause between an operator's membership requests.
+/// The longest pause before an operator resends a membership request.
 pub(super) const PAUSE: Duration = Duration::from_millis(40);
 
 #[derive(Default)]

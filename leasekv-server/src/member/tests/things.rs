@@ -9,11 +9,10 @@ use rand::rngs::Xoshiro256PlusPlus;
 use super::client::Fate;
 use super::event::Request;
 
-/// The tolerance when checking expiry times. A new leader resumes the cluster's clock from the last timestamp in the
-/// log, so each election makes keys expire a little later.
+/// The maximum size of a value, in bytes.
 const MAX_BYTES: usize = 16 << 20;
 /// The tolerance when checking expiry times. Each election delays key expiry a little, because the new leader counts
-/// time from the last timestamp in its log, which is slightly old.
+/// time from a timestamp that reached it with a delay.
 const TOLERANCE: Duration = Duration::from_millis(2_000);
 /// The maximum staleness of a read from a follower.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(5);

@@ -268,7 +268,7 @@ impl Items {
     }
 }
 
-/// Access to collections. Each function returns Redis' error if the key has a value of another type.
+/// Access to collections. The functions that expect a type `T` return `WRONGTYPE` if the key holds another type.
 impl Items {
     pub(super) fn find<T: Type>(&self, key: &[u8]) -> Result<Option<&T>, Error> {
         self.get(key).map(typed).transpose()
