@@ -1,7 +1,7 @@
 //! Tests of the documentation. Above all, the example output in README.md and `docs/` must match the real output.
 //!
 //! A *sample* is a code block that begins with `$ ./run …`. The tests run the command and compare its output with the
-//! block. Samples of `./run cluster` are skipped, because the server's tests cover them. To update the blocks, run
+//! block. Samples of `./run cluster` are skipped; the server's tests run that command. To update the blocks, run
 //! `UPDATE_GOLDENFILES=1 cargo test --test readme`.
 //!
 //! If a block begins with several commands, they are run one after the other in the same directory. Only the output of

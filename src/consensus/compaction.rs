@@ -44,7 +44,8 @@ impl<S> Default for Compactor<S> {
 }
 
 impl<S: Restorable> Compactor<S> {
-    /// Whether a new snapshot is needed to keep the log near `limit` bytes.
+    /// Whether to take a new snapshot: the log has grown to more than twice `limit` bytes, and the current snapshot
+    /// covers at most half of its entries.
     pub fn is_due<C: Command>(&self, consensus: &Consensus<C>, limit: usize) -> bool {
         let (log, base) = (consensus.log(), consensus.log().base().index);
         // If the existing snapshot covers most of the log, trimming the log is enough and no new snapshot is needed.

@@ -82,8 +82,8 @@ pub(super) struct Core<C> {
     pub is_newcomer: bool,
     /// Whether this replica may help to bootstrap a new cluster, by voting or campaigning while its log is empty.
     pub may_found: bool,
-    /// The current snapshot; `None` if the log has not been compacted. The snapshot covers all compacted entries, and
-    /// may also cover entries that are still in the log.
+    /// The latest snapshot, if there is one. It covers all compacted entries, and may also cover entries that are still
+    /// in the log.
     pub snapshot: Option<Snapshot>,
     /// Whether `snapshot` has yet to be handed to the caller, which writes it to disk.
     pub is_snapshot_new: bool,

@@ -259,8 +259,8 @@ pub(super) struct OwedReceipt {
     /// Other followers' acknowledgements, to be sent together with this one. When an append is relayed along a chain of
     /// followers, the last follower responds for the whole chain.
     pub receipts: Vec<Receipt>,
-    /// Whether this follower may commit the entries without waiting for the leader. An append collects acknowledgements
-    /// as it is relayed between followers, so a follower can see that a quorum has the entries.
+    /// Whether this follower may commit the entries on its own, if `receipts` shows that a quorum has them. It must not
+    /// while an old leader may still hold a lease.
     pub counts: bool,
     /// Whether the leader requires a response even if the append succeeded.
     pub response_wanted: bool,

@@ -20,7 +20,8 @@ pub struct Measure {
 }
 
 impl Measure {
-    /// Creates a measure that counts ticks of length `step` from `now`. `horizon` is the longest timeout in use.
+    /// Creates a measure that counts ticks of length `step` from `now`. The caller must treat all ages of `horizon` and
+    /// above alike.
     pub fn new(now: Time, step: Duration, horizon: Duration) -> Measure {
         let step_ns = u64::try_from(step.as_nanos()).unwrap_or(u64::MAX).max(1);
         Measure {
@@ -30,7 +31,7 @@ impl Measure {
         }
     }
 
-    /// The longest timeout in use. All timestamps older than this have the same effect, so they can share a hash.
+    /// The age beyond which the application treats all timestamps alike. Raft's own timeouts may be longer.
     pub fn horizon(&self) -> Duration {
         self.horizon
     }

@@ -102,7 +102,7 @@ impl<C: Clone> Image<C> {
         self.snapshot = Some(snapshot.clone());
     }
 
-    /// The state that a restarting replica finds; `None` if nothing was ever stored.
+    /// The state that a restarting replica finds; `None` if no hard state was stored yet.
     pub fn restored(&self) -> Option<Restored<C>> {
         Some(Restored {
             hard_state: self.hard_state.clone()?,

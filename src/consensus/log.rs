@@ -2,7 +2,7 @@
 //! created or received it.
 //!
 //! Compaction removes entries from the front once a snapshot covers them. The last compacted entry is called the
-//! *base*. The log still remembers the terms of compacted entries, and the arrival time of the base.
+//! *base*. The log still remembers where each recent term began, and the arrival time of the base.
 //!
 //! The log asserts Raft's structural rules: terms never decrease along the log, and a committed entry is only removed
 //! if a snapshot covers it. This module must not depend on roles or messages.
@@ -32,7 +32,8 @@ pub struct Log<C> {
     /// Entries that a received snapshot has replaced. They are freed a few at a time.
     replaced: Vec<Queue<Held<C>>>,
     commit: Index,
-    /// All cluster configurations with their log indices: first the snapshot's, if any, then those in the entries.
+    /// The cluster configurations with their log indices: first the latest compacted one, if any, then those in
+    /// `entries`.
     configurations: Vec<(Index, Configuration)>,
     /// The last index that survived all truncations since [`Log::take_truncation`] was last called; `None` if there was
     /// no truncation.
@@ -519,7 +520,7 @@ impl<C: Hash> Log<C> {
                 held_since,
                 bytes: _,
             } = held;
-            // Do not hash the arrival times of entries before the commit index: they are never read again.
+            // Do not hash the arrival times of entries before the commit index: consensus no longer needs them.
             let counts = index >= *commit;
             (entry, counts.then(|| measure.age(*held_since, limit))).hash(hasher);
         }

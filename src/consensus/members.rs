@@ -2,7 +2,7 @@
 
 use crate::id::Id;
 
-/// The maximum number of replicas in a cluster. The message format has no room for more replica IDs.
+/// The maximum number of replicas in a cluster. An append that lists all of them must still fit into one datagram.
 pub const MAX_MEMBERS: usize = 21;
 
 /// The members of a cluster, from the point of view of one of them.

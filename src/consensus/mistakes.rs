@@ -1,5 +1,5 @@
-//! Classic Raft bugs that tests can switch on, to prove that the simulation detects each of them. They are compiled in
-//! only with the `mistakes` feature.
+//! Classic Raft bugs that tests can switch on, to prove that the simulation detects each of them. They take effect only
+//! with the `mistakes` feature.
 
 /// A deliberate bug in Raft or in leader leases, which a test can switch on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub enum Mistake {
     LeaseFromAnswer,
     /// Injected bug: a follower commits an entry on its own without having seen acknowledgements from a quorum.
     RouteIsNoQuorum,
-    /// Injected bug: a replica grants every pre-vote.
+    /// Injected bug: a follower grants a pre-vote although it has just heard from its leader.
     NoPreVoteRefusal,
     /// Injected bug: log compaction forgets when the entries arrived. A new leader needs those times to tell when the
     /// old leader's lease expires.

@@ -53,8 +53,8 @@ pub struct Timing {
     /// How long after hearing from the leader a follower refuses pre-votes, if the candidate reports that the leader
     /// seems dead. This time can be short: a live leader gets the request too, and its response ends the campaign.
     pub suspected_stickiness: Duration,
-    /// A shorter election timeout, used when a follower suspects that the leader has failed. After the first suspicion
-    /// in a term, the follower waits four times this value.
+    /// A shorter election timeout, used when a follower suspects that the leader has failed. If the follower has
+    /// suspected the same leader before in this term, it waits four times as long.
     ///
     /// A value below about half the lease duration gains nothing, because the new leader cannot commit until the old
     /// lease has expired.
@@ -158,8 +158,8 @@ impl Timing {
     /// How long the response to an append may take before it counts as overdue. This is the upper limit of the leader's
     /// adaptive response timeout.
     ///
-    /// While a response is overdue, new appends do not restart the retry timer. This ensures that the timer fires even
-    /// under steady load.
+    /// With the `routes` module, a new append normally restarts the retry timer. That stops once replication has been
+    /// stalled for this long, so that the timer fires even under steady load.
     pub(crate) fn overdue(&self) -> Duration {
         self.retry_max / 5
     }

@@ -420,7 +420,7 @@ impl<P: Clone> Simulation<P> {
     }
 
     /// Marks a replica as dead because it started too slowly: `by` sent it a message before it had announced itself
-    /// with `hello`. It is no longer a target for client requests or faults.
+    /// with `hello`. Clients and randomly aimed faults no longer choose it, but it can still talk to other replicas.
     fn take_for_dead(&mut self, replica: usize, by: Id) {
         let output = &mut self.output;
         output.observer.too_early(replica, by, output.now);

@@ -65,7 +65,8 @@ impl Standings {
         self.alive.iter().filter(|alive| **alive).count()
     }
 
-    /// Handles a replica's hello message: the replica is alive, or alive again after a restart.
+    /// Handles a replica's `hello`. The replica now counts as alive, unless it was marked as dead for starting too
+    /// slowly.
     pub fn greet(&mut self, replica: usize) {
         let standing = &mut self.all[replica];
         standing.ready = true;
@@ -122,7 +123,7 @@ impl Standings {
         Some(wiped)
     }
 
-    /// Whether the replica is down, but expected to come back through a restart.
+    /// Whether the replica's restart is planned or under way. Also `true` if its process has exited by itself.
     pub fn comes_back(&self, replica: usize) -> bool {
         let standing = &self.all[replica];
         standing.starts.is_some() || standing.dead && !standing.silenced

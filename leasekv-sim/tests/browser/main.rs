@@ -5,7 +5,7 @@
 //! Chromium and its driver. Run them with `cargo test --test browser -- --ignored`, as CI does. If the browser is
 //! missing, they fail rather than pass unchecked.
 //!
-//! With `LEASEKV_SCREENSHOTS=DIR`, each test also saves a screenshot in that directory.
+//! With `LEASEKV_SCREENSHOTS=DIR`, some tests also save screenshots in that directory.
 
 mod foreign;
 mod results;

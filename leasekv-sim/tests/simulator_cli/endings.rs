@@ -1,4 +1,4 @@
-//! Tests of the ways in which a run can end. The simulator must always report the end and leave no replica running.
+//! Tests of the ways in which a run can end. No replica may be left running, even if the simulator is killed.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};

@@ -1,7 +1,7 @@
 //! Tests of the simulator as a user sees it: its program, real processes and real signals.
 //!
-//! The replicas are the program `echo_replica` and small scripts around it, so nothing here depends on how a real
-//! replica works.
+//! Most tests in real time use the minimal program `echo_replica`, or a small script, as the replica. Tests in virtual
+//! time use the built-in replica.
 
 mod bench;
 mod endings;

@@ -10,8 +10,8 @@ use crate::consensus::time::Time;
 /// The times of the leader's latest messages to and from one follower.
 #[derive(Clone, Debug)]
 pub(crate) struct Contact {
-    /// Whether the follower is trying to get elected. The leader then sends it an append at once, to show that no
-    /// election is needed.
+    /// Whether the follower has asked for a pre-vote, or sent a request from an old term. The leader then sends it an
+    /// append at once, to show who leads.
     pub seeks_leader: bool,
     /// Whether the follower was silent during this leader's election, and has been silent ever since.
     pub missing: bool,

@@ -280,8 +280,7 @@ fn only_of_who_comes_back_it_is_told_that_it_had_to_be_killed() {
         stage.until(time);
         stage.input(Input::HadToBeKilled(1));
         stage.input(Input::HadToBeKilled(2));
-        // The report mentions a replica that ignored the request to exit only if that replica was being restarted. So
-        // it must not mention replica 3.
+        // Only replica 1 is being restarted. So the report must not say that replicas 2 and 3 had to be killed.
         stage.input(Input::HadToBeKilled(3));
     }
     let seen = stage.report().observed.replicas;

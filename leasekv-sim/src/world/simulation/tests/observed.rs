@@ -3,8 +3,7 @@
 use super::*;
 use crate::record::observed::{Phase, Unanswered};
 
-/// Advances the simulation to the time `seconds`, and returns the client requests sent meanwhile. They all go to the
-/// leader, replica 0.
+/// Advances the simulation to the time `seconds`, and returns the client requests sent meanwhile.
 fn asked(stage: &mut Stage, seconds: f64) -> Vec<ClientRequest> {
     let asked = requests(&stage.until(seconds)).into_iter();
     asked.map(|(_, request)| request).collect()
@@ -85,8 +84,8 @@ fn messages_are_counted_in_the_phase_in_which_they_are_sent() {
     assert_eq!(seen.types.len(), 1);
     let phases: Vec<_> = Phase::ALL.iter().map(|it| it.name()).collect();
     assert_eq!(phases, ["idle", "steady", "elections", "partitions"]);
-    // These are the message counts for the four phases above. The one in `elections` is the leader's first message,
-    // which was sent while no leader was known yet.
+    // These are the message counts for the four phases above. The one in `elections` is the last message, which was
+    // sent after the leader was killed.
     assert_eq!(seen.types[0].phases, [5, 1, 1, 4]);
     assert_eq!(seen.types[0].senders, [10, 1, 0, 0, 0]);
 }

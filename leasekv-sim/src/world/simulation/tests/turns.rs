@@ -277,12 +277,10 @@ fn of_a_message_that_goes_nowhere_the_leader_is_noted_all_the_same() {
     assert_eq!(known, None);
 }
 
-/// The simulator must validate a replica's answer in this order:
-/// 1. Does it have a message ID and a valid type?
-/// 2. Is it a duplicate?
-/// 3. Does it belong to a known request?
+/// The simulator must note the leader that an answer names, even if it then rejects the answer. The test sends a
+/// duplicate, an answer with an unknown message ID, and one without any ID.
 ///
-/// An answer that passes these checks counts towards the latency, even if its value is wrong.
+/// None of them may count as a failed put, or towards the latency.
 #[test]
 fn the_checks_of_an_answer_come_in_the_contracts_order_after_its_leader_is_noted() {
     let mut stage = stage(json!({})).ready();
