@@ -1,5 +1,5 @@
 //! Tests with real servers on this machine and simple clients: replies, crashes, restarts and invalid connections. No
-//! result depends on how long something takes, except for timeouts of a minute.
+//! result depends on how long something takes, except for timeouts of 30 to 60 seconds.
 
 mod addresses;
 mod certificates;

@@ -31,7 +31,7 @@ fn a_pipeline_is_answered_though_nothing_is_read_before_its_end() {
 }
 
 /// A client pipelines one write and a million PINGs. The PONGs must wait for the write's reply, and must all fit within
-/// the server's memory limit meanwhile.
+/// `--max-buffers` meanwhile.
 #[test]
 fn a_million_pings_behind_a_write_are_answered() {
     let cluster = Cluster::start(1, &["--max-buffers", "20000000"]);
@@ -73,7 +73,7 @@ fn requests_whose_replies_find_no_room_are_refused() {
 }
 
 /// A client pipelines a SET and many GETs of a large value. After the SET, the server must not run all the GETs at
-/// once, because their replies would exceed the memory limit.
+/// once, because their replies would exceed `--max-buffers`.
 #[test]
 fn long_values_that_are_read_behind_a_write_are_not_all_fetched_at_once() {
     const COUNT: usize = 300;

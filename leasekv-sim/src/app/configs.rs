@@ -30,8 +30,8 @@ pub struct Found {
 ///
 /// # Errors
 ///
-/// If the config is invalid, or there is none. The message then suggests the config with the most similar name, and
-/// lists all configs.
+/// If the config is invalid, or there is none. For an unknown name, the message lists all configs, and suggests a
+/// similar name if there is one.
 pub fn find(test: &Path, directory: Option<&Path>) -> Result<Found, String> {
     if input::is_standard(test) {
         return read(test);

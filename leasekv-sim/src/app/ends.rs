@@ -19,7 +19,7 @@ pub struct Summary<'s> {
     pub planned: u64,
     /// The time that the whole batch of runs took.
     pub took: Duration,
-    /// Whether the user interrupted the runs, so that some were not made.
+    /// Whether some planned runs were not finished, for example because of Ctrl-C.
     pub was_interrupted: bool,
 }
 

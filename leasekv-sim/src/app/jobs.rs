@@ -49,7 +49,7 @@ pub struct Made {
     pub report: Report,
     /// The first invariant violation, if any. Invariants are checked only for replicas that run in-process.
     pub broken: Option<Violation>,
-    /// All violations of invariants or of linearizability, earliest first.
+    /// The run's violations, earliest first: a broken invariant, wrong answers, or a history that is not linearizable.
     pub found: Vec<trace::Violation>,
     /// How the run was started, for example with which replica program.
     pub circumstances: Circumstances,

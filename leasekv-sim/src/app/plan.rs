@@ -22,7 +22,7 @@ use crate::trace::compile::Circumstances;
 use leasekv::course::arguments::OPTIONS_VARIABLE;
 use leasekv::replica::Options;
 
-/// A planned run and its output files. With in-process replicas, one `Task` stands for several runs: one per seed.
+/// A planned run and its output files. With `--seeds` and in-process replicas, one `Task` covers all seeds of a config.
 #[derive(Debug)]
 pub struct Task {
     /// The test, if this task comes from the university course's test suite.
@@ -123,11 +123,12 @@ impl Task {
 /// All planned runs, and the settings that they share.
 #[derive(Debug)]
 pub struct Plan {
-    /// The runs to execute, in order. With in-process replicas, one `Task` stands for several runs: one per seed.
+    /// The runs to execute, in order.
     pub tasks: Vec<Task>,
     /// Whether to show the runs as a suite, with one line for each test and a table at the end.
     pub is_suite: bool,
-    /// Whether every test is run several times. If so, the output has one line per run, followed by summary tables.
+    /// Whether `tasks` holds repeated runs of each test. If so, the output has one line per run, followed by summary
+    /// tables.
     pub is_repeated: bool,
     /// The way to run the replicas: which program, and in real or in virtual time.
     pub replicas: Replicas,

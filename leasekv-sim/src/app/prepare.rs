@@ -103,8 +103,7 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     }
     let tasks = match (&options.seeds, options.runs) {
         (Some(seeds), _) if is_embedded || seeds.count() == 1 => {
-            // One task per config is enough here. With in-process replicas, that task loops over all seeds. In the
-            // other case, there is only one seed.
+            // One task per config is enough: either there is only one seed, or `perform::run` loops over the seeds.
             let first = seeds.iter().next();
             tasks
                 .iter_mut()
@@ -143,8 +142,8 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     })
 }
 
-/// Checks that the output files can be written, and reads the `--baseline` file if there is one. This is all the
-/// preparation that `--merge` needs.
+/// Checks that the output files can be written, and reads the `--baseline` and `--points` files, if given. This is all
+/// the preparation that `--merge` needs.
 ///
 /// # Errors
 ///

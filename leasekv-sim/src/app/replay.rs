@@ -18,7 +18,7 @@ pub fn program() -> String {
 /// Builds the shell command that repeats a run. The caller must append `--seed`.
 ///
 /// - `called`: the name or path of the run's config.
-/// - `replica`: the program under test, or `None` for leasekv itself.
+/// - `replica`: the program under test, or `None` to leave out `-r` and use the default.
 /// - `options`: leasekv's settings, which the command passes in an environment variable.
 pub fn command(called: &str, replica: Option<&str>, options: &str, is_virtual: bool) -> String {
     command_of(&program(), called, replica, options, is_virtual)

@@ -34,9 +34,10 @@ pub struct Outcome {
 /// The overall result of the planned runs, or the reason why they ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// All tests have passed, and no linearizability violation was found.
+    /// All tests have passed, without a violation, and nothing is worse than the baseline. Failed tests are tolerated
+    /// in two cases: with `--merge`, and with `--seeds` for in-process replicas.
     Passed,
-    /// All tests were run. Some have failed, have a violation, or are worse than the baseline.
+    /// A test has failed, has a violation, or is worse than the baseline.
     Failed,
     /// A signal with this number has ended the runs early.
     Interrupted(u8),
@@ -270,7 +271,8 @@ impl Gathering<'_> {
         } = made;
         self.written.add(written);
         self.all_good &= violation.is_none();
-        // An interrupted run has no results, so it is not written to the JSON output.
+        // A run that was cut short, by an interrupt or a broken invariant, is left out of the JSON output and the
+        // summary.
         if !report.complete {
             return;
         }

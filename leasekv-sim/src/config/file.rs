@@ -29,15 +29,11 @@ use crate::protocol::roster::{CLIENTS, Roster};
 use leasekv::machine::disk::DiskFaults;
 use leasekv::text;
 
-/// The largest config file, in bytes.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_REQUESTS: u64 = 1_000_000;
 const MAX_PACKETS: u64 = 1_000_000_000;
-/// The longest `purpose`, in characters.
 const MAX_PURPOSE_CHARACTERS: usize = 200;
-/// The largest number of clients.
 const MAX_CLIENTS: u64 = 64;
-/// The largest number of keys that clients can share.
 const MAX_SHARED_KEYS: u64 = 100_000;
 
 /// The settings of a run, and the limits by which it is judged.
@@ -70,8 +66,8 @@ pub struct Config {
     pub drops: f64,
     /// Faults that last for the whole run, such as latency and clock drift. Message loss is set in `drops`.
     pub faults: Faults,
-    /// The faults to inject into the replicas' simulated disks. With `None`, disks are simulated only if the config
-    /// restarts a replica.
+    /// The faults to inject into the replicas' simulated disks. With `None`, a run that needs disks anyway, for example
+    /// to restart a replica, uses the default fault rates.
     pub disk: Option<DiskFaults>,
     /// The limit on messages between replicas. A run that reaches it ends early.
     pub max_packets: u64,

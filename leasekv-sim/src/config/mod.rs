@@ -1,5 +1,5 @@
-//! Config files. A config describes a run and the criteria for passing. The seventeen built-in configs, taken from the
-//! university course CS 3700, form the standard test suite.
+//! Config files. A config describes a run and the criteria for passing. Seventeen of the built-in configs come from the
+//! university course CS 3700, and form the standard test suite.
 //!
 //! | file | contents |
 //! | --- | --- |

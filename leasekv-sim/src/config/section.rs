@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 /// An error message shows at most this many characters of an invalid value.
 const QUOTED_CHARACTERS: usize = 60;
-/// The longest `lifetime`, `start_wait` and `end_wait`, in seconds.
+/// The longest duration that a config may set, such as its `lifetime` or the length of a pause.
 pub(super) const MAX_SECONDS: f64 = 86_400.0;
 
 /// An error in a config file, described in one line.

@@ -30,8 +30,8 @@ const PATIENCE_AT_START: Duration = Duration::from_secs(30);
 const LAST_WORDS: Duration = Duration::from_secs(1);
 /// A dummy port number for the replica's command line. The network is simulated, so no socket is bound to it.
 const PORT: u16 = 33_000;
-/// The simulator rejects a program that sends more than this many datagrams without ever blocking. The same limit
-/// applies to printed lines.
+/// The most datagrams that a replica may send without blocking. The same limit applies to printed lines. A replica that
+/// exceeds it is treated as if it had crashed.
 const MAX_PARTS: u32 = 1_000_000;
 
 /// A line that a replica has printed.

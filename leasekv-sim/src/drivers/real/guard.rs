@@ -18,8 +18,8 @@ use super::watchdog::{Word, record};
 /// Sets up `command` so that the child process cannot outlive the simulator. The child gets its own session and process
 /// group. It registers that group with the watchdog, a process that kills the group if the simulator dies.
 ///
-/// On Linux, the child is also killed when the thread that spawned it exits. So spawn it from a thread that lives as
-/// long as the simulator.
+/// On Linux, the child is also killed when the thread that spawned it exits. So that thread must live as long as the
+/// child is needed.
 pub fn guard(command: &mut Command, watchdog: Option<Arc<OwnedFd>>) {
     let simulator = getpid();
     let prepare = move || -> io::Result<()> {

@@ -136,7 +136,7 @@ impl Life {
         self.hunt = in_background(move || strays::kill(&mark));
     }
 
-    /// Whether the process is running, as of the last check.
+    /// Whether the process was alive at the last check, and has not been sent SIGTERM or SIGKILL.
     pub(super) fn is_running(&self) -> bool {
         matches!(self.phase, Phase::Running)
     }

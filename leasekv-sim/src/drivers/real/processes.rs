@@ -59,7 +59,7 @@ const LATE: Duration = Duration::from_millis(5);
 /// The time between two updates of the progress bar.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
-/// The resources that all real-time runs share.
+/// The resources that runs share, in real and in virtual time.
 #[derive(Debug)]
 pub struct Stage<'s> {
     /// The watchdog, which kills the replicas if the simulator is killed.

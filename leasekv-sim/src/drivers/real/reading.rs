@@ -52,7 +52,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Reads a pipe, `stdout` or `stderr`, until it is closed.
+    /// Starts a thread that reads a pipe, `stdout` or `stderr`, until it is closed.
     pub(super) fn start(
         &self,
         stream: &'static str,

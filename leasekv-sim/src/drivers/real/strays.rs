@@ -21,14 +21,14 @@ use leasekv::id::Id;
 /// The environment variable that tags a replica's processes, so that the simulator can find them.
 pub const VARIABLE: &str = "LEASEKV_REPLICA";
 
-/// The number of searches for processes to kill. More than one is needed, because a process may start another one
-/// during a search.
+/// The maximum number of searches for processes to kill. More than one is needed, because a process may start another
+/// one during a search.
 const ROUNDS: usize = 20;
 /// The polling interval while waiting for processes to exit.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// A unique tag in the environment of a replica's processes, of the form `SIMULATOR-RUN-REPLICA`. The shorter tags
-/// `SIMULATOR-RUN` and `SIMULATOR` match all processes of a run or of a simulator.
+/// A unique tag in the environment of a replica's processes, of the form `SIMULATOR-RUN-REPLICA-RESTARTS`. The shorter
+/// tags `SIMULATOR-RUN` and `SIMULATOR` match all processes of a run or of a simulator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark(String);
 

@@ -112,7 +112,7 @@ impl Watch {
         self.processes[replica].store(process, Ordering::Relaxed);
     }
 
-    /// Records a replica's port, so that buffer overflows on that port can be attributed to the replica.
+    /// Records a replica's port, so that buffer overflows on that port are counted.
     pub(super) fn greet(&self, replica: usize, port: u16) {
         self.ports[replica].store(port, Ordering::Relaxed);
     }

@@ -528,8 +528,9 @@ impl Driver {
     // The next functions check durability at the end of a run: they restart all replicas from disk, and verify that no
     // committed entry is lost.
 
-    /// Restarts all replicas from their disks, in a network without faults. Does nothing if half or more of the disks
-    /// were wiped, because recovery needs a majority.
+    /// Restarts all replicas from their disks, in a network without faults. Does nothing if the run has no disks or has
+    /// already broken an invariant. Also does nothing if half or more of the disks were wiped, because recovery needs a
+    /// majority.
     pub(super) fn start_once_more(&mut self) {
         let has_disks = self.cores.iter().all(|core| core.disk.is_some());
         let kept = self.cores.iter().filter(|core| !core.is_wiped).count();
