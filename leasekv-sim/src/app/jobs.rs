@@ -49,6 +49,8 @@ pub struct Made {
     pub report: Report,
     /// The first invariant violation, if any. Invariants are checked only for replicas that run in-process.
     pub broken: Option<Violation>,
+    /// Why the simulator has cut the run short, if it has. Unlike an interrupted run, such a run counts as failed.
+    pub aborted: Option<&'static str>,
     /// The run's violations, earliest first: a broken invariant, wrong answers, or a history that is not linearizable.
     pub found: Vec<trace::Violation>,
     /// How the run was started, for example with which replica program.
@@ -60,6 +62,11 @@ pub struct Made {
 }
 
 impl Made {
+    /// Whether the run was stopped from outside, for example by Ctrl-C. It then has no result.
+    pub fn was_interrupted(&self) -> bool {
+        !self.report.complete && self.aborted.is_none()
+    }
+
     /// Describes the run's safety violation, if any: a broken invariant, a wrong answer, or a history that is not
     /// linearizable.
     pub fn violation(&self) -> Option<String> {
@@ -157,8 +164,8 @@ fn make_some(
             // The run could not be executed. The other runs would hit the same error, so stop them.
             stage.signals.abandon();
         }
-        // Take no more tasks if this run was cut short, either by an interrupt or by a violated invariant.
-        let is_last = made.as_ref().is_ok_and(|made| !made.report.complete);
+        // Take no more tasks if this run was interrupted.
+        let is_last = made.as_ref().is_ok_and(Made::was_interrupted);
         // Flush the terminal, so that everything the run has printed appears above its result.
         stage.terminal.text(String::new());
         if tell.send((number, made)).is_err() || is_last {
@@ -176,6 +183,7 @@ fn make(
 ) -> Result<Made, String> {
     let keep_recording = how.keep_failed || task.pictures.are_wanted();
     let mut written = Written::default();
+    let mut aborted = None;
     let (report, recording, broken) = match how.replicas {
         Replicas::Processes(program) => {
             let name = format!("{}.seed-{}", task.config.name, task.seed);
@@ -220,6 +228,7 @@ fn make(
                 ..virtual_time::order::Order::new(Arc::clone(&task.config), task.seed)
             };
             let run = virtual_time::run::run_whatever_happens(&order);
+            aborted = run.aborted();
             (run.report, run.recording, run.violation)
         }
     };
@@ -240,6 +249,7 @@ fn make(
         task,
         report,
         broken,
+        aborted,
         found,
         circumstances,
         written,

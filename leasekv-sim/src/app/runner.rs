@@ -170,7 +170,7 @@ fn perform(plan: Plan, stage: &mut Stage<'_>) -> Result<Outcome, String> {
         _ if complete == total && all_good => End::Passed,
         _ if complete == total => End::Failed,
         Some(signal) => End::Interrupted(signal),
-        // The batch was cut short by a failure, such as an invariant violation in virtual time.
+        // The output was closed, but a failure before that takes priority.
         None if !all_good => End::Failed,
         None => End::Unread,
     };
@@ -227,7 +227,7 @@ struct Gathering<'p> {
     kept: Kept,
     /// Failed runs of Python replicas. They are rerun later, to check that the failures are reproducible.
     failed: Vec<again::Failed>,
-    /// The number of complete runs.
+    /// The number of runs that have a result, that is, were not interrupted.
     complete: usize,
     /// Whether all runs so far have passed without a violation.
     all_good: bool,
@@ -259,6 +259,7 @@ impl Gathering<'_> {
     /// Prints a finished run, and records its results for the summary and the output files.
     fn take(&mut self, made: Made, terminal: &mut Terminal) {
         let violation = made.violation();
+        let was_interrupted = made.was_interrupted();
         self.show(&made, terminal);
         let Made {
             task,
@@ -268,12 +269,12 @@ impl Gathering<'_> {
             circumstances,
             written,
             trace,
+            ..
         } = made;
         self.written.add(written);
         self.all_good &= violation.is_none();
-        // A run that was cut short, by an interrupt or a broken invariant, is left out of the JSON output and the
-        // summary.
-        if !report.complete {
+        // An interrupted run is left out of the output files and the summary.
+        if was_interrupted {
             return;
         }
         self.complete += 1;
@@ -320,16 +321,18 @@ impl Gathering<'_> {
         if let Some(what) = &made.broken {
             terminal.text(format!("VIOLATION {what}\n"));
         }
-        if !report.complete && self.way.at_a_time > 1 {
+        if made.was_interrupted() && self.way.at_a_time > 1 {
             terminal.text(output::interrupted_line(report));
             return;
         }
         let description = made.task.test.map_or("", |test| test.description);
-        terminal.text(match made.task.test {
+        terminal.text(match (made.task.test, made.aborted) {
+            (Some(_), Some(why)) => output::aborted_line(report, why, paint),
+            (None, Some(why)) => output::aborted_report(report, why, paint),
             _ if self.is_repeated && report.complete => {
                 output::test_line(description, report, paint)
             }
-            Some(_) if report.complete => output::test_line(description, report, paint),
+            (Some(_), None) if report.complete => output::test_line(description, report, paint),
             _ => output::report(report, self.shows_output, paint),
         });
         if made.task.test.is_none() && !self.is_repeated {

@@ -59,6 +59,16 @@ pub fn report(report: &Report, output_shown: bool, paint: Paint) -> String {
     text
 }
 
+/// Returns the report of a single run that the simulator has cut short for the reason `why`. The course's rules are
+/// left out, because they apply only to whole runs.
+pub fn aborted_report(report: &Report, why: &str, paint: Paint) -> String {
+    let mut text = format!("\n{}\n\n", paint.heading("# Simulation Aborted"));
+    let _ = write_statistics(&mut text, report, paint);
+    let verdict = paint.bad(&format!("FAILED {}", report.config.name));
+    let (seed, after) = (report.seed, report.lasted.as_secs_f64());
+    format!("{text}\n{verdict} (seed {seed}): aborted after {after:.1} s, {why}\n")
+}
+
 fn write_report(
     text: &mut String,
     report: &Report,
@@ -414,6 +424,13 @@ pub fn interrupted_line(report: &Report) -> String {
     let (name, seed, after) = (&report.config.name, report.seed, report.lasted);
     let after = after.as_secs_f64();
     format!("  Interrupted after {after:.1} s, not judged: {name} (seed {seed})\n")
+}
+
+/// Formats the result line for a run in a series that the simulator has cut short for the reason `why`.
+pub fn aborted_line(report: &Report, why: &str, paint: Paint) -> String {
+    let (mark, name) = (paint.bad("[FAIL]"), &report.config.name);
+    let (seed, after) = (report.seed, report.lasted.as_secs_f64());
+    format!("  {mark} {name:<13} Aborted after {after:.1} s, {why} (seed {seed})\n")
 }
 
 /// Formats one run of a series as a `[PASS]` or `[FAIL]` line with the test's `description`. For a failed run, the

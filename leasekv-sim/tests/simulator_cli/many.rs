@@ -343,3 +343,23 @@ fn what_is_asked_for_in_vain_is_refused() {
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");
     }
 }
+
+#[test]
+fn a_run_that_a_broken_invariant_aborts_is_a_failure_in_all_results() {
+    let bench = Bench::new(json!({}));
+    bench.write(
+        "short.json",
+        include_str!("../../../configs/extra/beyond-bound.json"),
+    );
+    let arguments = ["--seed=0", "--json=r", "--junit=j", "--gradescope=g"];
+    let output = sweep(&bench, "", &arguments);
+    let text = stdout(&output);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(text.contains("FAILED short (seed 0): aborted"), "{text}");
+    assert!(!text.contains("Interrupted"), "{text}");
+    assert_eq!(results(&bench, "r")[0]["passed"], false);
+    for name in ["r", "j", "g"] {
+        let file = fs::read_to_string(bench.path(name)).unwrap();
+        assert!(file.contains("lease at "), "{file}");
+    }
+}

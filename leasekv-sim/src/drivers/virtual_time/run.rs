@@ -27,6 +27,13 @@ pub struct Run {
     pub snapshots: (u64, u64),
 }
 
+impl Run {
+    /// Returns why the run was cut short, or `None` if it was played to its end.
+    pub fn aborted(&self) -> Option<&'static str> {
+        (!self.report.complete && self.violation.is_some()).then_some("a guarantee was broken")
+    }
+}
+
 /// Runs one simulation. It ends early if a replica breaks an invariant.
 pub fn run(order: &Order) -> Run {
     let mut driver = Driver::new(order);
