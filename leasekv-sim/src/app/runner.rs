@@ -269,7 +269,7 @@ impl Gathering<'_> {
             circumstances,
             written,
             trace,
-            ..
+            aborted,
         } = made;
         self.written.add(written);
         self.all_good &= violation.is_none();
@@ -296,8 +296,11 @@ impl Gathering<'_> {
             let cause = output::cause(&report, found.first());
             self.kept.take(&report, &cause, &trace, &mut self.written);
         }
-        let sweep = self.sweep_of(&task);
-        sweep.samples.push(Sample::of(&report, broken.as_ref()));
+        let mut sample = Sample::of(&report, broken.as_ref());
+        if let Some(why) = aborted {
+            why.clone_into(&mut sample.why);
+        }
+        self.sweep_of(&task).samples.push(sample);
         if self.is_suite && !self.is_repeated {
             self.reports.push(report);
         }

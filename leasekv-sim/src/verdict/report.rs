@@ -26,7 +26,7 @@ pub struct Report {
     pub seed: u64,
     /// The run's duration.
     pub lasted: Duration,
-    /// `false` if the run was aborted: by Ctrl-C, a broken invariant or a panic.
+    /// `false` if the run was aborted: by Ctrl-C, a broken invariant, a panic or the limit of steps.
     pub complete: bool,
     /// The replica that the simulator believed to be the leader when the run ended, or [`Id::UNKNOWN`].
     pub leader: Id,

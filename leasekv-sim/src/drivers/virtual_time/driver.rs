@@ -49,7 +49,7 @@ const MAX_WAITING: usize = 300;
 const MAX_RECEIVED_AT_ONCE: usize = 512;
 
 /// The maximum number of replica steps in a run. It ensures that a run ends even if the replicas never become idle.
-const MAX_STEPS: u64 = 20_000_000;
+pub(super) const MAX_STEPS: u64 = 20_000_000;
 
 /// A run with disks ends by restarting all replicas. They must recover within this time, which is long enough for
 /// several elections.

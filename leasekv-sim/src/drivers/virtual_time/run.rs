@@ -30,11 +30,15 @@ pub struct Run {
 impl Run {
     /// Returns why the run was cut short, or `None` if it was played to its end.
     pub fn aborted(&self) -> Option<&'static str> {
-        (!self.report.complete && self.violation.is_some()).then_some("a guarantee was broken")
+        match self.violation {
+            _ if self.report.complete => None,
+            Some(_) => Some("a guarantee was broken"),
+            None => Some("the replicas reached the simulator's limit of steps"),
+        }
     }
 }
 
-/// Runs one simulation. It ends early if a replica breaks an invariant.
+/// Runs one simulation. It ends early if a replica breaks an invariant, or at the limit of steps.
 pub fn run(order: &Order) -> Run {
     let mut driver = Driver::new(order);
     driver.play();

@@ -296,3 +296,13 @@ fn a_core_that_stops_leaves_its_recording() {
     let recording = run.recording.expect("a recording");
     assert!(recording.messages.len() > 10 && !recording.states.is_empty());
 }
+
+#[test]
+fn a_run_is_aborted_at_the_limit_of_steps() {
+    let mut driver = Driver::new(&Order::new(course("simple-1"), 1));
+    driver.steps = crate::drivers::virtual_time::driver::MAX_STEPS - 10;
+    driver.play();
+    let run = finish(driver, None);
+    assert_eq!(run.violation, None);
+    assert!(run.aborted().is_some_and(|why| why.contains("steps")));
+}
