@@ -30,6 +30,11 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
     };
     let signals =
         Signals::install().map_err(|error| format!("signals cannot be handled: {error}"))?;
+    let threads = rayon::ThreadPoolBuilder::new()
+        .num_threads(plan.jobs)
+        .thread_name(|_| "run".to_owned())
+        .build()
+        .map_err(|error| format!("a thread does not start: {error}"))?;
     let runs = seeds.count() * plan.tasks.len() as u64;
     // Ignore a write error here. If stdout is closed, the error comes up again when the results are printed.
     let heading = plan.heading(Paint::new(false));
@@ -48,15 +53,17 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
         };
         let mut swept = Sweep::new(&task.config, task.command(&plan.replicas), way);
         let keep_json = json.is_some();
-        swept.samples = play(
-            &task,
-            &swept.command,
-            options,
-            seeds,
-            keep_json,
-            &bar,
-            &signals,
-        );
+        swept.samples = threads.install(|| {
+            play(
+                &task,
+                &swept.command,
+                options,
+                seeds,
+                keep_json,
+                &bar,
+                &signals,
+            )
+        });
         if let Some(json) = &mut json {
             let lines = swept.samples.iter_mut().filter_map(|it| it.json.take());
             json.add(&lines.collect::<String>(), &mut written);

@@ -1,4 +1,4 @@
-//! Runs a config with many seeds in virtual time, on all processors.
+//! Runs a config with many seeds in virtual time, on the threads of the caller's Rayon pool.
 //!
 //! If a run breaks a Raft invariant, gives a wrong answer or panics, the failure is recorded with its seed, and the
 //! other runs continue.

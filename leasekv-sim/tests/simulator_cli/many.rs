@@ -363,3 +363,23 @@ fn a_run_that_a_broken_invariant_aborts_is_a_failure_in_all_results() {
         assert!(file.contains("lease at "), "{file}");
     }
 }
+
+#[test]
+fn a_sweep_of_the_built_in_replica_has_a_thread_for_each_job() {
+    let mut child = Command::new(simulator())
+        .args(["simple-1", "--virtual", "--seeds=100000", "--jobs=3"])
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
+    let tasks = format!("/proc/{}/task", child.id());
+    let threads = || {
+        let tasks = fs::read_dir(&tasks).unwrap().flatten();
+        let names = tasks.flat_map(|task| fs::read_to_string(task.path().join("comm")));
+        names.filter(|name| name == "run\n").count()
+    };
+    // End the sweep even if the wait fails.
+    let waited = std::panic::catch_unwind(|| wait_until("three threads", || threads() == 3));
+    child.kill().unwrap();
+    child.wait().unwrap();
+    assert!(waited.is_ok());
+}
