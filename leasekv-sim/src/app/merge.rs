@@ -9,7 +9,8 @@ use super::ends::Summary;
 use super::perform::conclude;
 use super::places::Written;
 use super::plan::Ends;
-use super::runner::Outcome;
+use super::replay;
+use super::runner::{End, Outcome};
 
 /// Reads the files and reports the results of all their runs.
 ///
@@ -36,5 +37,11 @@ pub fn merge(files: &[PathBuf], ends: Ends) -> Result<Outcome, String> {
         took: started.elapsed(),
         was_interrupted: false,
     };
-    Ok(conclude(&many, ends, None, Written::default()))
+    let mut outcome = conclude(&many, ends, None, Written::default());
+    // As in a sweep on one machine, failed runs are tolerated only for the built-in replica in virtual time.
+    let mut failed = sweeps.iter().filter(|sweep| sweep.failed() > 0);
+    if failed.any(|sweep| !sweep.way.is_virtual || replay::names_other_replica(&sweep.command)) {
+        outcome.end = End::Failed;
+    }
+    Ok(outcome)
 }

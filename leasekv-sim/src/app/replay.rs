@@ -3,6 +3,7 @@
 use std::env;
 use std::path::Path;
 
+use crate::drivers::real::children::OWN_REPLICA;
 use leasekv::course::arguments::OPTIONS_VARIABLE;
 
 /// The environment variable in which a wrapper script, such as `./run`, passes its own name to the simulator.
@@ -22,6 +23,12 @@ pub fn program() -> String {
 /// - `options`: leasekv's settings, which the command passes in an environment variable.
 pub fn command(called: &str, replica: Option<&str>, options: &str, is_virtual: bool) -> String {
     command_of(&program(), called, replica, options, is_virtual)
+}
+
+/// Whether a command from [`command`] selects a replica other than the built-in one.
+pub fn names_other_replica(command: &str) -> bool {
+    let replica = command.split_once(" -r ");
+    replica.is_some_and(|(_, rest)| rest.split(' ').next() != Some(OWN_REPLICA))
 }
 
 /// Returns the shell command that turns a trace file into an HTML page.

@@ -35,7 +35,7 @@ pub struct Outcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// All tests have passed, without a violation, and nothing is worse than the baseline. Failed tests are tolerated
-    /// in two cases: with `--merge`, and with `--seeds` for in-process replicas.
+    /// only for in-process replicas, with `--seeds` or `--merge`.
     Passed,
     /// A test has failed, has a violation, or is worse than the baseline.
     Failed,

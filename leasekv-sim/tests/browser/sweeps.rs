@@ -85,7 +85,7 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
     };
     std::fs::write(&results, text.lines().map(told).collect::<String>()).unwrap();
     let merged = simulator(&["--merge", &results, "--report", &page]);
-    assert_eq!(merged.status.code(), Some(0), "{merged:?}");
+    assert_eq!(merged.status.code(), Some(1), "{merged:?}");
     browser.open(page.as_ref());
     assert_eq!(browser.text("#verdict"), "2 FAILED");
     let wrong = browser.text("#wrong");

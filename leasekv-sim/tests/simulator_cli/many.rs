@@ -383,3 +383,21 @@ fn a_sweep_of_the_built_in_replica_has_a_thread_for_each_job() {
     child.wait().unwrap();
     assert!(waited.is_ok());
 }
+
+#[test]
+fn merged_failures_have_the_status_of_their_sweep() {
+    let bench = Bench::new(json!({}));
+    for (command, passed, status) in [
+        ("./run c --virtual", false, 0),
+        ("./run -r leasekv c --virtual", false, 0),
+        ("./run -r ./a.py c --virtual", false, 1),
+        ("./run -r ./a.py c --virtual", true, 0),
+        ("./run c", false, 1),
+    ] {
+        let line = json!({"config": "c", "seed": 1, "passed": passed, "command": command,
+            "virtual": command.ends_with("--virtual")});
+        let file = bench.write("r.jsonl", &line.to_string());
+        let output = Command::new(simulator()).arg("--merge").arg(file).output();
+        assert_eq!(output.unwrap().status.code(), Some(status), "{line}");
+    }
+}
