@@ -31,7 +31,7 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 /// A dummy port number for the replica's command line. The network is simulated, so no socket is bound to it.
 const PORT: u16 = 33_000;
 /// The most datagrams that a replica may send without blocking. The same limit applies to printed lines. A replica that
-/// exceeds it is treated as if it had crashed.
+/// exceeds it is killed, and the limit is reported in place of its exit status.
 const MAX_PARTS: u32 = 1_000_000;
 
 /// A line that a replica has printed.
@@ -92,6 +92,8 @@ pub(super) struct Process {
     stream: UnixStream,
     /// Whether the process has finished starting up and has reported to the simulator.
     has_begun: bool,
+    /// Whether the process has exceeded [`MAX_PARTS`].
+    has_flooded: bool,
 }
 
 impl Process {
@@ -139,6 +141,7 @@ impl Process {
             child,
             stream,
             has_begun: false,
+            has_flooded: false,
         })
     }
 
@@ -265,10 +268,11 @@ impl Process {
 
     fn read_count(&mut self) -> io::Result<u32> {
         let count = u32::from_le_bytes(self.read_array()?);
-        match count <= MAX_PARTS {
-            true => Ok(count),
-            false => Err(io::Error::from(ErrorKind::InvalidData)),
+        if count > MAX_PARTS {
+            self.has_flooded = true;
+            return Err(io::Error::from(ErrorKind::InvalidData));
         }
+        Ok(count)
     }
 
     fn read_bytes(&mut self) -> io::Result<Vec<u8>> {
@@ -282,8 +286,11 @@ impl Process {
         }
     }
 
-    /// Waits for the end of the process. Returns its exit status as text.
+    /// Waits for the end of the process. Returns its exit status as text, or the reason why it is killed.
     pub(super) fn end(mut self) -> String {
+        if self.has_flooded {
+            return format!("killed for more than {MAX_PARTS} datagrams or lines without waiting");
+        }
         // Give up after half a second, so that a stuck process cannot hold up the run.
         for _ in 0..100 {
             if let Ok(Some(status)) = self.child.try_wait() {
@@ -310,5 +317,27 @@ fn ended(now: Duration) -> Turn {
         sent: Vec::new(),
         printed: Vec::new(),
         next: Next::Ends,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_that_sends_too_much_ends_with_the_reason() {
+        let (stream, mut theirs) = UnixStream::pair().unwrap();
+        let mut process = Process {
+            child: Command::new("true").spawn().unwrap(),
+            stream,
+            has_begun: true,
+            has_flooded: false,
+        };
+        // The type byte and two times come before the number of datagrams.
+        theirs.write_all(&[0; 17]).unwrap();
+        theirs.write_all(&(MAX_PARTS + 1).to_le_bytes()).unwrap();
+        assert_eq!(process.listen(Duration::ZERO).unwrap().next, Next::Ends);
+        let how = process.end();
+        assert!(how.contains("more than 1000000 datagrams"), "{how}");
     }
 }
