@@ -28,7 +28,11 @@ impl Target {
     pub fn try_out(path: &Path) -> Result<Target, String> {
         let opened = match std::fs::metadata(path) {
             _ if input::is_standard(path) => take_stdout().map(Some),
-            Err(_) => File::create(path).and_then(|_| std::fs::remove_file(path).map(|()| None)),
+            // The path may be a dangling symbolic link. Remove the new file, not the link.
+            Err(_) => File::create(path)
+                .and_then(|_| std::fs::canonicalize(path))
+                .and_then(std::fs::remove_file)
+                .map(|()| None),
             Ok(it) if it.is_file() => File::options().write(true).open(path).map(|_| None),
             Ok(_) => File::create(path).map(Some),
         };
@@ -248,5 +252,14 @@ mod tests {
         assert!(are_same(&path("a"), &path("b")));
         assert!(!are_same(&path("no/a"), &path("no/b")));
         assert!(!are_same(Path::new("-"), Path::new("./-")));
+    }
+
+    #[test]
+    fn trying_out_a_dangling_link_changes_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let [link, file] = ["link", "file"].map(|name| directory.path().join(name));
+        std::os::unix::fs::symlink(&file, &link).unwrap();
+        Target::try_out(&link).unwrap();
+        assert!(link.is_symlink() && !file.exists());
     }
 }
