@@ -77,7 +77,9 @@ fn usage() -> String {
 
 fn examples() -> String {
     let program = replay::program();
-    let line = |(arguments, what)| format!("  {program} {arguments:<32}{what}\n");
+    let widths = EXAMPLES.iter().map(|(arguments, _)| arguments.len());
+    let width = widths.max().unwrap_or(0);
+    let line = |(arguments, what)| format!("  {program} {arguments:<width$}  {what}\n");
     let lines: String = EXAMPLES.into_iter().map(line).collect();
     format!("Examples:\n{lines}\n{STATUSES}")
 }
@@ -259,5 +261,16 @@ mod tests {
     #[test]
     fn the_command_line_is_sound() {
         Options::command().debug_assert();
+    }
+
+    #[test]
+    fn the_examples_are_explained_in_one_column() {
+        let text = examples();
+        let column = |what| {
+            text.lines()
+                .find_map(|line| line.find(&format!("  {what}")))
+        };
+        let columns = EXAMPLES.map(|(_, what)| column(what).expect(what));
+        assert!(columns.iter().all(|it| *it == columns[0]), "{text}");
     }
 }
