@@ -11,6 +11,7 @@ use crate::record::observed::Phase;
 use crate::record::stats::{mean, percentile};
 use crate::verdict::costs;
 use crate::verdict::report::Report;
+use crate::verdict::scoring::Tier;
 
 /// The JSON results list at most this many duplicate answers, and at most this many unanswered requests.
 const MAX_LISTED: usize = 200;
@@ -35,13 +36,6 @@ pub fn object(report: &Report) -> Value {
         verdict,
         ..
     } = report;
-    let by_metric = |value: &dyn Fn(usize) -> Value| -> BTreeMap<&'static str, Value> {
-        Metric::ALL
-            .iter()
-            .enumerate()
-            .map(|(index, metric)| (metric.name(), value(index)))
-            .collect()
-    };
     let latency = |quantile| percentile(&counters.request_latencies, quantile).map(milliseconds);
     let outages: Vec<f64> = counters.outages.iter().copied().map(milliseconds).collect();
     let mut object = json!({
@@ -113,8 +107,19 @@ pub fn line_of_panic(config: &Config, seed: u64, command: &str, violation: Optio
     let object = json!({
         "config": config.name, "seed": seed, "passed": false, "jobs": 1,
         "virtual": true, "command": command, "violation": violation,
+        "thresholds": by_metric(&|index| json!(config.benchmarks[index])),
+        "reachable": by_metric(&|_| json!(Tier::Bonus.number())),
     });
     format!("{object}\n")
+}
+
+/// Maps each metric's name to the `value` of its index in [`Metric::ALL`].
+fn by_metric(value: &dyn Fn(usize) -> Value) -> BTreeMap<&'static str, Value> {
+    Metric::ALL
+        .iter()
+        .enumerate()
+        .map(|(index, metric)| (metric.name(), value(index)))
+        .collect()
 }
 
 /// Counts the messages between replicas, by message type and by the cluster's phase (idle, election, and so on).
