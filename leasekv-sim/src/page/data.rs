@@ -152,7 +152,8 @@ fn within(trace: &Trace, term_key: &str, budget: Budget) -> String {
     let chosen = bands::choose(&trace.messages, budget.messages);
     let shown: Vec<&Message> = chosen.kept.iter().map(|at| &trace.messages[*at]).collect();
     let (attempts, by_mid) = attempts(&shown, &party);
-    let on_page: HashMap<usize, usize> = match chosen.bands.is_empty() {
+    let is_whole = shown.len() == trace.messages.len();
+    let on_page: HashMap<usize, usize> = match is_whole {
         true => HashMap::new(),
         false => shown
             .iter()
@@ -160,7 +161,6 @@ fn within(trace: &Trace, term_key: &str, budget: Budget) -> String {
             .map(|(at, it)| (it.number, at))
             .collect(),
     };
-    let is_whole = chosen.bands.is_empty();
     let place = |number: usize| match is_whole {
         true => Some(number),
         false => on_page.get(&number).copied(),
@@ -421,9 +421,8 @@ mod tests {
         assert_eq!(related(datagram, &by_mid), [1, 0]);
     }
 
-    #[test]
-    fn of_very_many_types_the_frequent_ones_are_told_apart() {
-        let message = |kind: String| Message {
+    fn message(kind: String) -> Message {
+        Message {
             number: 0,
             time_ns: 0,
             sent_ns: None,
@@ -437,7 +436,11 @@ mod tests {
             request: None,
             effect: None,
             data: RawValue::from_string("1".to_owned()).unwrap(),
-        };
+        }
+    }
+
+    #[test]
+    fn of_very_many_types_the_frequent_ones_are_told_apart() {
         let rare = (0..100).map(|at| format!("t{at}"));
         let often = ["append".to_owned(), "é".repeat(50)];
         let often = often.iter().cycle().take(4).cloned();
@@ -464,5 +467,32 @@ mod tests {
             "{text}"
         );
         assert_eq!(shortened(&raw("x"), 100).get(), "\"x\"");
+    }
+
+    #[test]
+    fn messages_keep_their_numbers_if_all_bands_are_dropped() {
+        use crate::trace::compile::{Circumstances, compile};
+
+        let circumstances = Circumstances {
+            is_virtual: true,
+            program: String::new(),
+            constants: Value::Null,
+            command: String::new(),
+        };
+        let report = crate::show::golden::report();
+        let mut trace = compile(&report, None, Vec::new(), &circumstances);
+        // The only band, that of `a`, ends after the last message that fits on the page.
+        let messages = "aaabcdea".chars().zip(0..).map(|(kind, number)| Message {
+            number,
+            ..message(kind.to_string())
+        });
+        trace.messages = messages.collect();
+        let budget = Budget {
+            messages: 2,
+            ..FIRST
+        };
+        let data: Value = serde_json::from_str(&within(&trace, "term", budget)).unwrap();
+        assert_eq!(data["bands"].to_string(), "[]");
+        assert_eq!(data["messages"]["number"].to_string(), "[0,3,4,5]");
     }
 }
