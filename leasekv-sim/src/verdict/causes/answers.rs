@@ -75,7 +75,7 @@ pub(super) fn wrong_value(seen: &Seen<'_>) -> Option<Cause> {
         }
         Origin::Open(put) => format!("the value of put #{put}, which was not acknowledged yet"),
         Origin::OtherKey(put) => format!("the value of another key, of put #{put}"),
-        Origin::Unknown => "a value that no client has put".to_owned(),
+        Origin::Unknown => "a value that this client has never put".to_owned(),
     };
     let acknowledged = match wrong.acknowledged {
         Some((time, id)) => format!("{id} had acknowledged put #{current} at {}", seconds(time)),

@@ -11,8 +11,8 @@ use crate::protocol::message::{Mid, Op};
 use crate::record::ended::Evidence;
 use crate::record::journal::Fate;
 use crate::record::observed::{
-    Death, Deposed, EarlyAnswer, Observed, Printed, Redirected, Redirects, SeenReplica, SeenType,
-    TwoLeaders, Unanswered,
+    Death, Deposed, EarlyAnswer, Observed, Origin, Printed, Redirected, Redirects, SeenReplica,
+    SeenType, TwoLeaders, Unanswered, WrongValue,
 };
 use crate::record::stats::Counters;
 use crate::verdict::history_check::Linearizability;
@@ -397,4 +397,24 @@ fn what_is_only_likely_says_so_and_comes_first_if_nothing_is_sure() {
     );
     assert!(found[1].text.ends_with("that was seen once"));
     assert!(found[0].text.contains("507 MB in 1000000 lines"));
+}
+
+#[test]
+fn an_unknown_value_is_unknown_only_to_the_client_that_asked() {
+    let found = after(|scene| {
+        scene.counters.incorrect = 1;
+        scene.observed.wrong_value = Some(WrongValue {
+            time: s(3),
+            by: Id(0),
+            request: 2,
+            origin: Origin::Unknown,
+            current: 1,
+            acknowledged: None,
+            named: Id(0),
+            leader: None,
+            is_first: true,
+        });
+    });
+    let text = &found[0].text;
+    assert!(text.contains("this client has never put"), "{text}");
 }
