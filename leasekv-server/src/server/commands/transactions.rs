@@ -304,13 +304,21 @@ pub fn discarded(error: &Error) -> Error {
 
 /// Records that the command `name` was refused because the client has too many unread replies.
 ///
-/// A transaction must not run with parts missing. So if the command was a `WATCH` or was inside `MULTI`, the next
-/// `EXEC` aborts.
+/// A transaction must not run with parts missing. So if the command was `WATCH` or `MULTI`, or was inside a
+/// transaction, the next `EXEC` aborts.
 pub fn note_refusal(client: &mut Client, name: &[u8]) {
     let ends = name.eq_ignore_ascii_case(b"exec") || name.eq_ignore_ascii_case(b"discard");
     match &mut client.transaction {
         Some(_) if ends => client.transaction = None,
         Some(transaction) => transaction.abort(),
+        None if name.eq_ignore_ascii_case(b"multi") => {
+            // Without a transaction, the commands that follow in the pipeline would run one by one.
+            client.transaction = Some(Box::new(Transaction {
+                database: client.database,
+                is_aborted: true,
+                ..Transaction::default()
+            }));
+        }
         None if name.eq_ignore_ascii_case(b"watch") => {
             // The keys are not being watched, so the next `EXEC` must abort. Force that by adding a fake watch (ID 0),
             // which `EXEC` treats like a changed key.
@@ -328,6 +336,14 @@ pub fn note_refusal(client: &mut Client, name: &[u8]) {
 mod tests {
     use super::*;
     use crate::redis::{Keyspace, Reply};
+
+    #[test]
+    fn the_commands_after_a_refused_multi_do_not_run() {
+        let mut client = Client::new(true, Time::ZERO);
+        note_refusal(&mut client, b"MULTI");
+        let transaction = end(&mut client).expect("later commands are queued");
+        assert_eq!(transaction.request(b"").err(), Some(ABORTED));
+    }
 
     #[test]
     fn a_transaction_is_not_run_without_a_refused_request() {
