@@ -97,7 +97,9 @@ impl Connection {
 
     /// Whether all requests have a reply and all replies are sent.
     pub fn is_done(&self) -> bool {
-        self.output.is_empty() && self.client().is_none_or(Client::is_answered)
+        // With TLS, a stalled stream can still hold unsent bytes when `output` is empty.
+        let is_sent = self.output.is_empty() && self.stuck_since.is_none();
+        is_sent && self.client().is_none_or(Client::is_answered)
     }
 
     /// The connection's current memory use. Memory limits apply only to Redis clients, so other connections report 0.
