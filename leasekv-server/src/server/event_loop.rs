@@ -344,8 +344,7 @@ impl Server {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    // Give up for now. `tend` retries the main listener. The HTTP listener is tried again when its next
-                    // connection arrives.
+                    // Give up for now. `tend` tries again.
                     return warn!("no connection can be accepted: {error}");
                 }
             }
@@ -720,6 +719,9 @@ impl Server {
             self.cut_off(Connections::index_of(number));
         }
         self.accept(LISTENER);
+        if self.http.is_some() {
+            self.accept(HTTP);
+        }
     }
 
     /// Drives a graceful shutdown, if one was requested, and returns whether the server can exit now. The server gets
