@@ -100,7 +100,7 @@ impl<'a> Reader<'a> {
         found
     }
 
-    /// Reads `"key": value` without a leading comma. Returns `None` if a different key comes next.
+    /// Reads `"key": value` without a leading comma. Consumes nothing if the key differs or the value is invalid.
     fn first_field<T>(
         &mut self,
         key: &str,
@@ -109,9 +109,14 @@ impl<'a> Reader<'a> {
         let rest = self.rest().strip_prefix(b"\"")?;
         let rest = rest.strip_prefix(key.as_bytes())?;
         rest.strip_prefix(b"\":")?;
+        let start = self.at;
         self.at += key.len() + 3;
         self.skip_space();
-        read(self)
+        let value = read(self);
+        if value.is_none() {
+            self.at = start;
+        }
+        value
     }
 
     fn text(&mut self) -> Option<&'a str> {

@@ -13,7 +13,7 @@ use leasekv::course::decode::{Incoming, Unreadable, decode, decode_any};
 use leasekv::course::encode::{encode_answer, encode_hello, encode_letter};
 use leasekv::course::{MAX_DATAGRAM_BYTES, MAX_MID_BYTES, MAX_NUMBER};
 use leasekv::id::Id;
-use leasekv::kv::{Answer, Command, Note, Operation, Outcome, Put, Request};
+use leasekv::kv::{Answer, Command, Note, Operation, Outcome, Put, Request, TakeOver};
 use leasekv::replica::{Letter, Options};
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -400,4 +400,23 @@ fn a_message_takes_no_memory_but_what_is_kept_of_it() {
     assert_eq!(allocations(|| drop(decode(&buffer))), of_append);
     let written = allocations(|| encode_answer(&mut buffer, Id(0), &answer));
     assert_eq!(written, 0);
+}
+
+#[test]
+fn a_key_without_a_value_is_refused() {
+    let take_over = TakeOver {
+        from: Id(2),
+        by: Id(1),
+        after: Index(1),
+    };
+    let entry = Entry {
+        term: Term(1),
+        payload: Payload::Command(Command::TakeOver(take_over)),
+    };
+    let mut datagram = Vec::new();
+    encode_letter(&mut datagram, Id(1), Id(2), &letter_of(vec![entry]));
+    assert!(decode(&datagram).is_ok());
+    let text = String::from_utf8(datagram).expect("JSON is text");
+    let damaged = text.replace(r#""take_over":"#, r#""put":"take_over":"#);
+    assert!(decode(damaged.as_bytes()).is_err(), "{damaged}");
 }
