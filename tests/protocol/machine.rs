@@ -200,7 +200,8 @@ impl Machine for Agreement {
     }
 
     fn receive(&mut self, now: Time, from: Id, letter: Message<Word>) {
-        let responds_to = routes::responds_to(&letter);
+        let responds_to =
+            routes::responds_to(&letter).filter(|_| letter.term == self.consensus.term());
         if self.consensus.receive(now, from, letter)
             && let Some(sent_at) = responds_to
         {
