@@ -161,10 +161,10 @@ fn a_later_format_is_refused() {
     fill(place.path());
     let header = place.path().join("header");
     let text = fs::read(&header).expect("a header");
-    let text = String::from_utf8_lossy(&text).replace("format 2", "format 5");
+    let text = String::from_utf8_lossy(&text).replace("format 2", "format 6");
     fs::write(&header, text).expect("written");
     let said = line_of(&open(place.path()).expect_err("it is refused"));
-    assert!(said.contains("format 5, and format 4"), "{said}");
+    assert!(said.contains("format 6, and format 5"), "{said}");
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn a_directory_of_the_old_format_needs_peers_only_until_it_is_migrated() {
     cluster.set_words(&[]);
     restart_all(&mut cluster);
     for place in 0..3 {
-        cluster.await_log(place, "contents have version 3");
+        cluster.await_log(place, "contents have version 4");
     }
     cluster.assert_works();
     cluster.set_peers(&[]);

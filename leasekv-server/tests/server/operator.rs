@@ -35,7 +35,7 @@ impl Cluster {
     pub(crate) fn with_data(count: usize, words: &[&str]) -> Cluster {
         let cluster = Cluster::start(count, words);
         if !words.contains(&"--hold-version") {
-            (0..count).for_each(|place| cluster.await_log(place, "contents have version 3"));
+            (0..count).for_each(|place| cluster.await_log(place, "contents have version 4"));
         }
         cluster.insist(&["SET", "first", "kept"]);
         (0..count).for_each(|place| cluster.await_value(place, "first", "kept"));

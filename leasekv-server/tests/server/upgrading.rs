@@ -13,7 +13,7 @@ use crate::cluster::{Addresses, Cluster, wait_until};
 const RELEASE: &str = "3f83848";
 /// The message that a server prints when it upgrades the log format. From then on, the previous release cannot read the
 /// data.
-const SWITCHED: &str = "the log's contents have version 3";
+const SWITCHED: &str = "the log's contents have version 4";
 
 /// Returns the path of the previous release's server binary. Builds it from the Git history if it is missing.
 fn release() -> PathBuf {
@@ -148,5 +148,5 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
     assert_eq!(cluster.ended(0).code(), Some(2));
     let log = cluster.log(0);
     let last = log.lines().last().unwrap_or_default();
-    assert!(last.contains("format 4"), "{last}");
+    assert!(last.contains("format 5"), "{last}");
 }

@@ -59,12 +59,12 @@ fn the_switch_waits_for_permission_and_reaches_every_member() {
     machines.allow_version(99);
     machines.run(SECOND);
     assert_eq!(machines.versions(), [LATEST_VERSION; 3]);
-    assert_eq!(machines.formats(), [4; 3]);
+    assert_eq!(machines.formats(), [5; 3]);
     assert_eq!(machines.ask("ttl a"), ":99");
     // The log format is never downgraded, even if the members are now configured to allow only version 1.
     machines.allow_version(FIRST_VERSION);
     machines.restart_all(SECOND);
-    assert_eq!(machines.formats(), [4; 3]);
+    assert_eq!(machines.formats(), [5; 3]);
     assert_eq!(machines.ask("exists a"), ":1");
     machines.run(SECOND);
     assert_eq!(machines.versions(), [LATEST_VERSION; 3]);

@@ -11,8 +11,11 @@ pub const CONFIGURED_VERSION: u32 = 3;
 /// The log format version that adds hashes, sets, sorted sets, streams and channels. It also lifts the size limit on
 /// lists.
 pub const TYPES_VERSION: u32 = 3;
+/// The log format version from which scripts handle null arrays, doubles and carriage returns as Redis does. Entries of
+/// earlier versions keep the old behaviour, so that replaying them gives the same data.
+pub const SCRIPT_FIXES_VERSION: u32 = 4;
 /// The latest version of the log format.
-pub const LATEST_VERSION: u32 = 3;
+pub const LATEST_VERSION: u32 = 4;
 
 /// The replicated clock that decides when keys expire. The timestamps of log entries advance it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

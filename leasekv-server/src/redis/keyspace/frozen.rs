@@ -370,6 +370,6 @@ mod tests {
         );
         let refused = Keyspace::new(0).take_in(&item);
         let refused = refused.expect_err("a later version");
-        assert!(refused.starts_with("this has version 4 of"), "{refused}");
+        assert!(refused.starts_with("this has version 5 of"), "{refused}");
     }
 }

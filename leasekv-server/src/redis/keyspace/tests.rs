@@ -756,6 +756,43 @@ fn damaged_collections_in_a_snapshot_are_refused_or_usable() {
     assert!(refused > 100);
 }
 
+/// Entries of version 3 must keep their results, even wrong ones. Otherwise an upgrade would change stored data.
+#[test]
+fn corrections_of_scripts_apply_from_version_4_on() {
+    for (script, before, after) in [
+        (
+            "return(type(redis.call('lpop','none',2)))",
+            "$5 table",
+            "$7 boolean",
+        ),
+        (
+            "redis.setresp(3)return(redis.call('zincrby','z',0,'a'))",
+            "*0",
+            ",0",
+        ),
+        ("return'a\\\r\nb..c'", "__script_joint", "a\nb..c"),
+        (
+            "--comment\rlocal\t__script_x=1;return(1)",
+            ":1",
+            "is reserved",
+        ),
+    ] {
+        for (version, expected) in [(3, before), (4, after)] {
+            let reply = run(&mut of_version(version), &format!("eval {script} 0"));
+            assert!(reply.contains(expected), "{version}, {script:?}: {reply}");
+        }
+    }
+}
+
+#[test]
+fn a_script_gets_scores_as_doubles_in_resp3() {
+    let script = "redis.setresp(3)return(redis.call('zincrby','z',ARGV[1],'a'))";
+    for score in ["1.5", "-2", "inf", "-inf"] {
+        let reply = run(&mut of_version(4), &format!("eval {script} 0 {score}"));
+        assert_eq!(reply, format!(",{score}"));
+    }
+}
+
 #[test]
 fn a_script_creates_no_hash_in_a_log_that_older_members_read() {
     let script = "eval return(redis.call('hset','h',1,1)) 0";

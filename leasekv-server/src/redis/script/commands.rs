@@ -243,7 +243,8 @@ impl Commands<'_> {
                 let text = error.strip_suffix(b"\r\n").unwrap_or(error);
                 Err(Thrown::Reply(text.to_vec()).into())
             }
-            _ => to_lua(args.lua, &mut &reply[..], &host.budget)?.into_lua_multi(args.lua),
+            _ => to_lua(args.lua, &mut &reply[..], &host.budget, host.version)?
+                .into_lua_multi(args.lua),
         }
     }
 

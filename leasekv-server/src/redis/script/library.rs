@@ -222,7 +222,7 @@ fn loadstring(args: &Arguments, host: &Host) -> Result<MultiValue> {
     };
     let environment = args.lua.named_registry_value(ENVIRONMENT)?;
     let name = String::from_utf8_lossy(&name).into_owned();
-    match compile(args.lua, &text, &name, environment) {
+    match compile(args.lua, &text, &name, environment, host.version) {
         Ok(function) => function.into_lua_multi(args.lua),
         Err(problem) => (Value::Nil, problem).into_lua_multi(args.lua),
     }
@@ -237,8 +237,10 @@ fn compile(
     text: &[u8],
     name: &str,
     environment: Table,
+    version: u32,
 ) -> std::result::Result<mlua::Function, String> {
-    let rewritten = rewrite(text).map_err(|name| format!("the name '{name}' is reserved"))?;
+    let rewritten =
+        rewrite(text, version).map_err(|name| format!("the name '{name}' is reserved"))?;
     let chunk = lua.load(&*rewritten).set_name(name);
     let chunk = chunk.set_mode(ChunkMode::Text).set_environment(environment);
     chunk.into_function().map_err(|error| match error {
@@ -443,7 +445,7 @@ impl Machine {
                 .registry_value(script)
                 .map_err(|error| of_error(&error));
         }
-        let script = compile(&self.lua, text, SCRIPT, self.lua.globals());
+        let script = compile(&self.lua, text, SCRIPT, self.lua.globals(), self.version());
         let script = script.map_err(|problem| {
             let text = format!("ERR Error compiling script (new function): {problem}");
             Thrown::Reply(text.into_bytes())

@@ -9,6 +9,8 @@
 
 use std::borrow::Cow;
 
+use crate::redis::keyspace::clock::SCRIPT_FIXES_VERSION;
+
 /// The prefix of our own Lua globals. Scripts must not use names that start with it.
 const RESERVED: &[u8] = b"__script_";
 /// The name of the Lua object through which the server intercepts the operators `..` and `^`. For example, `a .. b` is
@@ -29,11 +31,11 @@ enum Place {
     Inside,
 }
 
-/// Rewrites a Lua script so that `..`, `^` and `...` go through our own functions.
+/// Rewrites a Lua script so that `..`, `^` and `...` go through our own functions. `version` is the log format version.
 ///
 /// # Errors
 /// If the script uses a reserved name. The error is that name.
-pub(super) fn rewrite(text: &[u8]) -> Result<Cow<'_, [u8]>, String> {
+pub(super) fn rewrite(text: &[u8], version: u32) -> Result<Cow<'_, [u8]>, String> {
     let mut new = Vec::new();
     let (mut at, mut copied) = (0, 0);
     let mut place = Place::Outside;
@@ -42,7 +44,7 @@ pub(super) fn rewrite(text: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     let mut follows_values = false;
     while at < text.len() {
         let rest = &text[at..];
-        let len = token(rest);
+        let len = token(rest, version);
         let token = &rest[..len];
         let is_blank = token[0].is_ascii_whitespace() || token.starts_with(b"--");
         if follows_values && !is_blank {
@@ -84,7 +86,7 @@ pub(super) fn rewrite(text: &[u8]) -> Result<Cow<'_, [u8]>, String> {
 
 /// Returns the length in bytes of the first Lua token in `text`, which must not be empty. Comments, white space and
 /// invalid input count as tokens too.
-fn token(text: &[u8]) -> usize {
+fn token(text: &[u8], version: u32) -> usize {
     let while_from = |from: usize, is_part: fn(&u8) -> bool| {
         let rest = text[from..].iter();
         from + rest.take_while(|byte| is_part(byte)).count()
@@ -92,10 +94,11 @@ fn token(text: &[u8]) -> usize {
     match text {
         [b'-', b'-', rest @ ..] => match long_bracket(rest) {
             Some(len) => 2 + len,
-            None => while_from(2, |&byte| byte != b'\n'),
+            None if version < SCRIPT_FIXES_VERSION => while_from(2, |&byte| byte != b'\n'),
+            None => while_from(2, |byte| !matches!(byte, b'\n' | b'\r')),
         },
         [b'[', ..] => long_bracket(text).unwrap_or(1),
-        [quote @ (b'"' | b'\''), ..] => quoted(text, *quote),
+        [quote @ (b'"' | b'\''), ..] => quoted(text, *quote, version),
         [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => {
             let mut end = while_from(1, |byte| byte.is_ascii_digit() || *byte == b'.');
             if matches!(text.get(end), Some(b'e' | b'E')) {
@@ -128,12 +131,12 @@ fn long_bracket(text: &[u8]) -> Option<usize> {
 }
 
 /// The length of a string in quotes.
-fn quoted(text: &[u8], quote: u8) -> usize {
+fn quoted(text: &[u8], quote: u8, version: u32) -> usize {
     let mut at = 1;
     while at < text.len() {
         match text[at] {
             b'\\' => at += 2,
-            b'\n' => return at,
+            b'\n' if version < SCRIPT_FIXES_VERSION => return at,
             byte if byte == quote => return at + 1,
             _ => at += 1,
         }
@@ -146,7 +149,7 @@ mod tests {
     use super::*;
 
     fn rewritten(text: &str) -> String {
-        let text = rewrite(text.as_bytes()).expect("no reserved name");
+        let text = rewrite(text.as_bytes(), SCRIPT_FIXES_VERSION).expect("no reserved name");
         let text = String::from_utf8(text.into_owned()).expect("a text");
         text.replace(JOINT, "J").replace(VALUES, "V")
     }
@@ -176,7 +179,7 @@ mod tests {
             assert_eq!(rewritten(same), same);
         }
         assert_eq!(
-            rewrite(b"return __script_joint"),
+            rewrite(b"return __script_joint", SCRIPT_FIXES_VERSION),
             Err("__script_joint".to_owned())
         );
     }

@@ -1,12 +1,13 @@
 //! Converts command replies to Lua values, and a script's result to a reply.
 
-use mlua::{Lua, Result, Table, Value};
+use mlua::{IntoLua, Lua, Result, Table, Value};
 
 use super::arguments::{text, truncated};
 use super::budget::Budget;
 use super::format;
 use super::thrown::Thrown;
 use crate::redis::errors::Error;
+use crate::redis::keyspace::clock::SCRIPT_FIXES_VERSION;
 use crate::redis::number::integer;
 use crate::redis::reply::{Protocol, Reply};
 
@@ -29,11 +30,12 @@ pub(super) fn status_table(lua: &Lua, text: &[u8]) -> Result<Table> {
     Ok(table)
 }
 
-/// Converts the first reply in `bytes` to a Lua value, and advances `bytes` past that reply.
+/// Converts the first reply in `bytes` to a Lua value, and advances `bytes` past that reply. `version` is the log
+/// format version.
 ///
 /// # Panics
-/// If the bytes were not encoded by [`Reply`].
-pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &Budget) -> Result<Value> {
+/// If the bytes were not encoded by [`Reply`]. Before log format 4, also for a double that is not an integer.
+pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &Budget, version: u32) -> Result<Value> {
     budget.spend(PART_STEPS)?;
     let kind = bytes[0];
     let end = memchr::memchr(b'\r', bytes).expect("each line has an end");
@@ -50,6 +52,11 @@ pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &Budget) -> Result<Va
         }
         b':' => Ok(Value::Number(number() as f64)),
         b'_' => Ok(Value::Nil),
+        b'*' if number() < 0 && version >= SCRIPT_FIXES_VERSION => Ok(Value::Boolean(false)),
+        b',' if version >= SCRIPT_FIXES_VERSION => {
+            let double: f64 = String::from_utf8_lossy(line).parse().expect("a double");
+            wrapped(lua, "double", double)
+        }
         b'$' | b'=' => {
             let Ok(len) = usize::try_from(number()) else {
                 return Ok(Value::Boolean(false));
@@ -70,29 +77,29 @@ pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &Budget) -> Result<Va
         b'%' => {
             let table = lua.create_table()?;
             for _ in 0..number() {
-                let key = to_lua(lua, bytes, budget)?;
-                table.raw_set(key, to_lua(lua, bytes, budget)?)?;
+                let key = to_lua(lua, bytes, budget, version)?;
+                table.raw_set(key, to_lua(lua, bytes, budget, version)?)?;
             }
             wrapped(lua, "map", table)
         }
         b'~' => {
             let table = lua.create_table()?;
             for _ in 0..number() {
-                table.raw_set(to_lua(lua, bytes, budget)?, true)?;
+                table.raw_set(to_lua(lua, bytes, budget, version)?, true)?;
             }
             wrapped(lua, "set", table)
         }
         _ => {
             let table = lua.create_table()?;
             for place in 1..=number() {
-                table.raw_set(place, to_lua(lua, bytes, budget)?)?;
+                table.raw_set(place, to_lua(lua, bytes, budget, version)?)?;
             }
             Ok(Value::Table(table))
         }
     }
 }
 
-fn wrapped(lua: &Lua, name: &str, inner: Table) -> Result<Value> {
+fn wrapped(lua: &Lua, name: &str, inner: impl IntoLua) -> Result<Value> {
     let table = lua.create_table()?;
     table.raw_set(name, inner)?;
     Ok(Value::Table(table))

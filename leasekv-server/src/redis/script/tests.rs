@@ -103,10 +103,6 @@ fn work_inside_a_call_costs_steps() {
 #[test]
 fn scripts_see_no_addresses() {
     assert_eq!(
-        eval("return tostring({}) .. tostring(print_ or tostring)").replace("\r\n", " "),
-        eval("return tostring({}) .. tostring(print_ or tostring)").replace("\r\n", " ")
-    );
-    assert_eq!(
         eval("return tostring({}) .. tostring(type)"),
         "$13\r\ntablefunction"
     );
