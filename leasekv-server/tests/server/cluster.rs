@@ -59,12 +59,14 @@ impl Cluster {
             processes: (0..count).map(|_| None).collect(),
         };
         (0..count).for_each(|place| cluster.restart(place));
-        // A new cluster refuses some commands until all of its members have connected to each other.
-        wait_until("the members have connected", || {
-            let connected = |place| cluster.log(place).matches("has connected from").count();
-            (0..count)
-                .all(|place| connected(place) + 1 >= count)
-                .then_some(())
+        // A new cluster refuses some commands until all of its members have connected to each other. Also, a member
+        // that has started late cannot vote until it has caught up.
+        let has_joined = |place| {
+            let log = cluster.log(place);
+            log.matches("has connected from").count() + 1 >= count && log.contains("] ready: ")
+        };
+        wait_until("all members have joined", || {
+            (count == 1 || (0..count).all(has_joined)).then_some(())
         });
         cluster
     }
