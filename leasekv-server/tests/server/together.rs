@@ -11,9 +11,10 @@ use crate::client::{Client, Value};
 #[test]
 fn three_servers_are_started_shown_and_ended_with_all_that_they_left() {
     let port = loop {
-        let port = free_addresses(1)[0].port();
-        if (port + 1..port + 3).all(|it| std::net::TcpListener::bind(("127.0.0.1", it)).is_ok()) {
-            break port;
+        // The servers use three consecutive ports. Reserve all of them, so that no other test gets one.
+        let addresses = free_addresses(3);
+        if addresses[2].port() == addresses[0].port() + 2 {
+            break addresses[0].port();
         }
     };
     let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-server"))
