@@ -37,7 +37,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts `count` servers. `words` are additional command-line options.
+    /// Starts `count` servers, and waits until they form a cluster. `words` are additional command-line options.
     pub(crate) fn start(count: usize, words: &[&str]) -> Cluster {
         Cluster::start_with(count, words, None)
     }
@@ -48,6 +48,21 @@ impl Cluster {
         words: &[&str],
         tls: Option<Arc<ClientConfig>>,
     ) -> Cluster {
+        let cluster = Cluster::launch(count, words, tls);
+        // A new cluster refuses some commands until all of its members have connected to each other. Also, a member
+        // that has started late cannot vote until it has caught up.
+        let has_joined = |place| {
+            let log = cluster.log(place);
+            log.matches("has connected from").count() + 1 >= count && log.contains("] ready: ")
+        };
+        wait_until("all members have joined", || {
+            (count == 1 || (0..count).all(has_joined)).then_some(())
+        });
+        cluster
+    }
+
+    /// Starts `count` servers without waiting for their first election.
+    pub(crate) fn launch(count: usize, words: &[&str], tls: Option<Arc<ClientConfig>>) -> Cluster {
         let addresses = free_addresses(count);
         let mut cluster = Cluster {
             directory: tempfile::tempdir().expect("a directory"),
@@ -59,15 +74,6 @@ impl Cluster {
             processes: (0..count).map(|_| None).collect(),
         };
         (0..count).for_each(|place| cluster.restart(place));
-        // A new cluster refuses some commands until all of its members have connected to each other. Also, a member
-        // that has started late cannot vote until it has caught up.
-        let has_joined = |place| {
-            let log = cluster.log(place);
-            log.matches("has connected from").count() + 1 >= count && log.contains("] ready: ")
-        };
-        wait_until("all members have joined", || {
-            (count == 1 || (0..count).all(has_joined)).then_some(())
-        });
         cluster
     }
 

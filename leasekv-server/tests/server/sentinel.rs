@@ -111,7 +111,7 @@ fn wait_for_leader(client: &mut Client) {
 /// a failover, and disconnect from a healthy leader.
 #[test]
 fn subscribed_clients_get_no_message_when_a_started_member_hears_of_the_leader() {
-    let cluster = Cluster::start(3, &[]);
+    let cluster = Cluster::launch(3, &[], None);
     for mut client in [0, 1, 2].map(|place| {
         let mut client = cluster.client(place);
         client.ask(&["HELLO", "3"]);

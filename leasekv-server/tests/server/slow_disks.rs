@@ -43,7 +43,7 @@ fn survives_its_leader(sync_ms: u32) {
         eprintln!("IGNORED: there is no gcc to make disks slow with");
         return;
     };
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::launch(3, &[], None);
     (0..3).for_each(|place| cluster.kill(place));
     let library = library.display();
     cluster.set_shell(&format!(

@@ -57,7 +57,7 @@ fn use_release(cluster: &mut Cluster, is_release: bool) {
 
 /// Creates a cluster of three members that run the previous release, starting from empty directories.
 fn old_cluster() -> Cluster {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::launch(3, &[], None);
     for place in 0..3 {
         cluster.kill(place);
         fs::remove_dir_all(cluster.data(place)).expect("a directory");
