@@ -38,8 +38,8 @@ impl Id {
         number.map(Id)
     }
 
-    /// The four digits in ASCII. This is faster than `format!`, which matters because every datagram contains several
-    /// IDs.
+    /// This ID as four hexadecimal ASCII digits. It is faster than `format!`, which matters because every datagram
+    /// contains several IDs.
     pub fn digits(self) -> [u8; 4] {
         [12, 8, 4, 0].map(|shift| b"0123456789ABCDEF"[usize::from(self.0 >> shift & 0xF)])
     }

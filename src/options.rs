@@ -46,7 +46,7 @@ pub fn warnings(text: &str) -> impl Iterator<Item = String> {
 /// The group of an option. `docs/options.md` lists the groups in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Group {
-    /// Durations.
+    /// Options that set timeouts and intervals.
     Timing,
     /// Size limits.
     Limits,

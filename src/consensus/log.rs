@@ -35,8 +35,7 @@ pub struct Log<C> {
     /// The cluster configurations with their log indices: first the latest compacted one, if any, then those in
     /// `entries`.
     configurations: Vec<(Index, Configuration)>,
-    /// The last index that survived all truncations since [`Log::take_truncation`] was last called; `None` if there was
-    /// no truncation.
+    /// The lowest index after which the log was truncated, if any. [`Log::take_truncation`] resets it.
     truncated_after: Option<Index>,
     /// The part of the log that is on stable storage; `None` if the log is only kept in memory.
     extent: Option<Extent>,

@@ -21,8 +21,8 @@ pub const LATEST_FORMAT: u32 = 5;
 const SEEDED_FORMAT: u32 = 4;
 
 const TITLE: &str = "leasekv directory, format ";
-/// The sequence number of the header file's checksummed record. It is derived from the format version in order to
-/// detect corruption of that version, which is stored as plain text outside the record.
+/// The sequence number of the header file's checksummed record. The format version is plain text without a checksum. If
+/// it is corrupted, it no longer matches this number.
 fn frame_number(format: u32) -> u64 {
     u64::from(format - 1)
 }

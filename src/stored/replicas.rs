@@ -83,8 +83,8 @@ impl Rebuilt<Command> for Store {
     }
 
     fn committed(_: &[u8]) -> Result<Option<Index>, String> {
-        // Keep recovery from applying entries. The replica must apply them itself, because their clients may still be
-        // waiting for an answer.
+        // Apply no entries while the directory is loaded, because that would send no replies. Their clients may still
+        // be waiting, so the running replica applies them later.
         Ok(None)
     }
 

@@ -59,8 +59,7 @@ impl Record {
     /// Reads the first record. Returns the record and the remaining bytes, or `None` if the bytes do not begin with a
     /// record.
     fn unpack(bytes: &[u8]) -> Result<Option<(Record, &[u8])>, String> {
-        // A record's name starts with `#` and follows two length bytes. So a look at the third byte rules out most
-        // ordinary requests without unpacking them.
+        // Most requests can be ruled out without unpacking them: in a metadata record, the third byte is always `#`.
         if bytes.get(2) != Some(&b'#') {
             return Ok(None);
         }

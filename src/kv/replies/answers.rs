@@ -498,8 +498,8 @@ impl Replies {
     }
 }
 
-/// How long the leader waits for a silent follower to answer puts of the current term, before answering them itself.
-/// `None` if there is no reason to suspect the follower yet, because message loss could explain the silence.
+/// The timeout for a silent follower that was chosen to reply to clients in this term. After it, the leader sends those
+/// replies itself. `None` as long as message loss could explain the silence.
 fn patience(silence: Silence, timing: &Timing) -> Option<Duration> {
     let patience = match silence.may_have_heard {
         true => timing.answerer_doubt,

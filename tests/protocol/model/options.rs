@@ -16,7 +16,7 @@ const ALMOST: Duration = Duration::from_micros(900);
 /// A timeout so short that it expires at the model's next clock tick, even with random jitter added.
 const MOMENT: Duration = Duration::from_nanos(1);
 
-/// Options that make every timer fire at the next `TICK`, whatever its random jitter.
+/// Options with timeouts shorter than one `TICK`, so that random jitter cannot change when a timer fires.
 pub(crate) fn coarse() -> Options {
     let mut options = pinned::replica();
     options.consensus.timing = Timing {

@@ -149,8 +149,8 @@ fn an_older_copy_is_refused_and_knows_why() {
     assert_eq!(refused_by(&two), None);
 }
 
-/// Member 2 is started from an old backup by mistake, and member 3 cannot tell. When member 2 returns with its
-/// up-to-date directory, member 3 must still accept the connection.
+/// Member 2 is started from an old backup by mistake, and member 3 accepts it. When member 2 returns with its
+/// up-to-date directory, member 3 must accept that, too.
 #[test]
 fn the_latest_directory_is_welcome_also_where_an_older_copy_was_accepted_before() {
     for is_refused_first in [false, true] {

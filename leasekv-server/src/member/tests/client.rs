@@ -67,7 +67,7 @@ pub(super) enum Act {
     /// Reads the length of the watched list. Holds the `WATCH` request, because the member expects a copy of it with
     /// the later `EXEC`.
     Count(Request),
-    /// Runs a transaction that appends a number to the watched list: the list's length, as the client last read it.
+    /// Runs a transaction on the watched list. It appends the list's length, as the client last read it.
     PushCount,
     /// Takes a lock.
     Take,

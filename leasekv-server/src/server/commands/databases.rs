@@ -1,4 +1,4 @@
-//! `SELECT`, and the number of databases.
+//! Implements `SELECT`, and determines how many databases clients can use.
 
 use super::Caller;
 use crate::redis::Error;

@@ -320,7 +320,7 @@ pub fn note_refusal(client: &mut Client, name: &[u8]) {
             }));
         }
         None if name.eq_ignore_ascii_case(b"watch") => {
-            // The keys are not being watched, so the next `EXEC` must abort. Force that by adding a fake watch (ID 0),
+            // The client relies on this `WATCH`, so the next `EXEC` must abort. Force that with a fake watch (ID 0),
             // which `EXEC` treats like a changed key.
             let mut unknown = Vec::new();
             pack(&[b"watch", b"", &[0; 8]], &mut unknown);
