@@ -306,9 +306,11 @@ impl Candidate {
 
     /// Asks the other replicas for their votes.
     pub(crate) fn ask_others<C: Command>(&mut self, core: &mut Core<C>) -> Option<Transition> {
-        // Randomize the election timeout, so that a split vote is unlikely to repeat.
-        let patience = core.election_patience(core.options.timing.campaign_timeout);
-        let gives_up_at = core.now + core.random_duration(patience, 2 * patience);
+        // Randomize the election timeout, so that a split vote is unlikely to repeat. The allowance for slow disks is
+        // added afterwards, because doubling it would only prolong the outage.
+        let timeout = core.options.timing.campaign_timeout;
+        let timeout = core.random_duration(timeout, 2 * timeout);
+        let gives_up_at = core.now + core.election_patience(timeout);
         core.timers.start(Timer::Candidacy, gives_up_at);
         self.campaign.ask(core, &self.voters, Body::Vote);
         self.lead_with_quorum(core)

@@ -231,6 +231,12 @@ fn no_two_holders_of_a_lock_have_the_same_number() {
     assert_eq!(find(0..40, 3, &plan()), []);
 }
 
+/// In this run, one member is lost, and the other two split their votes while a sync takes 3 s.
+#[test]
+fn a_split_vote_on_stalled_disks_ends_in_time() {
+    assert_eq!(find(492..493, 1, &plan()), []);
+}
+
 /// Runs the lock simulation with 10,000 seeds. Set the environment variable `SEEDS=A..B` to choose other seeds.
 #[test]
 #[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
