@@ -13,10 +13,8 @@ pub const OPTIONS_VARIABLE: &str = "LEASEKV_OPTIONS";
 /// The environment variable that names the replica's data directory. If it is unset, nothing is stored on disk.
 pub const DIRECTORY_VARIABLE: &str = "REPLICA_DIRECTORY";
 
-/// The maximum number of a replica's peers.
 pub const MAX_PEERS: usize = MAX_MEMBERS - 1;
 
-/// The output of `--help`.
 pub const HELP: &str = "\
 A replica of a key-value store, for the course's simulator or for leasekv-sim.
 
@@ -46,20 +44,15 @@ A replica sends `hello` to the port and ends by itself soon after nobody listens
 pub enum Command {
     /// Run a replica.
     Serve(Arguments),
-    /// Print [`HELP`].
     Help,
-    /// Print the version.
     Version,
 }
 
-/// The arguments for running a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arguments {
     /// The local UDP port of the network simulator, which relays all of this replica's messages.
     pub port: u16,
-    /// The replica's own ID.
     pub id: Id,
-    /// The other replicas' IDs.
     pub peers: Vec<Id>,
 }
 

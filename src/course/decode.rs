@@ -20,7 +20,6 @@ use crate::id::Id;
 use crate::kv::{Command, Note, Operation, Request};
 use crate::replica::Letter;
 
-/// The reason why a datagram cannot be decoded.
 #[derive(Debug)]
 pub enum Unreadable {
     /// The datagram is not UTF-8.
@@ -29,9 +28,7 @@ pub enum Unreadable {
     Json(serde_json::Error),
     /// A required key is missing.
     Missing {
-        /// The type of the message.
         of: &'static str,
-        /// The missing key.
         key: &'static str,
     },
     /// A number exceeds [`MAX_NUMBER`](super::MAX_NUMBER).

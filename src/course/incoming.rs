@@ -7,20 +7,16 @@ use crate::replica::Letter;
 /// The content of a datagram to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Incoming {
-    /// A client's request.
     Request {
         /// The replica to which the request is addressed.
         to: Id,
-        /// The request.
         request: Request,
     },
     /// A message from another replica.
     Letter {
-        /// The sender.
         from: Id,
         /// The receiver, or [`Id::BROADCAST`] if the message is addressed to all replicas.
         to: Id,
-        /// The message.
         letter: Letter,
     },
 }

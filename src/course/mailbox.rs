@@ -26,8 +26,8 @@ const GONE_WITHIN: Duration = Duration::from_secs(60);
 pub(super) struct Mailbox {
     socket: UdpSocket,
     received: Vec<u8>,
-    /// Whether the socket may have datagrams. Polling is edge-triggered, so this stays `true` until `recv` finds none.
-    /// The flag saves a `recv` call when something else wakes the loop, such as a timer.
+    /// Whether the socket may have datagrams. mio reports only that the socket has become readable (edge-triggered), so
+    /// this stays `true` until `recv` finds none. The flag saves a `recv` call when only a timer wakes the loop.
     readable: bool,
     /// Answers that are waiting for room in the socket's buffer, in order.
     unsent: VecDeque<Vec<u8>>,

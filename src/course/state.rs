@@ -32,7 +32,6 @@ pub struct StateChange {
     /// `follower`, `pre-candidate`, `candidate` or `leader`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
-    /// The term.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
     /// The candidate that the replica has voted for in its current term, or [`Id::UNKNOWN`] if it has not voted.
@@ -55,7 +54,6 @@ pub struct StateChange {
     /// The number of puts that this replica appended as leader, and has not yet applied or found to be overwritten.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owed: Option<usize>,
-    /// The changes of the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log: Option<LogChange>,
 }

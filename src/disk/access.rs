@@ -34,7 +34,6 @@ impl<F: Files> Access<F> {
         }
     }
 
-    /// The path of a file.
     pub(super) fn place(&self, name: &str) -> String {
         self.files.place(name)
     }
@@ -45,7 +44,6 @@ impl<F: Files> Access<F> {
         listed.map_err(|error| self.told("list the files of the directory", "", &error))
     }
 
-    /// Reads a whole file.
     pub(super) fn read(&self, name: &str) -> Result<Vec<u8>, Failure> {
         let read = self.files.read(name);
         read.map_err(|error| self.told("read it", name, &error))
@@ -75,7 +73,6 @@ impl<F: Files> Access<F> {
         Ok(Handle { file, name })
     }
 
-    /// Writes bytes at an offset.
     pub(super) fn write(
         &mut self,
         to: &mut Handle<F::File>,

@@ -22,13 +22,12 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// The maximum size of a batch, in bytes. A batch must fit into one checksummed record on disk, with room to spare
-    /// for the metadata that starts a log segment.
+    /// The maximum size of a batch, in bytes. A batch must fit into one frame (see `frame.rs`). The limit leaves room
+    /// for the hard state and the metadata, which the first frame of each log segment repeats.
     pub const MAX_BYTES: usize = 62 << 20;
     /// The maximum length of a value stored with [`Batch::keep`], in bytes.
     pub const MAX_KEPT_BYTES: usize = 1 << 12;
 
-    /// Creates an empty batch.
     pub fn new() -> Batch {
         Batch {
             items: Vec::with_capacity(USUAL_BYTES),
@@ -36,7 +35,6 @@ impl Batch {
         }
     }
 
-    /// Replaces the hard state.
     pub fn hard_state(&mut self, state: HardState) {
         Item::HardState(state).write(&mut self.items);
         self.hard_state = Some(state);
@@ -83,7 +81,6 @@ impl Batch {
         self.items.len()
     }
 
-    /// Whether the batch contains no changes.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }

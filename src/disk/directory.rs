@@ -42,7 +42,7 @@ pub struct Recovered {
 /// The part of the log that stays valid after a new snapshot was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValidLog {
-    /// The entries beyond the snapshot's last index are kept, because the snapshot matches this log.
+    /// The entries after the snapshot's last index are kept, because the snapshot matches this log.
     EntriesBehind,
     /// The whole log is discarded. The snapshot came from another replica, and the snapshot's last entry is not in this
     /// log.
@@ -481,8 +481,8 @@ fn check_owner<F: Files>(access: &Access<F>, whose: DirectoryOwner) -> Result<u3
 /// Cuts any torn write off the recovered log, and makes the rest durable: recovery may have read data that was only in
 /// the page cache. Returns the last segment's file.
 ///
-/// The log's last write is repeated before the sync. If the previous process failed to sync that write, the kernel has
-/// marked its pages as clean, and a sync alone would skip them. All earlier writes are already durable.
+/// The log's last write is repeated before the sync. If the previous process's sync of that write failed, the kernel
+/// has marked the unwritten pages as clean, and a sync alone would skip them. All earlier writes are already durable.
 fn secure<F: Files>(access: &mut Access<F>, log: &Log) -> Result<Handle<F::File>, Failure> {
     let segment = log.segments.last().expect("there is one");
     let mut file = access.open(&names::segment(segment.number))?;

@@ -6,7 +6,6 @@ use std::io::ErrorKind;
 /// File contents that differ from what was written, and that a crash cannot explain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// The file's path.
     pub place: String,
     /// The offset in the file, in bytes.
     pub offset: u64,
@@ -55,7 +54,6 @@ pub enum OpenError {
     },
     /// The file system reported an error.
     Refused {
-        /// The operation that failed.
         doing: &'static str,
         /// The path of the file or directory.
         place: String,
@@ -70,7 +68,6 @@ pub enum OpenError {
         what: &'static str,
         /// The value in the header.
         found: String,
-        /// The expected value.
         expected: String,
     },
     /// A file's contents differ from what was written.
@@ -127,11 +124,9 @@ impl From<Failure> for OpenError {
 /// A file operation that failed. It is not retried. After a failed write or sync, nothing more is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// The operation that failed.
     pub doing: &'static str,
     /// The path of the file or directory.
     pub place: String,
-    /// The kind of the error.
     pub kind: ErrorKind,
     /// The file system's error message.
     pub said: String,

@@ -25,7 +25,6 @@ pub enum Found<'a> {
     Kept(u8, &'a [u8]),
 }
 
-/// Description of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct About {
     /// The index of the last entry that the snapshot covers.
@@ -39,11 +38,8 @@ pub struct About {
 /// An entry of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry<'a> {
-    /// The entry's index.
     pub index: u64,
-    /// The entry's term.
     pub term: u64,
-    /// The entry's contents.
     pub bytes: &'a [u8],
 }
 

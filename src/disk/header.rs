@@ -21,8 +21,8 @@ pub const LATEST_FORMAT: u32 = 5;
 const SEEDED_FORMAT: u32 = 4;
 
 const TITLE: &str = "leasekv directory, format ";
-/// The sequence number of the header file's checksummed record. The format version is plain text without a checksum. If
-/// it is corrupted, it no longer matches this number.
+/// The number of the header's frame, which is derived from the format version. The version is plain text without a
+/// checksum, but the frame's number has one. So a corrupted version is noticed: it no longer matches the number.
 fn frame_number(format: u32) -> u64 {
     u64::from(format - 1)
 }
@@ -30,7 +30,6 @@ fn frame_number(format: u32) -> u64 {
 /// The replica to which a directory belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirectoryOwner {
-    /// The cluster's ID.
     pub cluster: u128,
     /// The replica's ID in the cluster.
     pub replica: Id,

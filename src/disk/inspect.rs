@@ -21,7 +21,6 @@ use crate::id::Id;
 /// The contents of a replica's directory.
 #[derive(Debug, Default)]
 pub struct Contents {
-    /// The directory's path.
     pub place: String,
     /// The replica to which the directory belongs; `None` if the header cannot be read.
     pub whose: Option<DirectoryOwner>,
@@ -57,10 +56,8 @@ pub struct EntriesFound {
     pub bytes: u64,
 }
 
-/// A segment of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentFound {
-    /// The file's name.
     pub name: String,
     /// The total length of the segment's intact frames (checksummed records), in bytes.
     pub bytes: u64,
@@ -70,10 +67,8 @@ pub struct SegmentFound {
     pub next_frame: u64,
 }
 
-/// A snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotFound {
-    /// The file's name.
     pub name: String,
     /// The index of the last entry that the snapshot covers.
     pub index: u64,

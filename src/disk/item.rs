@@ -7,7 +7,6 @@
 /// The state besides the log that a replica must never forget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
-    /// The current term.
     pub term: u64,
     /// The replica that got this replica's vote in the current term; `None` if it has not voted.
     pub vote: Option<u16>,
@@ -20,14 +19,11 @@ pub struct HardState {
 pub(super) enum Item<'a> {
     /// The owner of the directory. This is the first item in the directory's header file.
     Owner {
-        /// The cluster's ID.
         cluster: u128,
-        /// The replica's ID.
         replica: u16,
     },
     /// The beginning of a log segment. Always its first item.
     Begin {
-        /// The segment's number.
         segment: u64,
         /// The length of the previous segment, in bytes.
         previous_bytes: u64,
@@ -40,11 +36,8 @@ pub(super) enum Item<'a> {
     TruncateAfter(u64),
     /// An entry of the log. It replaces an existing entry at its index, and invalidates all later entries.
     Entry {
-        /// The entry's index.
         index: u64,
-        /// The entry's term.
         term: u64,
-        /// The entry's contents.
         bytes: &'a [u8],
     },
     /// The beginning of a snapshot. Always its first item.
@@ -70,7 +63,6 @@ pub(super) enum Item<'a> {
     Kept {
         /// The slot's number.
         number: u8,
-        /// The value.
         bytes: &'a [u8],
     },
 }

@@ -8,7 +8,6 @@ use super::names::{self, Kind};
 /// The files of a replica's directory, sorted by kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Listing {
-    /// Whether the directory contains the header file.
     pub(super) has_header: bool,
     /// The numbers of the log segments, in ascending order.
     pub(super) segments: Vec<u64>,

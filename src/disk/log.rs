@@ -18,8 +18,8 @@ use super::names;
 pub(super) struct Bounds {
     /// The index of the last entry that the snapshot covers.
     pub(super) through: u64,
-    /// The number of the first frame (one synced write) whose entries are replayed. The snapshot replaces the entries
-    /// in earlier frames.
+    /// The number of the first frame whose entries are replayed. A snapshot from the leader can invalidate the whole
+    /// log, even entries after the snapshot's index. So the entries in all earlier frames are skipped.
     pub(super) log_from: u64,
 }
 

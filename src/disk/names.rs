@@ -13,7 +13,6 @@ const SNAPSHOT: &str = "snapshot-";
 /// The kind of a file in a replica's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The lock file.
     Lock,
     /// The file that says which cluster and replica the directory belongs to.
     Header,
@@ -27,7 +26,6 @@ pub(super) enum Kind {
     Other,
 }
 
-/// The name of a log segment.
 pub(super) fn segment(number: u64) -> String {
     format!("{SEGMENT}{number:012}")
 }

@@ -7,7 +7,6 @@ use super::mistakes::Mistake;
 /// the unused space too.
 const MAX_ROOM_BYTES: u64 = 4 << 20;
 
-/// The settings with which a replica's directory is opened.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
     /// The size at which a log segment is full and a new one is started. Smaller segments free disk space sooner after

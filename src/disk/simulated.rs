@@ -20,8 +20,8 @@ pub struct SimulatedDisk(Arc<Mutex<Disk>>);
 /// The faults to inject into a simulated disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// `Some(n)` halts the machine partway through the nth call that modifies the disk. Later calls have no effect
-    /// until [`SimulatedDisk::lose_power`] or [`SimulatedDisk::kill`] simulates a restart.
+    /// `Some(n)` halts the machine partway through the nth call that modifies the disk. Later modifications fail until
+    /// [`SimulatedDisk::lose_power`] or [`SimulatedDisk::kill`] simulates a restart.
     pub stop_at: Option<u64>,
     /// `Some(n)` injects an I/O error partway through the nth call that modifies the disk. If that call is a sync, some
     /// data stays readable but is not durable. Later syncs report success without writing that data.
@@ -52,7 +52,6 @@ struct Disk {
     right_reads: Option<u64>,
 }
 
-/// The contents of a file.
 #[derive(Clone, Debug, Default)]
 struct File {
     /// The contents that reads return.
@@ -134,7 +133,6 @@ impl File {
 }
 
 impl SimulatedDisk {
-    /// Creates an empty disk.
     pub fn new(seed: u64) -> SimulatedDisk {
         SimulatedDisk(Arc::new(Mutex::new(Disk {
             files: BTreeMap::new(),

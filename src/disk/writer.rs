@@ -44,7 +44,6 @@ pub struct Writer {
     reported: u64,
 }
 
-/// A writer's progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The sequence number up to which all submitted jobs are durable.
@@ -70,7 +69,8 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The queued jobs. Each comes with the sequence number to report as durable once the job is done.
+    /// The queued jobs. Each comes with the sequence number to report as durable once the job is done. Of jobs that
+    /// were submitted together, only the last has the new number; the others have the previous one.
     jobs: VecDeque<(u64, Job)>,
     /// The total length of the waiting batches, in bytes.
     bytes: usize,
@@ -214,7 +214,6 @@ impl Writer {
             .map_or(Ok(is_new.then_some(progress.durable)), Err)
     }
 
-    /// The writer's present progress.
     pub fn progress(&self) -> Progress {
         self.shared.state().progress.clone()
     }

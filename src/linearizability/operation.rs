@@ -4,12 +4,9 @@ use std::sync::Arc;
 
 use crate::id::Id;
 
-/// The type of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Writes a key.
     Put,
-    /// Reads a key.
     Get,
 }
 
@@ -19,17 +16,13 @@ pub enum Kind {
 /// as concurrent. A return time that lies before the invocation is treated as equal to the invocation time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// The client.
     pub client: Id,
     /// The number of the client's request. All retries of a request share this number.
     pub request: u32,
-    /// The type of the operation.
     pub kind: Kind,
-    /// The key.
     pub key: Arc<str>,
     /// The value that a put wrote or a get returned. Different puts may write the same value.
     pub value: Arc<str>,
-    /// The time of the invocation.
     pub invoked_ns: u64,
     /// The time at which the operation returned, if it did. A put that never returned may take effect at any time after
     /// its invocation, or never. A get that never returned is ignored.
@@ -41,7 +34,6 @@ pub struct Operation {
 pub enum Outcome {
     /// Every key is linearizable.
     Linearizable {
-        /// The number of keys.
         keys: usize,
     },
     /// At least one key is not linearizable.

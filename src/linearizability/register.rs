@@ -53,13 +53,11 @@ pub(super) struct RegisterOperation {
     pub(super) is_put: bool,
     /// The ID of the value that was written or read. IDs index an array, so keep them small.
     pub(super) value: u32,
-    /// The time of the invocation.
     pub(super) invoked_ns: u64,
     /// The time of the return, which must not be before the invocation; `None` if the operation never returned.
     pub(super) returned_ns: Option<u64>,
 }
 
-/// The result of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     /// A valid order exists.

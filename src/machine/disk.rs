@@ -173,8 +173,8 @@ impl<C: Recorded> Disk<C> {
         self.sync_ms = ms * 0.8..=ms * 1.2;
     }
 
-    /// Queues `write` and the result of `snapshot()` for the next sync. `snapshot` is not called while an earlier
-    /// snapshot is still being saved.
+    /// Queues `write` and the result of `snapshot()` for the next sync. The bytes in `write` are the caller's metadata,
+    /// such as a commit index. `snapshot` is not called while an earlier snapshot is still being saved.
     pub fn take(
         &mut self,
         now: Duration,
@@ -348,7 +348,7 @@ impl<C: Recorded> Disk<C> {
         self.perhaps.clear();
     }
 
-    /// Copies the directory of a replica that does not run.
+    /// Copies the directory. The replica must not be running.
     pub fn copy(&self, rng: &mut impl Rng) -> OldCopy<C> {
         OldCopy {
             files: self.files.copy(rng.random()),

@@ -29,8 +29,8 @@ struct Attempt {
 pub(super) struct Answers {
     /// The clients' requests, by message ID (`MID`). Each retry has its own ID.
     attempts: BTreeMap<String, Attempt>,
-    /// The index of the last committed `TakeOver` entry. Followers can answer puts, and with this entry the leader
-    /// steps in for a follower that seems dead. So an earlier put may be answered by both.
+    /// The index of the last committed `TakeOver` entry. With such an entry, the leader answers in place of an answerer
+    /// that seems to have failed. The answerer may still be alive, so an earlier put may be answered by both.
     last_take_over: Index,
     /// The replicas that have restarted without their stored state, one bit for each.
     forgetful: u64,
@@ -58,8 +58,8 @@ impl Answers {
         self.forgetful |= 1 << id.0;
     }
 
-    /// Records that a `TakeOver` entry is committed. Followers can answer puts, and with this entry the leader steps in
-    /// for a follower that seems dead. So a put before `index` may now be answered by both.
+    /// Records that a `TakeOver` entry is committed at `index`. From now on, an earlier put may be answered twice: by
+    /// its answerer, and by the leader that has taken over.
     pub(super) fn taken_over(&mut self, index: Index) {
         self.last_take_over = self.last_take_over.max(index);
     }

@@ -36,7 +36,6 @@ pub struct Step<'a> {
     pub view: View<'a>,
     /// When the replica's lease expires, in simulation time rather than by its own clock; `None` without a lease.
     pub lease_end: Option<Duration>,
-    /// The outputs of the step.
     pub outputs: &'a [Output],
 }
 
@@ -57,8 +56,8 @@ struct Before {
 pub struct Promises {
     raft: Raft<Command>,
     answers: Answers,
-    /// For each replica, the highest index that it has ever applied, across restarts. Replicas answer puts as they
-    /// apply them, so a replica owes no answers up to this index.
+    /// For each replica, the highest index that it has ever applied, across restarts. An answerer answers a put when it
+    /// applies the put, so a replica owes no answers up to this index.
     answered: Vec<Index>,
 }
 

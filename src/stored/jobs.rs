@@ -8,8 +8,8 @@ use crate::consensus::{HardState, Write};
 use crate::disk::writer::Pieces;
 use crate::disk::{About, Batch, HardState as StoredState, Job};
 
-/// The key of the on-disk metadata that guards against lost disks. The value holds the random ID of each peer's
-/// storage, and whether this replica is still catching up after starting empty.
+/// The key of the on-disk metadata that guards against lost disks. The value holds each peer's incarnation, and whether
+/// this replica is still catching up after starting empty.
 pub(super) const OTHERS: u8 = 1;
 /// The key of the on-disk metadata that the application attaches to each write, such as the commit index.
 pub(super) const BESIDE: u8 = 2;
@@ -21,7 +21,8 @@ pub const FIRST_KEPT: u8 = 3;
 const MAX_BATCH_BYTES: usize = 4 << 20;
 /// Initial capacity for an encoded entry.
 const USUAL_BYTES: usize = 256;
-/// Snapshots are written in pieces of about this many bytes. A piece is longer only if it holds a single large item.
+/// Snapshots are written in pieces of about this many bytes. A piece is longer only if it holds a single large item of
+/// the store, such as a key with its value.
 const PIECE_BYTES: usize = 128 << 10;
 
 /// Translates a change of the Raft state into jobs for the disk thread. `beside` is application metadata to store with

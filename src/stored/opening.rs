@@ -51,8 +51,8 @@ pub struct Memory<C, S> {
 
 /// A state machine that recovery can rebuild from the snapshot and the log on disk.
 pub trait Rebuilt<C>: Restorable {
-    /// Whether these snapshot bytes end with a complete item, such as a key and its value. Recovery asks this after a
-    /// chunk of exactly [`CUT_PIECE_BYTES`], because earlier releases split items at that size.
+    /// Whether these snapshot bytes end with a complete item, such as a key and its value. Earlier releases split long
+    /// pieces at [`CUT_PIECE_BYTES`], even within an item. So recovery asks this after each piece of exactly that size.
     fn are_whole(items: &[u8]) -> bool;
 
     /// Decodes the commit index from `beside`, the application's metadata in a stored write. Recovery may apply the
@@ -79,7 +79,7 @@ pub struct Starting<S> {
     pub members: Members,
     /// An empty store.
     pub store: S,
-    /// How many bytes of the latest committed entries stay in the log after recovery; by default [`LOG_BYTES`].
+    /// How many bytes of the latest committed entries stay in the log after recovery; usually [`LOG_BYTES`].
     pub log_bytes: usize,
 }
 

@@ -83,8 +83,8 @@ impl Rebuilt<Command> for Store {
     }
 
     fn committed(_: &[u8]) -> Result<Option<Index>, String> {
-        // Apply no entries while the directory is loaded, because that would send no replies. Their clients may still
-        // be waiting, so the running replica applies them later.
+        // Apply no entries during recovery. An answerer answers a put when it applies the put, but recovery cannot send
+        // answers. Clients may still be waiting, so the running replica applies the entries later.
         Ok(None)
     }
 
@@ -141,7 +141,6 @@ pub fn open(
     ))
 }
 
-/// An empty store for a new replica.
 pub fn empty_store(options: &Options) -> Store {
     Store::new(options.kv.limits.max_remembered_puts)
 }

@@ -65,7 +65,6 @@ impl State {
         self.snapshot.as_ref().map_or(0, |(about, _)| about.index)
     }
 
-    /// The index of the last entry.
     pub(super) fn last_index(&self) -> u64 {
         let last = self.log.last_key_value();
         last.map_or(self.through(), |(&index, _)| index)

@@ -17,7 +17,6 @@ impl fmt::Display for Broken {
     }
 }
 
-/// The result of a check.
 pub type Checked = Result<(), Broken>;
 
 pub(in crate::promises) fn broken(promise: &'static str, what: String) -> Checked {

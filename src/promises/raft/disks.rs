@@ -112,8 +112,8 @@ impl<C: Command> Disks<C> {
             Body::AppendResponse(response) => &response.receipts,
             _ => return Ok(()),
         };
-        // The sender has entered a new term since it created this message, so its log may have changed. The
-        // acknowledgement can no longer be checked against that log.
+        // A message is held back until its write is durable, and the sender has entered a new term meanwhile. So its
+        // log may have changed, and the receipts can no longer be checked against that log.
         if message.term != sender.term() {
             return Ok(());
         }

@@ -65,18 +65,17 @@ impl<C: Command> Entries<C> {
     }
 }
 
-/// The invariant checker's own, uncompacted copy of a replica's log. For each entry, it holds the term and a
-/// number that works like a hash of the log up to that entry.
+/// The invariant checker's own, uncompacted copy of a replica's log. For each entry, it holds the term and the ID of
+/// the log prefix that ends with this entry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Mirror(Vec<(Term, Chain)>);
 
 impl Mirror {
-    /// The index of the last entry.
     pub(super) fn last(&self) -> Index {
         Index(self.0.len() as u64)
     }
 
-    /// The term of the entry at `index`, and a number that identifies the log's contents up to that entry.
+    /// The term of the entry at `index`, and the ID of the log prefix that ends with this entry.
     pub(super) fn at(&self, index: Index) -> Option<(Term, Chain)> {
         let place = index.0.checked_sub(1)?;
         self.0.get(place as usize).copied()

@@ -356,8 +356,8 @@ impl<C: Command> Raft<C> {
                 .expect("what is committed is in the log");
             self.committed.push(entry);
         }
-        // Record the term even if this replica is a follower. Unlike in standard Raft, a follower can commit before the
-        // leader: when an append is forwarded along a chain, the last follower knows that a majority has the entries.
+        // Record the term even if this replica is a follower: the last follower on a route commits an entry before the
+        // leader does.
         self.committing_term = self.committing_term.max(own.0);
         if commit > through {
             self.check_quorum(replica, at)?;
