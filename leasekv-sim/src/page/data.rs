@@ -73,6 +73,7 @@ struct Messages<'a> {
     fate: Vec<u8>,
     effect: Vec<i8>,
     attempt: Vec<i32>,
+    /// Maps the index of each duplicate that the network made to the index of its original.
     copies: BTreeMap<usize, usize>,
     /// Each message's index in the full trace. Filled only if the HTML page omits some messages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -81,17 +82,18 @@ struct Messages<'a> {
     /// replica states to take the terms from.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     term: Vec<i64>,
-    /// For each replica-to-replica message, the client requests whose message IDs appear in it.
+    /// For each message between replicas, the attempts whose message IDs appear in it, as indices into `Attempts`.
     related: BTreeMap<usize, Vec<usize>>,
     data: Vec<Cow<'a, RawValue>>,
 }
 
+/// A table of attempts, stored by column. An attempt is one transmission of a client's request: the first or a retry.
 #[derive(Default, Serialize)]
 struct Attempts<'a> {
     mid: Vec<&'a str>,
     request: Vec<u32>,
     client: Vec<i32>,
-    /// For each client request or retry, the index of the message that carried it.
+    /// The index of the message that carried each attempt.
     message: Vec<usize>,
     put: Vec<u8>,
     key: Vec<String>,
@@ -312,8 +314,8 @@ fn kinds<'a>(messages: &[&'a Message]) -> (Vec<String>, HashMap<&'a str, usize>)
     (names, number_of)
 }
 
-/// Returns the indices of the client requests that a datagram mentions. `by_mid` maps a request's message ID to the
-/// request's index.
+/// Returns the indices of the attempts whose message IDs occur in a datagram. `by_mid` maps a message ID to the index
+/// of its attempt.
 fn related(datagram: &str, by_mid: &HashMap<&str, usize>) -> Vec<usize> {
     let mut found: Vec<usize> = Vec::new();
     // No JSON parser is needed: message IDs are alphanumeric, so they appear unescaped between quotes.

@@ -14,14 +14,12 @@ use leasekv::id::Id;
 /// A finished run.
 #[derive(Clone, Debug)]
 pub struct Ended {
-    /// The run's config.
     pub config: Arc<Config>,
     /// The seed of all random numbers.
     pub seed: u64,
-    /// The run's duration.
     pub lasted: Duration,
-    /// `false` if the run was aborted: by Ctrl-C, a broken invariant or a panic. A run that the simulation itself ends
-    /// early, as in a message storm, counts as complete.
+    /// `false` if the run was aborted: by Ctrl-C, a broken invariant, a panic or the limit of steps. A run that the
+    /// simulation itself ends early, as in a message storm, counts as complete.
     pub complete: bool,
     /// The leader that the simulator knew at the end, or [`Id::UNKNOWN`].
     pub leader: Id,
@@ -52,7 +50,6 @@ pub struct Evidence {
     pub doomed: u64,
     /// The number of planned requests that were still unsent when the run ended. Always 0 if the run was aborted.
     pub not_made: u64,
-    /// Whether any put was answered with `ok`.
     pub stored: bool,
     /// Whether the simulator knew of a leader at the end. A run without client requests fails if this is `false`.
     pub somebody_leads: bool,

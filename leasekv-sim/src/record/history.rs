@@ -18,17 +18,13 @@ pub struct HistoryEvent {
     /// The time since the start of the run.
     #[serde(rename = "time_ns", with = "super::time")]
     pub time: Duration,
-    /// The kind of the event.
     pub event: HistoryKind,
-    /// The requested operation.
     pub op: Op,
-    /// The client.
     pub client: Id,
     /// The message ID (MID), which is unique to one attempt at the request.
     pub mid: Mid,
     /// The request's sequence number, from 0. A retry keeps this number, but gets a new `mid`.
     pub request: u32,
-    /// The key.
     #[serde(serialize_with = "text")]
     pub key: Arc<str>,
     /// The value that a put wrote (in its `invoke` event) or a get read (in its `ok` event). `None` in other events.
@@ -41,7 +37,6 @@ pub struct HistoryEvent {
     pub value: Option<Option<Arc<str>>>,
 }
 
-/// The kind of a [`HistoryEvent`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HistoryKind {

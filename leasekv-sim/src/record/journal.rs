@@ -31,7 +31,6 @@ pub struct Journal<P> {
 /// that it does not slow down the run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Message<D = Box<RawValue>> {
-    /// The message's number.
     pub number: Number,
     /// The time at which the simulation processed the message. All times are in nanoseconds since the start of the run.
     pub time_ns: u64,
@@ -42,11 +41,9 @@ pub struct Message<D = Box<RawValue>> {
     /// forwarded it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub arrived_ns: Option<u64>,
-    /// The sender.
     pub from: Id,
     /// The receiver; [`Id::UNKNOWN`] for a request whose client knew no living replica to send it to.
     pub to: Id,
-    /// The message's type.
     #[serde(rename = "type")]
     pub kind: String,
     /// What happened to the message, for example that it was lost.
@@ -104,7 +101,6 @@ impl<D> Message<D> {
         }
     }
 
-    /// Replaces the message's content.
     pub fn with_data<E>(self, data: E) -> Message<E> {
         Message {
             number: self.number,
@@ -129,7 +125,6 @@ impl<D> Message<D> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fate {
-    /// The message arrived.
     Delivered,
     /// The network lost the message.
     Lost,

@@ -26,14 +26,11 @@ pub struct Lateness {
 /// A process whose scheduling delays are measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiter {
-    /// The simulator.
     Simulator,
-    /// A replica.
     Replica(Id),
 }
 
 impl Lateness {
-    /// Records that the simulator's main loop stalled for the duration `by`.
     pub fn note_turn(&mut self, by: Duration) {
         self.turns += 1;
         self.by = self.by.max(by);

@@ -60,7 +60,6 @@ pub struct SeenType {
 }
 
 impl SeenType {
-    /// The total number of messages.
     pub fn count(&self) -> u64 {
         self.phases.iter().sum()
     }
@@ -69,7 +68,6 @@ impl SeenType {
 /// Counts the events of one kind, and keeps the first ones as examples.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Counted<T> {
-    /// The number of events.
     pub count: u64,
     /// The first events, at most [`MAX_EXAMPLES`].
     pub first: Vec<T>,
@@ -85,7 +83,6 @@ impl<T> Default for Counted<T> {
 }
 
 impl<T> Counted<T> {
-    /// Adds an event.
     pub fn add(&mut self, one: T) {
         self.count += 1;
         push(&mut self.first, one);
@@ -102,7 +99,6 @@ pub fn push<T>(list: &mut Vec<T>, one: T) {
 /// The observations about one replica.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SeenReplica {
-    /// The replica's ID.
     pub id: Id,
     /// When the replica was last started.
     pub started: Duration,
@@ -135,7 +131,6 @@ pub struct SeenReplica {
 }
 
 impl SeenReplica {
-    /// Creates the record of a replica without any observations.
     pub fn new(id: Id) -> SeenReplica {
         SeenReplica {
             id,
@@ -160,7 +155,6 @@ impl SeenReplica {
 /// A replica's unexpected death, as opposed to a scheduled kill.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Death {
-    /// The time of death.
     pub time: Duration,
     /// The exit status of the process, or the reason why the simulator killed the replica.
     pub how: String,
@@ -180,7 +174,6 @@ pub struct Printed {
 }
 
 impl Printed {
-    /// Adds a line.
     pub fn add(&mut self, line: &str) {
         self.lines += 1;
         self.bytes += line.len() as u64 + 1;
@@ -195,7 +188,6 @@ impl Printed {
 /// Redirects from one replica to another.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Redirects {
-    /// The number of redirects.
     pub count: u64,
     /// The number of redirects to a replica that had been dead for at least [`KNOWN_DEAD`].
     pub to_the_dead: u64,
@@ -211,7 +203,6 @@ pub const KNOWN_DEAD: Duration = Duration::from_secs(1);
 pub struct Redirected {
     /// The request's number.
     pub request: u32,
-    /// The number of redirects.
     pub times: u64,
     /// The time of the first redirect.
     pub first: Duration,
@@ -234,7 +225,6 @@ pub struct Duplicate {
     pub request: u32,
     /// The ID of the request message. Each retry has its own ID.
     pub mid: Mid,
-    /// The requested operation.
     pub op: Op,
 }
 
@@ -247,11 +237,11 @@ pub struct Unanswered {
     pub request: u32,
     /// The ID of the request message. Each retry has its own ID.
     pub mid: Mid,
-    /// The requested operation.
     pub op: Op,
     /// The replica that the request was sent to. `None` if the client knew of no live replica.
     pub to: Option<Id>,
-    /// What the network did with the request message. `UnderWay` means that it was passed on to the replica.
+    /// What the network did with the request message. `UnderWay` means that the message was passed on to the replica:
+    /// this field is not updated when the message arrives.
     pub fate: Fate,
 }
 
@@ -360,7 +350,6 @@ pub enum Phase {
 pub const BUSY: Duration = Duration::from_millis(50);
 
 impl Phase {
-    /// All phases.
     pub const ALL: [Phase; 4] = [
         Phase::Idle,
         Phase::Steady,
@@ -368,7 +357,6 @@ impl Phase {
         Phase::Partition,
     ];
 
-    /// The phase's name.
     pub fn name(self) -> &'static str {
         match self {
             Phase::Idle => "idle",

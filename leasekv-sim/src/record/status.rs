@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use leasekv::id::Id;
 
-/// The present state of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// The config's name.

@@ -33,7 +33,6 @@ pub struct Timeline {
 /// A leader change, as observed by the simulator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leader {
-    /// The time of the change.
     #[serde(rename = "time_ns", with = "super::time")]
     pub time: Duration,
     /// The new leader, or [`Id::UNKNOWN`] if none is known.
@@ -43,10 +42,8 @@ pub struct Leader {
 /// A message from the simulator to the user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
-    /// The time of the message.
     #[serde(rename = "time_ns", with = "super::time")]
     pub time: Duration,
-    /// The text.
     pub text: String,
 }
 
@@ -54,10 +51,8 @@ pub struct Note {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "FaultKeys")]
 pub struct Fault {
-    /// The time of the fault.
     #[serde(rename = "time_ns", with = "super::time")]
     pub time: Duration,
-    /// The kind of the fault.
     #[serde(flatten)]
     pub kind: FaultKind,
     /// Whether the fault has killed the leader.

@@ -17,7 +17,6 @@ use leasekv::linearizability::{self, Kind};
 /// How a run was started. The trace records this alongside the config and the seed.
 #[derive(Clone, Debug)]
 pub struct Circumstances {
-    /// Whether the run was made in virtual time.
     pub is_virtual: bool,
     /// The replica program's path, or a descriptive name if the replicas run inside the simulator.
     pub program: String,

@@ -16,7 +16,6 @@ use leasekv::text::Lines;
 /// The largest number of lines that are read. No run produces more.
 const MAX_LINES: usize = 10_000_000;
 
-/// Returns a hash of the trace.
 pub fn digest(trace: &Trace) -> u64 {
     struct Digest(DefaultHasher);
     impl Write for Digest {

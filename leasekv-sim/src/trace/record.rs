@@ -15,7 +15,6 @@ pub const FORMAT: &str = "leasekv-trace";
 /// The value of `version` in the first line of a trace. Only this version of the format is written and read.
 pub const VERSION: u32 = 1;
 
-/// A complete trace.
 #[derive(Clone, Debug)]
 pub struct Trace {
     /// The run's settings.
@@ -34,7 +33,6 @@ pub struct Trace {
     pub notes: Vec<Note>,
     /// The correctness errors, such as broken invariants. Any one of them fails the run.
     pub violations: Vec<Violation>,
-    /// The end of the run.
     pub end: End,
 }
 
@@ -68,13 +66,11 @@ pub enum Record {
     Output(Output),
     /// A change of leader, as observed by the simulator.
     Leader(Leader),
-    /// A fault.
     Fault(Fault),
     /// A message from the simulator to the user.
     Note(Note),
     /// A correctness error, such as a broken invariant.
     Violation(Box<Violation>),
-    /// The end of the run.
     End(Box<End>),
 }
 
@@ -105,9 +101,7 @@ pub struct Start {
 /// A change of a replica's state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct State {
-    /// The time of the change.
     pub time_ns: u64,
-    /// The replica whose state changed.
     pub replica: Id,
     /// The messages that caused this state change, by their number in the trace. Empty if a timer caused the change;
     /// `None` if the cause is unknown.
@@ -149,7 +143,6 @@ impl State {
 pub struct Output {
     /// The time at which the simulator received the line.
     pub time_ns: u64,
-    /// The replica that printed the line.
     pub replica: Id,
     /// `stdout` or `stderr`.
     pub stream: Cow<'static, str>,
@@ -179,13 +172,11 @@ pub struct Violation {
 /// An operation of a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// The client that issued the operation.
     pub client: Id,
     /// The request's sequence number. Retries of a request keep its number.
     pub request: u32,
     /// `get` or `put`.
     pub op: String,
-    /// The key.
     pub key: String,
     /// The value that a put wrote or a get returned.
     pub value: String,
@@ -198,7 +189,6 @@ pub struct Operation {
 /// The end of a run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct End {
-    /// The time of the end.
     pub time_ns: u64,
     /// `false` if the run was aborted: by Ctrl-C, a broken invariant or a panic.
     pub complete: bool,

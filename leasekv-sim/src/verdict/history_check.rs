@@ -54,7 +54,6 @@ pub enum Linearizability {
     /// Not checked: no history was kept, the run was aborted, or no request was completed.
     #[default]
     Unchecked,
-    /// The history is linearizable.
     Holds,
     /// No violation was found, but the check gave up on at least one key because it took too long.
     Undecided,

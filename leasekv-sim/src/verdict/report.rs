@@ -20,11 +20,9 @@ use leasekv::id::Id;
 /// A finished run with its verdict.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The run's config.
     pub config: Arc<Config>,
     /// The seed of all random numbers.
     pub seed: u64,
-    /// The run's duration.
     pub lasted: Duration,
     /// `false` if the run was aborted: by Ctrl-C, a broken invariant, a panic or the limit of steps.
     pub complete: bool,
@@ -92,7 +90,6 @@ impl Report {
         }
     }
 
-    /// Whether the linearizability check found a violation.
     pub fn is_disproved(&self) -> bool {
         self.linearizability.known() == Some(false)
     }

@@ -42,7 +42,6 @@ pub struct Sample {
 /// How a series of runs was executed. The latencies of two series are comparable only if these settings match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Way {
-    /// Whether the runs were made in virtual time.
     pub is_virtual: bool,
     /// The number of runs executed in parallel. Parallel runs compete for the machine, which can affect latencies.
     pub at_a_time: usize,
@@ -57,9 +56,7 @@ pub struct Sweep {
     pub benchmarks: [[f64; 3]; 4],
     /// The shell command for repeating one of the runs. A seed option must still be appended.
     pub command: String,
-    /// The conditions under which the runs were made.
     pub way: Way,
-    /// The results of the runs.
     pub samples: Vec<Sample>,
 }
 

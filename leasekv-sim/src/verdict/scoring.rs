@@ -58,7 +58,6 @@ impl Tier {
     }
 }
 
-/// The verdict on a run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Verdict {
     /// The errors of the run. A run without errors has passed.
@@ -87,13 +86,11 @@ pub fn lost_tiers(tier: Tier, reachable: Tier) -> u8 {
 }
 
 impl Verdict {
-    /// Whether the run has passed.
     pub fn passed(&self) -> bool {
         self.errors.is_empty()
     }
 }
 
-/// Judges a run.
 pub fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdict {
     let failures = counters.get_failures
         + counters.put_failures
@@ -146,7 +143,8 @@ fn reachable(config: &Config, counters: &Counters, evidence: &Evidence) -> [Tier
     std::array::from_fn(|index| Tier::of(Some(values[index]), config.benchmarks[index]))
 }
 
-/// The minimum number of messages that the replicas must exchange for the run to pass.
+/// The minimum number of messages that the replicas must exchange for the run to pass: one for each replica and each
+/// expected put, less the share that batching is allowed to save.
 pub(super) fn least_msgs(config: &Config) -> f64 {
     f64::from(config.requests)
         * config.replicas as f64
@@ -329,7 +327,7 @@ mod tests {
         // With 5 gets and 5 puts, the limits are:
         // - at most 1 unanswered get (0.2 × 5)
         // - at most 2 unanswered puts (0.4 × 5)
-        // - 0 gets skipped for lack of a key to read (0.1 × 5, rounded down)
+        // - no get replaced by a put for lack of a key to read (0.1 × 5, rounded down)
         // - at least 12.5 messages (5 puts × 5 replicas, halved because puts may be batched)
         assert_eq!(error_of(|_, evidence| evidence.unanswered_get = 1), "");
         assert!(error_of(|_, evidence| evidence.unanswered_get = 2).contains("at most 20% of"));

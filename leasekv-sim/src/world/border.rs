@@ -46,7 +46,6 @@ pub enum Action<P> {
     Deliver {
         /// The index of the receiver.
         to: usize,
-        /// The message.
         payload: P,
         /// The delay of the delivery. Later messages can overtake a delayed one.
         after: Duration,
@@ -55,7 +54,6 @@ pub enum Action<P> {
     Request {
         /// The index of the receiver.
         to: usize,
-        /// The request.
         request: ClientRequest,
     },
     /// Kill, restart, pause or resume the replica with this index.

@@ -30,7 +30,6 @@ const QUOTED_CHARACTERS: usize = 40;
 pub struct Dispatch {
     /// The index of the receiving replica. `None` if no replica is alive; the request then stays unanswered.
     pub to: Option<usize>,
-    /// The request.
     pub request: ClientRequest,
     /// The request's sequence number in the run. Retries keep the number.
     pub number: u32,
@@ -88,7 +87,6 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Returns the workload for a config.
     pub fn of(config: &Config) -> Self {
         Workload {
             mix: config.mix,
@@ -151,9 +149,7 @@ struct Attempt {
 /// Counts of the requests that got no answer. Each retry counts as a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unanswered {
-    /// The number of unanswered gets.
     pub gets: u64,
-    /// The number of unanswered puts.
     pub puts: u64,
     /// The number of unanswered gets and puts that reached a replica just before it was killed.
     pub doomed: u64,
@@ -351,7 +347,8 @@ impl Clients {
         }
     }
 
-    /// Records that the request `mid` will get no answer, because the replica that received it was killed.
+    /// Records that the receiver of the attempt `mid` was killed before it could answer. The mark counts only if no
+    /// other replica answers the attempt either.
     pub fn doom(&mut self, mid: Mid) {
         if let Some(attempt) = self.attempts.get_mut(&mid) {
             attempt.doomed = true;
@@ -379,7 +376,6 @@ impl Clients {
         unanswered
     }
 
-    /// Whether at least one put has been acknowledged.
     pub fn have_stored(&self) -> bool {
         self.clients.iter().any(|client| !client.keys.is_empty())
     }

@@ -45,11 +45,8 @@ pub struct Observer {
     puts: Puts,
     /// The replica that claimed the leadership most recently.
     leads: Option<usize>,
-    /// The time of the last fault.
     disturbed: Duration,
-    /// Whether each replica is paused.
     still: Vec<bool>,
-    /// The time of the last request or answer.
     busy: Option<Duration>,
 }
 
@@ -74,7 +71,6 @@ pub struct Circumstance {
 }
 
 impl Observer {
-    /// Creates an observer for a run that has not begun.
     pub fn new(roster: Roster) -> Observer {
         let replicas = roster.replicas();
         let ids = (0..replicas).map(|at| roster.replica(at));
@@ -94,17 +90,14 @@ impl Observer {
         }
     }
 
-    /// Records the time of a fault.
     pub fn disturb(&mut self, now: Duration) {
         self.disturbed = now;
     }
 
-    /// Records that a replica was paused (`still` is `true`) or resumed.
     pub fn stands_still(&mut self, replica: usize, still: bool) {
         self.still[replica] = still;
     }
 
-    /// Records that a replica has announced itself with `hello`.
     pub fn greet(&mut self, replica: usize, now: Duration) {
         self.seen.replicas[replica].hello.get_or_insert(now);
     }
@@ -168,7 +161,8 @@ impl Observer {
         }
     }
 
-    /// Records that replica `from` sends `count` messages of type `kind` to other replicas.
+    /// Records that replica `from` sends `count` messages of type `kind` to other replicas. `leader` is the replica
+    /// that these messages name as the leader.
     pub fn sent(
         &mut self,
         (from, leader): (usize, Id),
@@ -342,7 +336,6 @@ impl Observer {
         });
     }
 
-    /// Records a duplicate answer.
     pub fn duplicates(&mut self, by: usize, mid: &str, now: Duration) {
         self.answers(by, now);
         let known = Mid::read(mid).and_then(|mid| Some((mid, self.asked.get(&mid)?)));

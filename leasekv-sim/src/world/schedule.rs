@@ -59,7 +59,6 @@ enum Times {
 }
 
 impl Schedule {
-    /// Creates the schedule for a config.
     pub fn new(config: &Config) -> Self {
         let base = START + config.start_wait.as_secs_f64();
         let times = match config.punctual {

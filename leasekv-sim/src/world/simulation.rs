@@ -176,7 +176,7 @@ impl<P: Clone> Simulation<P> {
         self.output.next_action()
     }
 
-    /// Whether another request or event is due at `now`.
+    /// Whether another request, an event or the end of the run is due at `now`.
     pub fn is_more_past(&self, now: Duration) -> bool {
         !self.finished && self.schedule.next().0 <= now
     }
@@ -193,7 +193,6 @@ impl<P: Clone> Simulation<P> {
             .min(self.standings.next_start())
     }
 
-    /// Whether the run is over.
     pub fn is_finished(&self) -> bool {
         self.finished
     }
@@ -355,7 +354,6 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Processes an invalid message of a replica.
     fn hear_nonsense(&mut self, from: usize, why: &str) {
         if !self.standings.is_silenced(from) {
             self.turn.begin();
@@ -673,7 +671,6 @@ impl<P: Clone> Simulation<P> {
         self.standings.starts_at(replica, start, how == Stop::Wipe);
     }
 
-    /// Restarts all replicas whose planned time of restart has come.
     fn start_in_time(&mut self) {
         for replica in 0..self.config.replicas {
             let now = self.output.now;
@@ -707,8 +704,8 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    /// Ignores all further messages from a replica that is being killed. Requests that reached it in this loop
-    /// iteration are marked as unanswerable.
+    /// Ignores all further messages from a replica that is being killed. The replica had no time to answer the requests
+    /// that reached it in this iteration of the main loop, so they are marked as doomed.
     fn silence(&mut self, replica: usize) {
         for attempt in self.turn.handed_to(replica) {
             self.clients.doom(attempt);

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use crate::protocol::roster::Roster;
 
-/// The states of all replicas of a run.
 #[derive(Clone, Debug)]
 pub struct Standings {
     /// Whether each replica counts as alive. A separate vector, so that it can be borrowed as a `&[bool]`.
@@ -60,7 +59,6 @@ impl Standings {
         self.alive[replica]
     }
 
-    /// The number of replicas that count as alive.
     pub fn count_alive(&self) -> usize {
         self.alive.iter().filter(|alive| **alive).count()
     }
@@ -87,6 +85,8 @@ impl Standings {
     /// Whether the replica has a running process, even one that is still starting up.
     pub fn runs(&self, replica: usize) -> bool {
         let standing = &self.all[replica];
+        // A restarted process is still marked `dead` until its `hello`. Unlike a process that was killed or has
+        // crashed, it is neither `silenced` nor `ready`.
         !standing.dead || !(standing.ready || standing.silenced)
     }
 
@@ -175,12 +175,11 @@ impl Standings {
         already
     }
 
-    /// Continues a replica. Returns whether it was paused.
+    /// Ends a replica's pause. Returns whether it was paused.
     pub fn resume(&mut self, replica: usize) -> bool {
         self.all[replica].paused_until.take().is_some()
     }
 
-    /// Whether the replica's pause is over.
     pub fn is_pause_over(&self, replica: usize, now: Duration) -> bool {
         let until = self.all[replica].paused_until;
         until.is_some_and(|end| end <= now)

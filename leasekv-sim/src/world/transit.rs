@@ -27,7 +27,6 @@ pub struct Transit {
 /// The additional delays that the configured faults cause for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrival {
-    /// The delay of the message.
     pub after: Duration,
     /// The delay of the message's duplicate, if the network makes one.
     pub copy_after: Option<Duration>,

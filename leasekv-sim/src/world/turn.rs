@@ -31,7 +31,6 @@ pub struct Turn {
 /// How many client requests and planned events (such as kills) one iteration of the main loop has triggered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fired {
-    /// The number of client requests.
     pub requests: u32,
     /// The number of client requests plus the number of planned events.
     pub all: u32,

@@ -13,7 +13,6 @@ use crate::verdict::history_check::Linearizability;
 use crate::verdict::scoring::{Verdict, least_msgs};
 use leasekv::id::Id;
 
-/// The maximum length of `Cause::evidence`.
 const MAX_EVIDENCE: usize = 50;
 
 /// A reason why something is wrong with a run.
@@ -115,9 +114,7 @@ impl Evidence {
 /// The input of the diagnostic rules: a finished run's config, records and verdict.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
-    /// The run's config.
     pub config: &'a Config,
-    /// The run's duration.
     pub lasted: Duration,
     /// The run's statistics, such as message counts and latencies.
     pub counters: &'a Counters,
@@ -127,7 +124,6 @@ pub struct Seen<'a> {
     pub observed: &'a Observed,
     /// The verdict by the university course's rules.
     pub verdict: &'a Verdict,
-    /// The result of the linearizability check.
     pub linearizability: &'a Linearizability,
 }
 

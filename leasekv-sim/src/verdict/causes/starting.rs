@@ -99,7 +99,7 @@ pub(super) fn no_hello(seen: &Seen<'_>) -> Option<Cause> {
     Some(Cause::new("no_hello", text).shown_by(evidence, 0))
 }
 
-/// Finds replicas that send no `hello` after a restart. If the run passed anyway, the diagnosis is only a warning.
+/// Finds replicas that send no `hello` after a restart. If the run passed anyway, the diagnosis is only a hint.
 pub(super) fn no_second_hello(seen: &Seen<'_>) -> Option<Cause> {
     let silent = |replica: &&SeenReplica| {
         let lives = replica.death.is_none() && replica.killed.is_none();

@@ -161,8 +161,8 @@ pub(super) fn silent_leader(seen: &Seen<'_>) -> Option<Cause> {
     Some(Cause::hint("silent_leader", text).shown_by(evidence, silent.len() as u64))
 }
 
-/// Reports replicas that print so much that it may slow them down. This is marked as a definite cause if the run failed
-/// and such a replica left requests unanswered, and as a likely cause otherwise.
+/// Reports replicas that print so much that it may slow them down. This is only a hint, unless the run failed and such
+/// a replica left requests unanswered.
 pub(super) fn prints_without_end(seen: &Seen<'_>) -> Option<Cause> {
     let loud = seen.observed.replicas.iter();
     let loud = loud.filter(|it| it.printed.bytes >= MUCH_PRINTED_BYTES);
