@@ -8,11 +8,10 @@ use crate::consensus::Storage;
 use crate::replica::Options;
 use crate::routes::Plan;
 
-/// The maximum value of an option that is a duration.
 const LONGEST: Duration = Duration::from_secs(3_600);
 
-/// A shorter default for the heartbeat interval, used if the user's timeouts are too short for the normal default. This
-/// keeps existing configurations valid.
+/// The default heartbeat interval of earlier releases. It replaces today's longer default if the user's timeouts are
+/// too short for that one, so that options written for those releases stay valid.
 const FALLBACK_HEARTBEAT: Duration = Duration::from_millis(1_500);
 
 /// Obsolete option names, as (old name, new name). The new name is `None` if the option no longer has any effect.
@@ -48,7 +47,6 @@ pub fn warnings(text: &str) -> impl Iterator<Item = String> {
 pub enum Group {
     /// Options that set timeouts and intervals.
     Timing,
-    /// Size limits.
     Limits,
     /// How entries are routed between replicas, and whether they are stored on disk.
     Tuning,

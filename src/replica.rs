@@ -16,7 +16,6 @@ use crate::routes::{self, Routes};
 /// All settings of a replica.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Options {
-    /// The Raft settings.
     pub consensus: consensus::Options,
     /// The settings for replication along routes: chains of followers that forward entries to each other.
     pub routes: routes::Options,
@@ -41,12 +40,9 @@ pub struct Replica {
 pub enum Input {
     /// A message from another replica.
     Letter {
-        /// The sender.
         from: Id,
-        /// The message received.
         letter: Letter,
     },
-    /// A client's request.
     Request(Request),
     /// The disk has synced the `Write` with this sequence number, and all earlier ones.
     Durable(u64),
@@ -55,7 +51,6 @@ pub enum Input {
 /// A message between replicas. It wraps a Raft message, and also tells the receiver which puts have been answered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Letter {
-    /// The Raft message.
     pub message: Message<Command>,
     /// The sender's progress in answering puts. Replicas exchange this because followers answer clients too.
     pub note: Option<Note>,
@@ -111,9 +106,7 @@ impl Restored {
 pub enum Output {
     /// Send a message to another replica. It may be lost.
     Send {
-        /// The receiver.
         to: Id,
-        /// The message to send.
         letter: Letter,
     },
     /// Answer a client. A replica answers a request at most once, unless it receives the request again.
@@ -354,7 +347,6 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The replica's ID.
     pub fn id(&self) -> Id {
         self.consensus().members().own()
     }
@@ -364,12 +356,10 @@ impl<'a> View<'a> {
         self.consensus().now()
     }
 
-    /// The replica's role.
     pub fn role(&self) -> RoleName {
         self.consensus().role()
     }
 
-    /// The replica's term.
     pub fn term(&self) -> Term {
         self.consensus().term()
     }
@@ -379,12 +369,10 @@ impl<'a> View<'a> {
         self.consensus().leader()
     }
 
-    /// The replica's log.
     pub fn log(&self) -> &'a Log<Command> {
         self.consensus().log()
     }
 
-    /// The replica's commit index.
     pub fn commit(&self) -> Index {
         self.log().commit()
     }
@@ -394,7 +382,6 @@ impl<'a> View<'a> {
         self.log().last()
     }
 
-    /// The log entry at an index.
     pub fn entry(&self, index: Index) -> Option<&'a Entry<Command>> {
         self.log().entry(index)
     }

@@ -27,7 +27,6 @@ const MAX_IDS: usize = 10_000;
 /// The cluster-wide settings that are replicated through the log: the membership and the lease duration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Configuration {
-    /// The members.
     pub seats: BTreeMap<Id, Seat>,
     /// The IDs of removed members. These IDs are never reused.
     pub removed: BTreeSet<Id>,
@@ -53,9 +52,7 @@ pub struct Seat {
 pub enum Change {
     /// Add a learner.
     Join {
-        /// The learner's ID.
         id: Id,
-        /// The learner's address.
         address: String,
         /// A random ID for the join request, used to recognize a retry.
         ticket: u64,

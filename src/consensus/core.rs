@@ -28,9 +28,7 @@ use crate::id::Id;
 /// An outgoing message with its receiver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Envelope<C> {
-    /// The receiver.
     pub to: Id,
-    /// The message.
     pub message: Message<C>,
 }
 
@@ -50,7 +48,6 @@ pub(super) struct Core<C> {
     /// The current cluster members: those of the latest configuration entry, or the initial members if there is no such
     /// entry.
     pub members: Members,
-    /// The members with which this replica was started.
     founders: Members,
     pub options: Options,
     chance: Xoshiro256PlusPlus,
@@ -302,7 +299,6 @@ impl<C: Command> Core<C> {
         }
     }
 
-    /// Whether the entry at `index` is from the current term.
     pub(super) fn is_of_this_term(&self, index: Index) -> bool {
         self.log.id_at(index).map(|id| id.term) == Some(self.term)
     }
@@ -505,8 +501,8 @@ impl<C: Command> Core<C> {
             let age = heard_at.map(|at| measure.age(at, lately));
             (id, age, incarnation).hash(hasher);
         }
-        // The order in which the peers were last heard from affects which followers a new leader sends to first. So the
-        // model checker must not ignore it.
+        // A new leader that uses routes prefers the followers that it has heard from most recently. So the order of
+        // these times must be hashed, even where the capped ages above are equal.
         hash_order(peers.values().map(|peer| peer.heard_at).zip(0..), hasher);
     }
 

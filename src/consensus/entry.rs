@@ -29,7 +29,6 @@ pub trait Command: Clone + Debug + PartialEq + Eq + Hash {
 pub struct Entry<C> {
     /// The term of the leader that created the entry.
     pub term: Term,
-    /// The entry's content.
     pub payload: Payload<C>,
 }
 
@@ -39,7 +38,6 @@ pub enum Payload<C> {
     /// An empty entry. A leader appends one at the start of its term, to commit the entries of earlier terms (Raft
     /// §5.4.2, §8). It also appends no-ops to renew its read lease, because a lease starts with a committed entry.
     Noop,
-    /// A command.
     Command(C),
     /// A new configuration, in force from this entry on.
     Configuration(Box<Configuration>),

@@ -20,8 +20,8 @@ pub struct Measure {
 }
 
 impl Measure {
-    /// Creates a measure that counts ticks of length `step` from `now`. The caller must treat all ages of `horizon` and
-    /// above alike.
+    /// Creates a scale that counts time from `now` in ticks of length `step`. `horizon` is the longest timeout of the
+    /// code on top of Raft: that code must behave the same for all timestamps that are at least so old.
     pub fn new(now: Time, step: Duration, horizon: Duration) -> Measure {
         let step_ns = u64::try_from(step.as_nanos()).unwrap_or(u64::MAX).max(1);
         Measure {
@@ -36,7 +36,7 @@ impl Measure {
         self.horizon
     }
 
-    /// The number of ticks until `at`; 0 if that time has passed.
+    /// The time until `at`, rounded up to whole ticks of the model checker's clock; 0 if that time has passed.
     pub fn until(&self, at: Time) -> u64 {
         self.steps(at.since(self.now))
     }

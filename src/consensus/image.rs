@@ -118,7 +118,6 @@ impl<C> Image<C> {
         self.hard_state.as_ref()
     }
 
-    /// The index of the last entry.
     pub fn last_index(&self) -> Index {
         Index(self.base().0 + self.entries.len() as u64)
     }

@@ -84,7 +84,6 @@ impl Members {
         self.voters.iter().filter(|id| counts(**id)).count() >= self.quorum()
     }
 
-    /// The ID of this replica.
     pub fn own(&self) -> Id {
         self.own
     }

@@ -20,7 +20,6 @@ pub struct Message<C> {
     pub leader: Id,
     /// A random number that changes whenever the sender loses its stored state, so that peers can detect the loss.
     pub incarnation: Incarnation,
-    /// The content of the message.
     pub body: Body<C>,
 }
 
@@ -29,7 +28,6 @@ pub struct Message<C> {
 pub enum Body<C> {
     /// Raft's `AppendEntries` request, which also serves as the heartbeat (Raft §5.3).
     Append(Append<C>),
-    /// The response to an append.
     AppendResponse(AppendResponse),
     /// A part of the leader's snapshot, for a follower that needs entries which the leader has removed (Raft §7).
     Snapshot(SnapshotPart),
@@ -37,11 +35,9 @@ pub enum Body<C> {
     SnapshotResponse(SnapshotResponse),
     /// Asks whether the receiver would vote for the sender in the next term (Ongaro's thesis §9.6).
     PreVote(VoteRequest),
-    /// The response to a pre-vote request.
     PreVoteResponse(VoteResponse),
     /// A request for a vote in the sender's term (Raft §5.2).
     Vote(VoteRequest),
-    /// The response to a vote request.
     VoteResponse(VoteResponse),
     /// Tells the receiver to start an election immediately, for a leadership transfer (Ongaro's thesis §3.10). A leader
     /// gives up its lease when it sends this message.
@@ -118,7 +114,8 @@ pub enum AppendOutcome {
     },
 }
 
-/// One part of a snapshot transfer. A snapshot is a sequence of numbered items, and each part carries a range of them.
+/// One part of a snapshot transfer. A snapshot is a sequence of numbered items, such as key-value pairs, and each part
+/// carries a range of them.
 ///
 /// To ask how much the follower has received, the leader sends an empty part with `start` past the snapshot's end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -153,7 +150,7 @@ pub struct SnapshotPart {
 pub struct SnapshotResponse {
     /// The last log entry that the snapshot covers.
     pub last: LogId,
-    /// The number of snapshot items received so far, counted up to the first missing one.
+    /// The number of snapshot items (such as key-value pairs) received so far, counted up to the first missing one.
     pub have: u64,
     /// The time at which the leader sent the snapshot part, echoed back unchanged.
     pub sent_at: Time,

@@ -283,7 +283,8 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// Sends each follower a heartbeat or its next snapshot chunk, if one is due.
+    /// Sends each follower a heartbeat or the next part of its snapshot, if one is due. `in_doubt` tells the followers
+    /// that the leader may have lost its quorum.
     pub(crate) fn send_heartbeats(&mut self, in_doubt: bool) {
         if let Role::Leader(leader) = &mut self.role {
             leader

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::mistakes::Mistake;
 
-/// The maximum duration of a lease.
 pub const MAX_LEASE: Duration = Duration::from_secs(3600);
 
 /// The Raft settings. All replicas of a cluster must use the same values: the lease is safe only if all of them assume
@@ -13,9 +12,7 @@ pub const MAX_LEASE: Duration = Duration::from_secs(3600);
 pub struct Options {
     /// The timeouts for elections, replication and the lease.
     pub timing: Timing,
-    /// Size limits.
     pub limits: Limits,
-    /// The place where a replica keeps its state.
     pub storage: Storage,
     /// Whether the membership can change, through [configuration entries](super::configuration) in the log. If so, a
     /// replica accepts messages from unknown senders: they may be new members that it has not heard of yet.

@@ -80,7 +80,7 @@ pub(super) struct Incoming {
     /// The term of the leader that sends the snapshot.
     term: Term,
     last: LogId,
-    /// The number of items received.
+    /// The number of items (such as key-value pairs) received so far.
     have: u64,
     /// The terms of the entries that the snapshot covers. `None` until the snapshot's last part has arrived.
     whole: Option<Spans>,

@@ -20,7 +20,6 @@ impl Index {
     /// The position before the first entry.
     pub const ZERO: Index = Index(0);
 
-    /// The next index.
     pub fn next(self) -> Index {
         Index(self.0.saturating_add(1))
     }
@@ -45,7 +44,6 @@ impl Index {
 pub struct LogId {
     /// The term in which the entry was created.
     pub term: Term,
-    /// The index of the entry.
     pub index: Index,
 }
 

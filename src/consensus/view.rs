@@ -15,14 +15,12 @@ use super::time::Time;
 use super::types::{Incarnation, Index, LogId, Term};
 use crate::id::Id;
 
-/// Read-only access to a replica's state.
 impl<C: Command> Consensus<C> {
     /// The latest time that the caller has passed in. The replica never reads a clock itself.
     pub fn now(&self) -> Time {
         self.core.now
     }
 
-    /// The members of the cluster.
     pub fn members(&self) -> &Members {
         &self.core.members
     }
@@ -32,7 +30,6 @@ impl<C: Command> Consensus<C> {
         self.core.incarnation()
     }
 
-    /// The current term.
     pub fn term(&self) -> Term {
         self.core.term
     }
@@ -47,7 +44,6 @@ impl<C: Command> Consensus<C> {
         self.core.leader
     }
 
-    /// Whether this replica is the leader.
     pub fn leads(&self) -> bool {
         self.core.leads()
     }
@@ -57,7 +53,6 @@ impl<C: Command> Consensus<C> {
         self.leads() && Leader::may_configure(&self.core)
     }
 
-    /// The log.
     pub fn log(&self) -> &Log<C> {
         &self.core.log
     }
@@ -153,7 +148,7 @@ impl<C: Command> Consensus<C> {
         replicator.map_or(Index::ZERO, |it| it.held_by_quorum(&self.core))
     }
 
-    /// How long to wait for a response before an append is regarded as lost.
+    /// How long to wait for a response before an append is regarded as lost; zero if this replica does not lead.
     pub(crate) fn patience(&self) -> Duration {
         let replicator = self.replicator();
         replicator.map_or(Duration::ZERO, |it| it.patience(&self.core.options.timing))
@@ -173,7 +168,6 @@ impl<C: Command> Consensus<C> {
         }
     }
 
-    /// The current role.
     pub fn role(&self) -> RoleName {
         match self.role {
             Role::Follower(_) => RoleName::Follower,

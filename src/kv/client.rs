@@ -9,7 +9,6 @@ pub struct Request {
     pub client: Id,
     /// The message ID, chosen by the client and echoed in the answer. Each retry has a new ID.
     pub mid: String,
-    /// The requested operation.
     pub operation: Operation,
 }
 
@@ -18,14 +17,11 @@ pub struct Request {
 pub enum Operation {
     /// Read the value of a key.
     Get {
-        /// The key to read.
         key: String,
     },
     /// Set the value of a key.
     Put {
-        /// The key to set.
         key: String,
-        /// The new value.
         value: String,
     },
 }
@@ -33,13 +29,11 @@ pub enum Operation {
 /// The answer to a client's request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Answer {
-    /// The client to answer.
     pub client: Id,
     /// The message ID of the request that is answered.
     pub mid: String,
     /// The leader, as a hint for the client's next request; [`Id::UNKNOWN`] if the answer gives no hint.
     pub leader: Id,
-    /// The result of the request.
     pub outcome: Outcome,
 }
 

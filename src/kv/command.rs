@@ -18,9 +18,7 @@ pub enum Command {
 /// A client's put. It includes who sent the request, so that a follower can answer in place of the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Put {
-    /// The key to set.
     pub key: String,
-    /// The new value.
     pub value: String,
     /// The client that sent the put.
     pub client: Id,

@@ -4,18 +4,19 @@
 /// A deliberate bug that tests can switch on in the key-value service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
-    /// Answering a put before a quorum holds it.
+    /// Injected bug: the leader answers a put before a quorum holds it.
     AnswerBeforeQuorum,
-    /// Redirecting the clients of uncommitted puts when the leader steps down. The next leader may still commit such a
-    /// put, so the client's retry could apply it twice.
+    /// Injected bug: a leader that steps down redirects the clients of its uncommitted puts. The next leader may still
+    /// commit such a put, so the client's retry could apply it twice.
     RedirectInLimbo,
-    /// Answering gets as a follower.
+    /// Injected bug: a follower answers gets from its own store, which may be stale.
     FollowerAnswersGets,
-    /// Compacting a put's log entry before its client has been answered. The entry is needed to send that answer.
+    /// Injected bug: a put's log entry is compacted before its client has been answered. The entry is needed to send
+    /// that answer.
     SnapshotOfUnsettled,
-    /// Answering a get on the leader while a put to the same key is pending. Unlike in standard Raft, a follower may
-    /// already have told the put's client that it succeeded, so the get could return a stale value.
+    /// Injected bug: the leader answers a get while a put to the same key is pending. Unlike in standard Raft, a
+    /// follower may already have told the put's client that it succeeded, so the get could return a stale value.
     GetOverlooksLimbo,
-    /// Answering puts a second time when the log is replayed after a restart.
+    /// Injected bug: a restarted replica answers puts a second time when it replays its log.
     AnswerAgain,
 }

@@ -9,7 +9,6 @@ use super::mistakes::Mistake;
 pub struct Options {
     /// The timeouts for waiting requests and for unresponsive replicas.
     pub timing: Timing,
-    /// Size limits.
     pub limits: Limits,
     /// A bug to inject into the replica, to test that the checks find it. `None` outside of tests.
     pub mistake: Option<Mistake>,
@@ -32,8 +31,9 @@ pub struct Timing {
     ///
     /// The wait can be short, because on such a network silence usually means a crash.
     pub answerer_patience: Duration,
-    /// Like `answerer_patience`, but for a lossy network. The silent follower may have answered the put already, so a
-    /// short wait would risk a second answer. Meanwhile, the same client's gets of that key wait too.
+    /// Like `answerer_patience`, but for a lossy network. There, a silent follower may be alive and may have answered
+    /// the put already, so a short wait would risk a second answer. A long wait has a cost, too: until the put is known
+    /// to be answered, the leader holds back that client's gets of the same key.
     pub answerer_doubt: Duration,
     /// How long the leader waits before it answers a put from an earlier term, if the replica assigned to answer it is
     /// silent. The wait is long because the client probably has its answer already.

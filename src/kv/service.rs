@@ -40,7 +40,8 @@ pub struct Service {
     /// Whether the last step hit the limit `MOST_AT_ONCE` and left committed entries unapplied. If so, the next step
     /// must run immediately.
     is_behind: bool,
-    /// The commit index as of the last search for puts that another leader has overwritten.
+    /// The commit index as of the last search for puts that another leader has overwritten. Only a new commit can make
+    /// such a put fail for good, so the search is skipped until the commit index changes.
     decided: Index,
     replies: Replies,
     /// Requests that have arrived since the last step.

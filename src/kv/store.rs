@@ -37,7 +37,6 @@ impl Store {
         self.latest.len()
     }
 
-    /// Whether the store has no keys.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -36,7 +36,8 @@ pub(crate) struct Attempt {
 /// The leader's decision when an acknowledgement is overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Retry in full: resend the unacknowledged entries, or poll the follower that answers the clients.
+    /// Retry in full: resend the unacknowledged entries. If a quorum has them all, ask the follower that answers the
+    /// clients how far it has applied the log.
     Again,
     /// Retry cheaply, by sending the unacknowledged entries to a single follower. The caller must then ask for the next
     /// decision at once, because further retries may be due.
@@ -119,7 +120,8 @@ impl Attempt {
         } = self;
         measure.age(*sent_at, patience).hash(hasher);
         (measure.until(*retry_at), delay, failures, copies).hash(hasher);
-        // To save states, the model checker ignores `began` and `has_failed` when the options that use them are off.
+        // To save states, the model checker ignores `began` if `message_price` is 0, and `has_failed` if
+        // `remembered_attempts` is 0. These fields then have no effect.
         let is_dear = !options.message_price.is_zero();
         let waited = is_dear.then(|| measure.age(*began, Duration::MAX));
         let has_failed = *has_failed && options.remembered_attempts > 0;

@@ -5,11 +5,12 @@
 //! loss, a replica counts as failed after two missing responses. If a third of all messages is lost, even ten missing
 //! responses are not enough.
 
-/// The assumed probability that a replica is down or disconnected. A silent replica is presumed dead once the chance of
-/// losing that many messages in a row is below this value.
+/// The assumed probability that a replica is down or disconnected. A silent replica is presumed dead once message loss
+/// is the less likely explanation: the probability that all its missing responses were lost is below this value.
 pub(crate) const DEATH: f64 = 0.003;
 
-/// The leader gives up on a silent follower once the chance of losing that many messages in a row is below this value.
+/// The leader gives up on a silent follower once the probability that all its missing responses were merely lost is
+/// below this value.
 ///
 /// The value is very low because of two departures from standard Raft:
 /// - Followers answer some clients. After giving up, the leader answers instead, so a mistake can cause two answers.

@@ -56,8 +56,8 @@ pub struct Routes {
     is_announced: bool,
     attempt: Option<Attempt>,
     delivery: Delivery,
-    /// The data needed to undo counting an append as lost, in case its response is only late: the append's send time,
-    /// and the previous estimate of the loss rate.
+    /// The last append that was counted as lost, as (its send time, the value of `delivery` before it was counted). If
+    /// its response turns out to be only late, that value is restored.
     taken_for_lost: Option<(Time, Delivery)>,
     gaps: Gaps,
     /// The follower to which the leader has delegated answering the pending puts, and the index of the first such put.
@@ -130,7 +130,6 @@ impl Routes {
         }
     }
 
-    /// The options that were passed to `new`.
     pub fn options(&self) -> &Options {
         &self.options
     }
@@ -240,8 +239,9 @@ impl Routes {
     /// The time from which the leader suspects that it has lost its quorum. Its messages then carry a flag, so that
     /// followers do not take them as proof of a working leader.
     ///
-    /// With `Plan::Route`, this is `None` until a direct retry to the followers has gone unanswered. That avoids false
-    /// alarms.
+    /// With `Plan::Route`, this is `None` until two things have happened, which avoids false alarms: more appends have
+    /// gone unanswered than message loss explains, and the leader has then retried by sending to the followers
+    /// directly.
     pub fn doubts_from<C: Command>(&self, consensus: &Consensus<C>) -> Option<Time> {
         if self.options.plan == Plan::Star {
             return consensus.doubts_from();
@@ -315,7 +315,8 @@ impl Routes {
         (can_hold && self.is_worth_asking(awaited, progress)).then_some(awaited)
     }
 
-    /// Whether to keep polling a silent follower to which the leader has delegated answering some clients.
+    /// Whether to keep polling a silent answerer, that is, asking it for its applied index to learn which puts it has
+    /// answered.
     ///
     /// Giving up risks duplicate answers, because the leader then answers those clients itself. So polling normally
     /// continues until a crash is almost certain. It stops sooner if the network was lossy or the follower has never
@@ -471,13 +472,13 @@ impl Routes {
         replicator.is_some_and(|it| it.followers().any(|(_, progress)| is_unserved(progress)))
     }
 
-    /// Handles the retry timer. Resends the entries that have not reached a quorum. If there are none, polls the
-    /// follower to which the leader has delegated answering clients.
+    /// Handles the retry timer. Resends the entries that have not reached a quorum. If there are none, asks the
+    /// answerer of the pending puts for its applied index, which shows whether it has answered them.
     ///
     /// To save messages, the leader may postpone the retry, or send the entries without asking for a response.
     fn retry<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let lacks_quorum = consensus.held_by_quorum() < consensus.log().last_index();
-        // If a follower has the job of answering the pending puts, the leader polls that follower's progress. Polling
+        // If a follower has the job of answering the pending puts, the leader keeps asking for its applied index. That
         // is pointless if the follower seems to have failed, or while the previous leader's lease still blocks commits.
         let awaited = self.route_end(consensus);
         let may_commit = |now| {
@@ -524,8 +525,8 @@ impl Routes {
         self.attempt = Some(attempt);
     }
 
-    /// Whether the follower that the leader is polling went silent before `time`, while the network was reliable. Such
-    /// a follower has probably crashed, so its timeouts must not count as message loss.
+    /// Whether the answerer of the pending puts went silent before `time`, while the network was reliable. Such a
+    /// follower has probably crashed, so its timeouts must not count as message loss.
     fn is_old_silence<C: Command>(&self, consensus: &Consensus<C>, time: Time) -> bool {
         let silence = self.awaited.and_then(|(id, _)| self.silence(consensus, id));
         silence.is_some_and(|it| !it.may_have_heard && it.since.is_some_and(|since| since < time))
@@ -541,8 +542,8 @@ impl Routes {
             route,
             failures: attempt.failures,
             copies: attempt.copies,
-            // The benefit of a retry is estimated from the number of uncommitted entries. Use a minimum of 1, because
-            // polling a follower is useful even when everything is committed.
+            // The benefit of a retry is estimated from the number of uncommitted entries. Use a minimum of 1: even when
+            // everything is committed, it is useful to ask the answerer whether it has answered its puts.
             entries: u32::try_from(uncommitted).unwrap_or(u32::MAX).max(1),
             reads: u32::try_from(self.reads).unwrap_or(u32::MAX),
             gap: self.gaps.expected(),

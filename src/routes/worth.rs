@@ -59,7 +59,8 @@ pub(crate) struct Unanswered {
 pub(crate) struct Offer {
     /// The expected number of messages, responses included.
     pub messages: f64,
-    /// The expected latency saved for each uncommitted entry, as a multiple of the entry's remaining wait.
+    /// The benefit to each uncommitted entry: the latency that resending is expected to save, as a multiple of the
+    /// entry's remaining wait. For example, 0.5 saves 50 ms if the entry would otherwise wait for another 100 ms.
     pub for_entry: f64,
     /// The benefit to each waiting read: the probability that resending unblocks the read, times the weight of a read
     /// relative to a write.

@@ -37,7 +37,8 @@ pub(crate) struct Progress {
     pub next: Index,
     /// The last index that has been sent in this term.
     pub sent_through: Index,
-    /// The highest commit index sent to the follower, counting only appends that asked for a response.
+    /// The highest commit index sent to the follower. Only appends that asked for a response count, because the leader
+    /// would not notice the loss of any other.
     pub told: Index,
     /// Whether the follower needs more entries than fitted into the last append.
     pub backlog: bool,
@@ -152,7 +153,6 @@ impl Progress {
         self.contact.note_sent(now, response_wanted);
     }
 
-    /// Records that a part of a snapshot was sent.
     pub(crate) fn note_part_sent(&mut self, now: Time) {
         self.backlog = true;
         self.contact.note_sent(now, true);

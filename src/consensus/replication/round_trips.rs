@@ -11,7 +11,6 @@ pub(crate) struct RoundTrips {
 }
 
 impl RoundTrips {
-    /// Records the duration of a round trip.
     pub(crate) fn note(&mut self, time: Duration) {
         match &mut self.smoothed {
             None => {

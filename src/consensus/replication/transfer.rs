@@ -18,7 +18,7 @@ use crate::consensus::types::LogId;
 #[derive(Clone, Debug)]
 pub(crate) struct Transfer {
     snapshot: Snapshot,
-    /// The number of snapshot items that the follower has confirmed.
+    /// The number of snapshot items (such as key-value pairs) that the follower has confirmed.
     have: u64,
     /// When the leader sent the latest message of this transfer; `None` if the leader is not waiting for a response.
     sent_at: Option<Time>,
@@ -104,8 +104,8 @@ impl Transfer {
     pub(crate) fn answered(&mut self, response: SnapshotResponse) {
         let is_latest = self.sent_at == Some(response.sent_at);
         let is_news = is_latest || response.have > self.have;
-        // This response type is only for incomplete snapshots, so the follower must report fewer items than the total.
-        // As an exception, it may report 0 items of an empty snapshot.
+        // A follower that has the whole snapshot sends an `AppendResponse` instead. So this response must report fewer
+        // items than the total, or 0 if the snapshot is empty.
         let is_possible = response.have < self.snapshot.state.items().max(1);
         if response.last == self.snapshot.last && is_news && is_possible {
             self.have = response.have;

@@ -39,7 +39,6 @@ struct Campaign {
     answered: Vec<Id>,
     /// The last log ID of each replica, as reported in its vote or pre-vote response.
     known: BTreeMap<Id, LogId>,
-    /// Whether the leader is suspected to have failed.
     leader_suspected: bool,
     /// The delay before the vote or pre-vote request is resent.
     retry_delay: Duration,
@@ -216,7 +215,6 @@ impl PreCandidate {
             })
     }
 
-    /// Whether the leader is suspected to have failed.
     pub(crate) fn suspects_leader(&self) -> bool {
         self.campaign.leader_suspected
     }
@@ -304,7 +302,6 @@ impl Candidate {
         }
     }
 
-    /// Asks the other replicas for their votes.
     pub(crate) fn ask_others<C: Command>(&mut self, core: &mut Core<C>) -> Option<Transition> {
         // Randomize the election timeout, so that a split vote is unlikely to repeat. The allowance for slow disks is
         // added afterwards, because doubling it would only prolong the outage.

@@ -174,7 +174,6 @@ impl Follower {
         core.send(from, Body::PreVoteResponse(core.vote_response(granted)));
     }
 
-    /// Handles a request for a vote.
     pub(crate) fn on_vote<C: Command>(&self, core: &mut Core<C>, from: Id, request: VoteRequest) {
         let granted = voter::vote(core, from, request);
         if granted {
@@ -207,7 +206,6 @@ fn restart_election_timeout<C: Command>(core: &mut Core<C>) {
     core.timers.start(Timer::Election, election_at);
 }
 
-/// Picks a random deadline for the election timer.
 fn election_timeout<C: Command>(core: &mut Core<C>) -> Time {
     let shortest = core.options.timing.election_timeout;
     let longest = core.options.timing.longest_election_timeout();

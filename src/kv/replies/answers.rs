@@ -56,7 +56,8 @@ pub(in crate::kv) struct Replies {
     ledger: Ledger,
     /// The highest known applied index of each replica, including this one.
     applied: BTreeMap<Id, Index>,
-    /// A log index up to which the clients of all puts are known to have been answered.
+    /// A log index up to which the clients of all puts are known to have been answered. It comes from a peer's report,
+    /// from a snapshot, or from the disk after a restart.
     told_settled: Index,
     /// For each restarted peer, the index at which its log ended at the restart. Followers answer clients too, but a
     /// restarted peer cannot remember which puts up to this index it has answered.
@@ -214,7 +215,8 @@ impl Replies {
         (forgotten, own_forgotten).hash(hasher);
         taken.fingerprint(hasher);
         ledger.fingerprint(hasher);
-        // Both indices mean "all puts up to here are answered", so hash only the higher one.
+        // `settled_through()` and `told_settled` both mean "all puts up to here are answered", so hash only the higher
+        // one.
         let told_settled = self.settled_through().max(*told_settled);
         (applied, told_settled, has_news).hash(hasher);
         // Only a leader uses the index at which its term began, so leave it out of other replicas' hashes.
@@ -455,7 +457,8 @@ impl Replies {
                 time >= timing.answerer_return || self.ledger.len() > options.limits.max_unsettled;
             let after = match (is_too_long, is_gone) {
                 (true, _) => answered,
-                // The replica seems dead. Take over only the current term's puts: older puts have a longer timeout.
+                // The replica seems dead. Take over only the current term's puts. It has probably answered those of
+                // earlier terms already, so they get the longer timeout `answerer_return`.
                 (false, true) => answered.max(self.opening),
                 (false, false) => continue,
             };

@@ -158,8 +158,9 @@ impl Ledger {
 
     /// Marks a put as answered. The put stays in the table until all earlier puts are answered, too.
     ///
-    /// This lets the replica suppress a misleading `ok`. Suppose a client puts `x = 1` and then `x = 2`, and the second
-    /// put is answered first. A late `ok` for the first put would suggest that `x` is now 1.
+    /// Keeping it lets the replica suppress a misleading `ok`. Suppose a client puts `x = 1` and then `x = 2`, and the
+    /// second put is answered first. A late `ok` for the first put would suggest that `x` is now 1. The replica can
+    /// notice this only while the second put is still in the table.
     pub(super) fn settle(&mut self, index: Index) {
         if let Some(place) = self.place(index)
             && let (_, item) = &mut self.items[place]
