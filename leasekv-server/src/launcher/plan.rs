@@ -31,7 +31,6 @@ pub struct Plan {
     pub is_kept: bool,
 }
 
-/// Returns the text for `--help`.
 pub fn help() -> String {
     format!("{HELP}{}", words::help(OWN_WORDS))
 }

@@ -18,7 +18,6 @@ const ENDING_PATIENCE: Duration = Duration::from_secs(8);
 pub struct Server {
     /// The server's number, from 1. The number is also its member ID.
     pub number: usize,
-    /// The address on which the server listens.
     pub address: SocketAddr,
     /// The file that receives the server's stderr.
     log: PathBuf,
@@ -70,7 +69,6 @@ impl Server {
         })
     }
 
-    /// The process ID.
     pub fn process(&self) -> u32 {
         self.child.id()
     }
@@ -80,7 +78,6 @@ impl Server {
         self.child.try_wait().ok().flatten()
     }
 
-    /// Returns the last line of the server's log file.
     pub fn last_words(&self) -> String {
         let text = fs::read_to_string(&self.log).unwrap_or_default();
         text.lines().last().unwrap_or_default().to_owned()

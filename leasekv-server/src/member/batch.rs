@@ -47,7 +47,6 @@ const VERSION: &[u8] = b"#version";
 const DAY: &[u8] = b"#day";
 
 impl Record {
-    /// Appends the packed record to `to`.
     pub fn pack(self, to: &mut Vec<u8>) {
         let (name, number) = match self {
             Record::Version(version) => (VERSION, version.into()),
@@ -59,7 +58,8 @@ impl Record {
     /// Reads the first record. Returns the record and the remaining bytes, or `None` if the bytes do not begin with a
     /// record.
     fn unpack(bytes: &[u8]) -> Result<Option<(Record, &[u8])>, String> {
-        // Most requests can be ruled out without unpacking them: in a metadata record, the third byte is always `#`.
+        // Most requests can be ruled out without unpacking them. A record starts with one byte for its word count and
+        // one for the length of its name, so its third byte is always the `#` of the name.
         if bytes.get(2) != Some(&b'#') {
             return Ok(None);
         }
@@ -95,7 +95,8 @@ impl Batch {
         })
     }
 
-    /// Applies this batch's timestamp and metadata records to `clock`, the replicated clock by which keys expire.
+    /// Applies this batch's timestamp and metadata records to `clock`. Keys expire by that clock, which only log
+    /// entries advance, so it reads the same on every member.
     pub fn set(&self, clock: &mut Clock) {
         clock.go_on(self.at_ms);
         for record in self.records() {

@@ -12,7 +12,6 @@ pub(super) const MAX_AGE: Duration = Duration::from_secs(5);
 /// costs a log entry and a disk sync.
 const IDLE_RENEWAL: Duration = Duration::from_secs(5);
 
-/// Tracks how far, in time, this member's data may lag behind the leader's.
 #[derive(Debug, Default)]
 pub(super) struct Freshness {
     /// The last time at which this member's keys were known to be up to date with the leader's.

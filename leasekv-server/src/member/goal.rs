@@ -13,14 +13,12 @@ pub enum Goal {
     Join {
         /// The member ID that the new server wants; `None` if any unused ID will do.
         id: Option<Id>,
-        /// The server's address.
         address: String,
         /// A random ID for the join request, so that a retry does not add the server twice.
         ticket: u64,
     },
     /// Promote a learner to a voter.
     Add(Id),
-    /// Remove a member.
     Remove(Id),
     /// Promote a learner to a voter, and remove another member.
     Replace {

@@ -35,7 +35,8 @@ impl Reading {
 /// Between entries, the member adds the time that has passed locally.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogTime {
-    /// The replicated clock for key expiry, as of the last applied entry. On a leader, as of the last appended entry.
+    /// The clock by which keys expire, which only log entries advance. Its value as of the last applied entry; on a
+    /// leader, as of the last appended entry.
     clock: Clock,
     /// The starting point for estimating the cluster-wide time: usually the latest entry's timestamp and arrival time.
     /// `None` on a follower that has applied no new entry since it started.
@@ -83,14 +84,15 @@ impl LogTime {
         self.is_off(now, JUMP_MS)
     }
 
-    /// Whether the local wall clock and the replicated wall-clock time differ by more than `tolerated_ms`.
+    /// Whether the local wall clock differs by more than `tolerated_ms` from the replicated wall-clock time, which is
+    /// the last wall-clock reading in the log (`Record::Day`) plus the time since then.
     fn is_off(&self, now: Time, tolerated_ms: u64) -> bool {
         let told = self.clock.since_1970(self.ms_at(now));
         self.version() > FIRST_VERSION && told.abs_diff(self.day.ms_at(now)) > tolerated_ms
     }
 
     /// Bases the estimate of the cluster-wide time on `entry`, which arrived at `held_since`. `clock` holds the entry's
-    /// timestamp.
+    /// timestamp. An entry that was restored from disk is no basis, because its age is unknown.
     fn hear(&mut self, clock: Clock, entry: LogId, held_since: Time) {
         self.clock = clock;
         self.log = (entry > self.restored).then_some(Reading {
@@ -145,7 +147,7 @@ impl LogTime {
     /// Records the local wall-clock time, `day_ms`. A newly elected leader also scans its
     /// unapplied entries, so that its timestamps continue from the last one in the log.
     ///
-    /// `clock` is the replicated clock as of `applied`, the last applied index.
+    /// `clock` is the keyspace's expiry clock as of `applied`, the last applied index.
     pub(super) fn keep(
         &mut self,
         consensus: &Consensus<Batch>,

@@ -19,6 +19,7 @@
 //! | `blocked` | blocking requests that wait for a change of their keys |
 //! | `replies` | replies that the driver has not taken yet |
 //! | [`batch`] | the command in a log entry: the requests of one iteration |
+//! | `proposing` | decides when the leader creates a log entry |
 //! | `store` | the keyspace with all applied entries, and its snapshots |
 //! | `log_time` | an estimate of the cluster-wide time that decides when keys expire |
 //! | `freshness` | how far this member's keys may be behind the leader's |
@@ -26,7 +27,7 @@
 //! | `pace` | measures commit latency, to choose the lease duration |
 //! | `configuring` | the leader's changes of members, addresses and lease |
 //! | [`peers`] | information about the other members: their versions, their directories, and whether they have data |
-//! | [`options`] | all constants, with their units and reasons |
+//! | [`options`] | timeouts and limits, with their reasons |
 
 pub mod batch;
 mod blocked;
@@ -161,7 +162,6 @@ impl Leadership {
     }
 }
 
-/// Figures for monitoring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Numbers {
     /// The index of the last applied entry.
@@ -237,8 +237,9 @@ impl Member {
         })
     }
 
-    /// Handles a Raft message from a peer. Read the clock for `now` only after the message has arrived. With an earlier
-    /// time, this member could wrongly conclude that the leader's lease has expired.
+    /// Handles a Raft message from a peer. Read the clock for `now` only after the message has arrived. A new leader
+    /// waits out the old leader's lease, counting from the arrival of the last entry; with an earlier time, it would
+    /// stop waiting too soon.
     pub fn receive(&mut self, now: Time, from: Id, message: Message<Batch>) {
         self.consensus.receive(now, from, message);
     }
@@ -617,8 +618,9 @@ impl Member {
             && !self.must_inform_successor()
     }
 
-    /// Whether this leader must log the current time before it hands over the leadership. The next leader counts time
-    /// from the arrival of the last entry. If that entry was already old when it arrived, keys would expire late.
+    /// Whether this leader must log the current time before it hands over the leadership. The next leader estimates the
+    /// time as the last entry's timestamp plus the time since that entry arrived. If the entry was already old when it
+    /// arrived, the estimate would be too low, and keys would expire late.
     fn must_inform_successor(&self) -> bool {
         let consensus = &self.consensus;
         let has_peers = !consensus.members().votes_alone();
@@ -710,12 +712,10 @@ impl Member {
         self.resigns_at.is_some() && is_done && (is_alone || self.leadership.term().is_none())
     }
 
-    /// This member's ID.
     pub fn id(&self) -> Id {
         self.consensus.members().own()
     }
 
-    /// This member's Raft state.
     pub fn consensus(&self) -> &Consensus<Batch> {
         &self.consensus
     }
@@ -754,7 +754,6 @@ impl Member {
         self.age(now).is_some_and(|age| age <= freshness::MAX_AGE)
     }
 
-    /// Returns figures for monitoring.
     pub fn numbers(&self) -> Numbers {
         Numbers {
             applied: self.store.applied,

@@ -8,7 +8,6 @@ use leasekv::consensus::{self, Storage};
 /// A cluster member's timeouts and limits.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {
-    /// Raft's settings, such as timeouts and size limits.
     pub consensus: consensus::Options,
     /// The shortest lease duration that the leader may choose. A shorter lease speeds up failover, but needs more
     /// renewals, and each renewal costs a disk sync.

@@ -96,6 +96,7 @@ impl Member {
     /// must do so if:
     ///
     /// - Keys are due to expire.
+    /// - Some keys have a TTL, and a peer may have seen no timestamp since it restarted.
     /// - The wall clock has jumped, and some keys have a TTL.
     /// - A leadership transfer is about to happen, and the next leader needs the current time.
     fn must_tell_time(&self) -> bool {

@@ -29,7 +29,6 @@ use leasekv::consensus::{LogId, Time};
 /// A client's request without its arguments.
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
-    /// The connection on which the request arrived.
     pub connection: Connection,
     /// The protocol version for the reply.
     pub protocol: Protocol,
@@ -220,7 +219,8 @@ impl Requests {
     ///
     /// Such a write cannot enter the log as it is: a member on an older release would reject the whole entry. So the
     /// write is wrapped in `ONCE`, leasekv's command for running another command at most once. Every release accepts
-    /// `ONCE` in the log, and replies with an error if the wrapped command is too new.
+    /// `ONCE` in the log, and replies with an error if the wrapped command is too new. The write thus keeps its
+    /// position among its connection's replies.
     pub(super) fn refuse_later_writes(&mut self, version: u32) {
         let is_later = |request: &Request, args: &[&[u8]]| {
             request.writes() && request.spec.version_for(args) > version

@@ -15,7 +15,6 @@ const NO_ROOM: Error =
 /// The maximum number of "not run" errors that are added to a connection's output buffer at once.
 const REFUSED_AT_ONCE: usize = 10_000;
 
-/// The state of a client's connection.
 #[derive(Debug)]
 pub struct Client {
     /// The parser for the requests. It keeps the state of an incomplete request.
@@ -38,7 +37,6 @@ pub struct Client {
     pub watches: Vec<u8>,
     /// The number of the selected database.
     pub database: usize,
-    /// The channels to which the client has subscribed.
     pub subscriptions: Subscriptions,
     /// The name that the client has given to the connection.
     pub name: String,
@@ -48,8 +46,9 @@ pub struct Client {
     pub last: (&'static str, Time),
     /// A pending export of the whole keyspace to this client. It is sent after all earlier replies.
     pub export: Option<Export>,
-    /// The unanswered requests, oldest first. Replies must be sent in order, so a request can hold up the finished
-    /// replies that directly follow it. The `usize` is the size of those replies in bytes.
+    /// The unanswered requests, oldest first. Replies must be sent in order: in the pipeline `SET`, `PING`, the reply
+    /// to `PING` is ready first, but waits in `later` until `SET` is answered. The `usize` is the size in bytes of the
+    /// waiting replies that directly follow the request.
     asked: VecDeque<(Asked, usize)>,
     /// The estimated total size of the replies to all unanswered requests.
     expected_bytes: usize,
@@ -70,7 +69,6 @@ pub struct Client {
 pub struct Asked {
     /// The time at which the request arrived.
     pub at: Time,
-    /// Whether the request is a write.
     pub is_write: bool,
     /// The request's size in bytes if it is a blocking one, such as `BLPOP`. Otherwise `None`.
     pub blocking_bytes: Option<usize>,
@@ -111,7 +109,6 @@ impl Longest {
 }
 
 impl Client {
-    /// Creates the state of a new connection.
     pub fn new(is_authenticated: bool, now: Time) -> Client {
         Client {
             parser: Parser::new(),
@@ -178,7 +175,8 @@ impl Client {
             + self.transaction.as_ref().map_or(0, |it| it.bytes())
     }
 
-    /// Adds a request to the queue of unanswered requests. `request_bytes` is its size.
+    /// Adds a request to the queue of unanswered requests. For a write, `request_bytes` bounds the size of the value
+    /// that it stores.
     pub fn ask(&mut self, asked: Asked, request_bytes: usize) {
         self.longest_write
             .add(if asked.is_write { request_bytes } else { 0 });

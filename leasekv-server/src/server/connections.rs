@@ -27,7 +27,6 @@ pub struct Connection {
     pub stream: Stream,
     /// Received bytes that were not processed yet.
     pub input: Vec<u8>,
-    /// Bytes to be sent.
     pub output: Output,
     /// The program on the other side, such as a Redis client or another member.
     pub remote: Remote,
@@ -58,7 +57,6 @@ pub struct Held {
 }
 
 impl Held {
-    /// Returns the total memory for requests and replies.
     pub fn bytes(self) -> usize {
         self.requests + self.replies
     }
@@ -73,9 +71,7 @@ pub enum Remote {
         /// kept only if it comes from another member.
         is_one_too_many: bool,
     },
-    /// A Redis client.
     Client(Box<Client>),
-    /// Another member of the cluster.
     Member(Id),
     /// An HTTP client that reads metrics or checks the server's health.
     Http,
@@ -139,7 +135,6 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// The highest possible number of connections.
     pub const MAX: usize = 1 << INDEX_BITS;
 
     /// The index that the next connection gets.
@@ -178,7 +173,6 @@ impl Connections {
         }
     }
 
-    /// The number of open connections.
     pub fn count(&self) -> usize {
         self.slots.len() - self.free.len()
     }

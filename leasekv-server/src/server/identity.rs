@@ -13,17 +13,15 @@ use leasekv::disk::{DirectoryOwner, header};
 use leasekv::id::Id;
 use leasekv::stored::opening::{self, LOG_BYTES, Starting};
 
-/// The identity of a member.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// The member's ID.
     pub id: Id,
-    /// The cluster's ID.
     pub cluster: u128,
     /// The seed for hashing keys, derived from the founding members' IDs.
     pub seed: u64,
     /// The cluster's initial members and their addresses, used until the log has a configuration entry. They come from
-    /// `--peers`, plus this server. Empty if the cluster was in fact created with a different set of members.
+    /// `--peers`, plus this server. Empty if the cluster was in fact created with a different set of members, for
+    /// example because this member joined later.
     pub founders: BTreeMap<Id, String>,
 }
 

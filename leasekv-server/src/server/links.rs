@@ -458,8 +458,9 @@ impl Link {
         }
     }
 
-    /// Closes the link, and schedules the next attempt to open it. Logs the problem only if it is new and concerns the
-    /// peer's first address.
+    /// Closes the link, and schedules the next attempt to open it. If opening has failed and the peer has another
+    /// address, that address is tried at once. Otherwise the link starts over with the first address after a backoff.
+    /// Logs the problem only if it is new and concerns the first address.
     fn give_up(&mut self, now: Time, problem: &Problem, peers: &mut Peers) {
         let text = problem.to_string();
         if self.problem != text && self.address == self.addresses[0] {

@@ -67,7 +67,6 @@ pub struct Shared {
     pub settings: Settings,
     /// This server's Raft node, including its storage.
     pub node: Node,
-    /// Counters and durations for `/metrics` and `INFO`.
     pub figures: Figures,
     /// All connections except the one that is being served.
     pub connections: Connections,

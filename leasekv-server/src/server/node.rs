@@ -34,9 +34,7 @@ pub struct Node {
     pub member: Member,
     /// Facts about the other members that Raft does not track, such as their versions and whether they have lost data.
     pub peers: Peers,
-    /// The IDs of the member and its cluster.
     pub identity: Identity,
-    /// The data directory.
     pub directory: Directory,
     room: Room,
     started: Instant,

@@ -21,7 +21,6 @@ pub const PASSWORD_VARIABLE: &str = "LEASEKV_PASSWORD";
 pub const NEEDS_AUTHORITIES: &str =
     "--tls-ca FILE is needed: members check each other's certificates";
 
-/// The settings of a server.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The ID of this member, if the options contain one.
@@ -34,7 +33,6 @@ pub struct Settings {
     pub join: Vec<String>,
     /// The address at which clients and other members reach this member, if the options contain one.
     pub advertise: Option<String>,
-    /// The data directory.
     pub data: PathBuf,
     /// The cluster's ID, if the options contain one.
     pub cluster: Option<u128>,
@@ -47,7 +45,6 @@ pub struct Settings {
     pub tls: Option<TlsFiles>,
     /// The address for HTTP requests to `/metrics`, `/live` and `/ready`.
     pub http: Option<SocketAddr>,
-    /// The maximum number of clients.
     pub max_clients: usize,
     /// The maximum length of a request in bytes.
     pub max_request_bytes: usize,
@@ -58,7 +55,6 @@ pub struct Settings {
     /// The disk space in bytes that must stay free in addition to the space for the next snapshot. `None` chooses the
     /// default.
     pub disk_reserve: Option<u64>,
-    /// Whether the server stops when its parent process ends.
     pub ends_with_parent: bool,
     /// Whether to keep writing the old data format, so that a rollback to the previous release stays possible.
     pub holds_version: bool,
@@ -81,7 +77,6 @@ pub enum Purpose {
 pub struct TlsFiles {
     /// The server's own certificate, followed by those of its issuers.
     pub certificates: PathBuf,
-    /// The private key of the server's certificate.
     pub key: PathBuf,
     /// The certificates of the authorities that sign the members' certificates. Optional for a server without peers.
     pub authorities: Option<PathBuf>,

@@ -20,7 +20,6 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// The TCP socket.
     pub fn socket(&mut self) -> &mut TcpStream {
         match self {
             Stream::Plain(socket) => socket,
@@ -123,7 +122,6 @@ impl Output {
         self.bytes.len() - self.sent
     }
 
-    /// Whether all bytes are sent.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

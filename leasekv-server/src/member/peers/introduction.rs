@@ -1,7 +1,7 @@
 //! The handshake and status messages between members.
 //!
 //! It is safe to add fields at the end of these messages, because older releases ignore extra fields. A peer that runs
-//! the old release 3f83848 sends no handshake or status at all.
+//! the previous release (commit 3f83848) sends no handshake or status at all.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,6 @@ pub struct Introduction {
     /// The history of the sender's data directory, with one record per run of the server. The receiver uses it to
     /// detect a directory that was restored from an old backup.
     pub history: History,
-    /// The sender's present state.
     pub state: State,
     /// The end of the sender's log.
     pub log: LogEnd,
@@ -67,6 +66,5 @@ pub struct Notice {
     /// A stamp that advances as the sender writes to its data directory. Peers remember it, so they notice if the
     /// sender is later restored from an old backup. `None` while the sender does not take part in Raft.
     pub moment: Option<Moment>,
-    /// The sender's present state.
     pub state: State,
 }

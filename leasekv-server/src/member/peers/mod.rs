@@ -81,7 +81,6 @@ pub struct Peers {
     members: Members,
     /// The members whose removal is committed.
     removed: BTreeSet<Id>,
-    /// This member's address.
     address: String,
     /// Whether this member's log records the cluster's membership.
     is_configured: bool,
@@ -256,8 +255,8 @@ impl Peers {
     /// Whether the sender `from` could be a current or former member. Check this before calling
     /// [`greet`](Self::greet).
     ///
-    /// An unknown sender may have just joined, so it passes if its handshake shows that it belongs to a cluster. The
-    /// number of such senders is limited.
+    /// An unknown sender may have just joined. It passes if its handshake has an address, which shows that its log
+    /// contains a cluster configuration. The number of such senders is limited.
     pub fn may_be_member(&self, from: Id, its: Option<&Introduction>) -> bool {
         let is_other = from != self.members.own() && !from.is_unknown();
         let has_room = self.peers.len() < 2 * MAX_MEMBERS;
@@ -267,7 +266,6 @@ impl Peers {
             })
     }
 
-    /// This member's address.
     pub fn own_address(&self) -> &str {
         &self.address
     }
@@ -396,7 +394,6 @@ impl Peers {
         }
     }
 
-    /// Sets the state of the connection to another member.
     pub fn note_link(&mut self, to: Id, link: Link) {
         self.peer(to).link = link;
     }

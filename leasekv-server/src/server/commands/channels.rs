@@ -39,7 +39,6 @@ pub struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// The number of channels and patterns.
     pub fn count(&self) -> usize {
         self.channels.len() + self.patterns.len()
     }

@@ -27,13 +27,10 @@ const REDIS_VERSION: &str = "7.0.15";
 /// The client that has sent a command.
 #[derive(Debug)]
 pub struct Caller<'a> {
-    /// The ID of the client's connection.
     pub number: u64,
-    /// The client's address.
     pub from: SocketAddr,
     /// The time at which the client connected.
     pub since: Time,
-    /// The state of the client's connection.
     pub client: &'a mut Client,
     /// The buffer for replies to the client.
     pub output: &'a mut Output,
@@ -176,7 +173,6 @@ fn tell_time(reply: &mut Reply<'_>) {
     reply.bulk(now.subsec_micros().to_string().as_bytes());
 }
 
-/// Whether a word is `ON` or `OFF`.
 fn is_switch(word: &[u8]) -> bool {
     word.eq_ignore_ascii_case(b"on") || word.eq_ignore_ascii_case(b"off")
 }

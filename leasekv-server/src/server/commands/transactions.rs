@@ -61,7 +61,6 @@ impl Transaction {
         self.packed.len()
     }
 
-    /// The number of queued commands.
     pub fn count(&self) -> usize {
         self.count
     }
@@ -174,8 +173,8 @@ pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<b
     if client.transaction.is_some() {
         return Err(NO_WATCH_INSIDE);
     }
-    // Skip a `WATCH` that adds no new keys. The exception is a cluster that still uses the old log format: there, every
-    // `WATCH` must return an error.
+    // Skip a `WATCH` that adds no new keys. The exception is a cluster that still uses log format 1. That format has no
+    // watches, so every `WATCH` must be passed on to get its error reply.
     if shared.node.member.has_switched() && watches_all(client, &args[1..]) {
         return Ok(false);
     }

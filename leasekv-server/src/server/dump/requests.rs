@@ -71,8 +71,9 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
             let (item, behind) = unpack(rest).map_err(io::Error::other)?;
             rest = behind;
             let (database, item) = split(&item);
-            // Dump only keys. Skip the server's own bookkeeping: its clock (`t`), `ONCE` tokens (`o`) and watches
-            // (`w`).
+            // An item is one record of the snapshot: a letter for its type, the expiry time, the key, and all or part
+            // of the value. Dump only keys. Skip the server's own bookkeeping: its clock (`t`), `ONCE` tokens (`o`) and
+            // watches (`w`).
             let &[letter, end, key, ref rows @ ..] = item else {
                 continue;
             };
