@@ -80,12 +80,10 @@ impl<T: Element> Default for Rope<T> {
 }
 
 impl<T: Element> Rope<T> {
-    /// The number of elements.
     pub fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |root| root.len)
     }
 
-    /// Whether there are no elements.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
@@ -127,7 +125,6 @@ impl<T: Element> Rope<T> {
         }
     }
 
-    /// All elements.
     pub fn iter(&self) -> Iter<'_, T> {
         self.range(0..self.len())
     }
@@ -186,7 +183,6 @@ impl<T: Element> Rope<T> {
         }
     }
 
-    /// Appends an element.
     pub fn push(&mut self, element: T) {
         self.insert(self.len(), element);
     }

@@ -23,8 +23,8 @@ pub struct Channels {
 }
 
 impl Channels {
-    /// Returns the subscribers of `channel`, as (connection number, pattern). The pattern is `Some` for a subscription
-    /// made with `PSUBSCRIBE`.
+    /// Returns the subscribers of `channel`, as (connection ID, pattern). The pattern is `Some` for a subscription made
+    /// with `PSUBSCRIBE`.
     pub fn receivers(&self, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
         let named = self
             .named

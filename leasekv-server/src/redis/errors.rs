@@ -11,7 +11,6 @@ const MAX_REPEATED_BYTES: usize = 128;
 pub struct Error(Cow<'static, [u8]>);
 
 impl Error {
-    /// The error for invalid options of a request.
     pub const SYNTAX: Error = Error::constant("ERR syntax error");
     /// The error for an argument or a stored value that is not a signed 64-bit integer.
     pub const NOT_INTEGER: Error = Error::constant("ERR value is not an integer or out of range");

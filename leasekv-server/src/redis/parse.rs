@@ -68,7 +68,6 @@ enum Found {
 }
 
 impl Parser {
-    /// Creates a parser for a new connection.
     pub fn new() -> Parser {
         Parser::default()
     }

@@ -51,12 +51,10 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// The protocol version of the replies.
     pub fn protocol(&self) -> Protocol {
         self.protocol
     }
 
-    /// Writes `OK`.
     pub fn ok(&mut self) {
         self.to.extend_from_slice(b"+OK\r\n");
     }
@@ -98,12 +96,10 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Writes an error.
     pub fn error(&mut self, error: &Error) {
         self.line(b'-', error.text());
     }
 
-    /// Writes an integer.
     pub fn integer(&mut self, value: i64) {
         self.line(b':', itoa::Buffer::new().format(value).as_bytes());
     }
@@ -122,7 +118,6 @@ impl<'a> Reply<'a> {
         self.to.extend_from_slice(b"\r\n");
     }
 
-    /// Writes a bulk string, or null for `None`.
     pub fn bulk_or_null(&mut self, bytes: Option<&[u8]>) {
         match bytes {
             Some(bytes) => self.bulk(bytes),
@@ -130,7 +125,6 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Writes null.
     pub fn null(&mut self) {
         let text: &[u8] = match self.protocol {
             Protocol::Resp2 => b"$-1\r\n",

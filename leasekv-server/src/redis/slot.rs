@@ -1,7 +1,6 @@
 //! The hash slots of Redis Cluster. Data is not sharded here: every member has all keys. Slots exist because cluster
 //! clients use them to route requests.
 
-/// The number of slots.
 pub const SLOTS: u16 = 16_384;
 
 /// The slot of a key. If the key has a non-empty part between the first `{` and the next `}`, only this part counts.

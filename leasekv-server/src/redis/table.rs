@@ -131,7 +131,6 @@ pub enum Kind {
     Connection,
 }
 
-/// The function that runs a command.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Run {
     Read(Reader),
@@ -140,7 +139,6 @@ pub(super) enum Run {
     Special,
 }
 
-/// The description of a command.
 #[derive(Debug)]
 pub struct Spec {
     /// The name in lower case. The name of a subcommand has the form `client|id`.
@@ -170,9 +168,7 @@ pub struct Spec {
     pub group: &'static str,
     /// The first version of Redis that has the command.
     pub since: &'static str,
-    /// The syntax of the arguments.
     pub syntax: &'static str,
-    /// A short description for people.
     pub summary: &'static str,
 }
 

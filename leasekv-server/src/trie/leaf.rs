@@ -1,4 +1,4 @@
-//! The leaves of a trie, each with up to 128 items.
+//! The leaves of a trie. Each has up to 128 items, or more if all of them have the same hash.
 
 use std::cmp::Ordering;
 use std::hint::black_box;

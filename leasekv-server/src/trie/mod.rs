@@ -24,7 +24,6 @@ use leaf::Leaf;
 ///
 /// `default()` should not allocate, because leaves fill their spare capacity with default items.
 pub trait Item: Clone + Default {
-    /// The key under which the trie stores this item.
     fn key(&self) -> &[u8];
 
     /// Loads the item's reference count into the CPU cache by reading data next to it. The return value is meaningless.
@@ -62,7 +61,6 @@ pub struct Place {
 }
 
 impl Place {
-    /// The hash of the key.
     pub fn hash(&self) -> u64 {
         self.hash
     }
@@ -95,12 +93,10 @@ struct Found<'a, T> {
 }
 
 impl<T: Item> Trie<T> {
-    /// The number of items.
     pub fn len(&self) -> usize {
         self.root.len()
     }
 
-    /// Whether there are no items.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -132,7 +128,6 @@ impl<T: Item> Trie<T> {
         black_box(items.fold(read, |all, read| all ^ read));
     }
 
-    /// Returns the position of a key.
     pub fn find(&self, hash: u64, key: &[u8]) -> Place {
         let Found { leaf, level } = self.leaf(hash);
         let at = leaf.find(hash, key, used_bits(level));
@@ -322,7 +317,8 @@ impl<T: Item> Node<T> {
         item
     }
 
-    /// Does one step of freeing this subtree: drops its rightmost leaf. Returns whether another step is needed.
+    /// Does one step of freeing this subtree: drops its rightmost leaf, or a whole branch if another trie shares it.
+    /// Returns whether another step is needed.
     fn dismantle(&mut self) -> bool {
         match self {
             Node::Leaf(leaf) => leaf.touch_items(),

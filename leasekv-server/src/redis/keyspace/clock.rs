@@ -14,10 +14,10 @@ pub const TYPES_VERSION: u32 = 3;
 /// The log format version from which scripts handle null arrays, doubles and carriage returns as Redis does. Entries of
 /// earlier versions keep the old behaviour, so that replaying them gives the same data.
 pub const SCRIPT_FIXES_VERSION: u32 = 4;
-/// The latest version of the log format.
 pub const LATEST_VERSION: u32 = 4;
 
-/// The replicated clock that decides when keys expire. The timestamps of log entries advance it.
+/// The clock that decides when keys expire, together with the version of the log format. Only log entries change it, so
+/// it is the same on all members after the same entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clock {
     /// The clock's reading in milliseconds. It never decreases.
@@ -39,7 +39,6 @@ impl Default for Clock {
 }
 
 impl Clock {
-    /// The clock's reading in milliseconds.
     pub fn ms(&self) -> u64 {
         self.ms
     }
@@ -76,7 +75,7 @@ impl Clock {
     }
 
     /// Converts Unix time to a reading of this clock, both in milliseconds. Returns 0 for a time before this clock's
-    /// zero.
+    /// zero, and `u64::MAX` on overflow.
     pub fn at_day(&self, day_ms: u64) -> u64 {
         let ms = i64::try_from(day_ms).ok().and_then(|ms| self.of_log(ms));
         ms.map_or(u64::MAX, |ms| ms.max(0).cast_unsigned())

@@ -9,7 +9,6 @@ use super::items::Items;
 /// An empty database. Reads use it in place of a database that has not been created yet.
 static EMPTY: LazyLock<Items> = LazyLock::new(|| Items::new(0));
 
-/// The contents of all databases.
 #[derive(Debug)]
 pub(super) struct Databases {
     /// Database 0.
@@ -49,7 +48,6 @@ impl Databases {
         self.all().map(|(_, items)| items.len()).sum()
     }
 
-    /// Returns a database for reading.
     pub(super) fn get(&self, number: usize) -> &Items {
         match number {
             0 => &self.first,

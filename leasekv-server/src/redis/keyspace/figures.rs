@@ -8,12 +8,9 @@ use crate::redis::table::{Command, Kind, Spec};
 use crate::redis::transaction::commands;
 use crate::redis::types::Collection;
 
-/// Statistics of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Figures {
-    /// The number of the database.
     pub database: usize,
-    /// The number of keys.
     pub keys: usize,
     /// The number of keys with an expiry time.
     pub ending: usize,

@@ -72,16 +72,17 @@ impl Frozen {
         }
     }
 
-    /// Returns the item number that marks the end of the snapshot. It can far exceed the count of items, because each
-    /// key reserves a range of numbers for its elements.
+    /// Returns the item number that marks the end of the snapshot. It can far exceed the count of items, because the
+    /// numbers are not consecutive: see `row_bits`.
     pub fn items(&self) -> u64 {
         let keys = self.databases.iter().map(|(_, keys)| keys.len());
         ((1 + self.tokens.len() + keys.sum::<usize>() + self.watched.len()) as u64)
             << self.row_bits()
     }
 
-    /// A snapshot item's number has two parts: the high bits select a key, and the low bits select an element in that
-    /// key's collection. Returns how many low bits there are: 0 in old formats, which never split a collection.
+    /// A position in a snapshot is one number, so that encoding can resume in the middle of a large collection. Its
+    /// high bits count whole keys (and the header, tokens and watches), and its low bits count the rows of the current
+    /// collection. Returns how many low bits there are: 0 in old formats, which never split a collection.
     fn row_bits(&self) -> u32 {
         if self.clock.version() < TYPES_VERSION {
             0
@@ -147,7 +148,7 @@ impl Frozen {
         (part, next)
     }
 
-    /// Converts a key's expiry time from the cluster's internal clock to Unix time in milliseconds.
+    /// Converts a time in this snapshot, such as a key's expiry time, to Unix time. Both are in milliseconds.
     pub fn since_1970_ms(&self, end_ms: u64) -> u64 {
         self.clock.since_1970(end_ms)
     }

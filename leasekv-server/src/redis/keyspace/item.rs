@@ -21,6 +21,7 @@ const OVERHEAD_BYTES: usize = 60;
 /// limit, and all members must abort a script at the same point.
 const LARGE_BYTES: usize = 80;
 
+/// A key with its value and expiry time.
 #[derive(Clone, Debug)]
 pub(super) enum Item {
     /// A key and a small string value in one buffer: header, optional expiry time, key, value. The header is the `u32`
@@ -49,7 +50,6 @@ enum Growing {
     Collection(Collection),
 }
 
-/// The value of a key.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Value<'a> {
     String(&'a [u8]),
@@ -67,7 +67,8 @@ impl Value<'_> {
 }
 
 impl Item {
-    /// Creates an item with a string. `end_ms` is the expiry time by the replicated clock, in milliseconds.
+    /// Creates an item with a string. `end_ms` is the expiry time in milliseconds on the keyspace's clock, or `None` if
+    /// the key never expires.
     pub(super) fn string(key: &[u8], value: &[u8], end_ms: Option<u64>) -> Item {
         if key.len() + value.len() > MAX_PACKED_BYTES {
             return Item::large(key, Growing::String(value.to_vec()), end_ms);

@@ -20,12 +20,14 @@ use crate::trie::{Place, Trie};
 const HASH_BITS: u32 = 48;
 /// How many trie leaves to free per write after FLUSHDB or FLUSHALL. Freeing them all at once could stall the server.
 const DISMANTLED_AT_ONCE: usize = 8;
-/// How many entries of the old expiry index to free per write after FLUSHDB or FLUSHALL.
+/// FLUSHDB and FLUSHALL also leave a sorted set of the keys' expiry times to be freed. This many of its entries are
+/// freed per write.
 const ENDS_FORGOTTEN_AT_ONCE: usize = 256;
 
-/// How many keys to sample from each end of the expiry index when estimating the average expiry time.
+/// The average expiry time is estimated from this many of the earliest times, and as many of the latest.
 const AVERAGED: usize = 50_000;
 
+/// One database. Each *item* in it is a key with its value and expiry time.
 #[derive(Debug)]
 pub(crate) struct Items {
     /// The seed for hashing keys. It keeps clients from crafting hash collisions.
@@ -215,7 +217,7 @@ impl Items {
         })
     }
 
-    /// Removes `(end_ms, hash)` from the expiry index, unless another key has the same hash and expiry time.
+    /// Removes `(end_ms, hash)` from the expiry index `ends`, unless another key has the same hash and expiry time.
     fn forget_end(&mut self, end_ms: Option<u64>, hash: u64) {
         if let Some(end_ms) = end_ms
             && self.ending(end_ms, hash).is_none()

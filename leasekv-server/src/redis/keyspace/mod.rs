@@ -93,8 +93,8 @@ pub struct Keyspace {
     tokens: Tokens,
     /// A counter that RANDOMKEY increments and hashes to get a random number.
     ///
-    /// Each write resets the counter to a value that is the same on all members. A replicated script or transaction
-    /// that calls RANDOMKEY therefore gets the same key on every member.
+    /// Reads advance the counter only on the member that serves them. So each write resets it to a value that is the
+    /// same on all members, and a replicated script or transaction that calls RANDOMKEY gets the same key everywhere.
     random_keys: AtomicU64,
     /// The number of writes run so far in the current log entry.
     writes: u64,
@@ -308,7 +308,8 @@ impl Keyspace {
         self.databases.get(database).touch(keys);
     }
 
-    /// Runs a read-only command. `now_ms` is the cluster's current time, which is needed to compute TTLs.
+    /// Runs a read-only command. `now_ms` is the caller's estimate of the current time on the keyspace's clock. TTLs
+    /// are computed from it, because the clock itself stands still between log entries.
     pub fn read(&self, spec: &Spec, args: &[&[u8]], now_ms: u64, reply: &mut Reply) {
         let (database, args) = split(args);
         let items = self.databases.get(database);
@@ -385,7 +386,6 @@ impl Keyspace {
         self.databases.len()
     }
 
-    /// Whether there are no keys.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

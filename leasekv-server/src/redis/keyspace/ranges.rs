@@ -73,9 +73,9 @@ impl<'a> Cut<'a> {
                 .ranked()
                 .partition_point(|it| it.score < score || with_equal && it.score == score),
             Cut::Name(name, with_equal) => {
-                // Binary-search by rank, so that all servers get the same result. In a set with unequal scores, the
-                // names are not sorted. Descending the tree would then give a result that depends on the tree's shape,
-                // which varies between servers.
+                // Binary-search by rank, not with `partition_point`, so that all servers get the same result. If the
+                // scores differ, the names are not sorted, and the result depends on which elements the search
+                // examines. `partition_point` chooses those by the tree's shape, which varies between servers.
                 let is_below = |it: &Scored| *it.name < *name || with_equal && *it.name == *name;
                 let mut rest = 0..set.len();
                 while !rest.is_empty() {

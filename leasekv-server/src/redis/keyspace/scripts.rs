@@ -19,7 +19,6 @@ pub(super) const NO_SCRIPT: Error =
     Error::constant("NOSCRIPT No matching script. Please use EVAL.");
 
 impl Keyspace {
-    /// Runs EVAL.
     pub(super) fn eval(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         self.texts().add(args[1]);
         let version = self.clock().version();
@@ -34,7 +33,7 @@ impl Keyspace {
         script::eval(version, args, false, day_ms, &mut run, reply)
     }
 
-    /// Runs EVAL_RO. `now_ms` is the cluster's current time, which commands such as TTL and TIME need.
+    /// Runs EVAL_RO. `now_ms` estimates the current time on the keyspace's clock, for commands such as TTL and TIME.
     pub(super) fn eval_ro(
         &self,
         database: usize,

@@ -22,7 +22,6 @@ pub type KeyMark = (usize, u64);
 pub struct Wait {
     /// The request's timeout. Zero means no timeout.
     pub timeout: Duration,
-    /// The keys that the request is waiting on.
     pub keys: Vec<KeyMark>,
     /// The consumer group if the command is XREADGROUP; otherwise empty.
     pub group: Vec<u8>,
@@ -62,6 +61,8 @@ impl Keyspace {
         words.extend(ids.iter().map(String::as_bytes));
         let mut request = Vec::new();
         pack(&words, &mut request);
+        // Hash with database 0. The request's database may not exist yet, and the empty one that `get` then returns has
+        // another seed.
         let keys = sources(spec, args)
             .map(|key| (database, self.databases.get(0).hash(key)))
             .collect();

@@ -24,9 +24,9 @@ pub const MAX_STEPS: usize = 2_000_000;
 const CREDIT_PER_COMMAND: usize = 4_000;
 /// The maximum extra work budget that a script can earn by calling Redis commands.
 pub const MAX_CREDIT: usize = 8_000_000;
-/// Creating a string costs one unit of the script's work budget per this many bytes.
+/// Creating a string costs one step per this many bytes.
 pub const BYTES_PER_STEP: usize = 64;
-/// The minimum cost of one Lua instruction, charged to the script's work budget.
+/// The cost of one Lua instruction in steps, unless the script has a long string (see [`LONG_BYTES`]).
 pub const INSTRUCTION_STEPS: usize = 8;
 /// Once a script has a string of this many bytes, each Lua instruction counts double towards its work limit, because
 /// comparing long strings is slow. At twice this length, each instruction counts triple, and so on.

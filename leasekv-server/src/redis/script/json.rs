@@ -275,10 +275,8 @@ fn decode(args: &Arguments, host: &Host) -> Result<MultiValue> {
     }
 }
 
-/// A part of a JSON text.
 #[derive(Debug)]
 enum Token {
-    /// A punctuation mark.
     Mark(u8),
     Text(Vec<u8>),
     Number(f64),

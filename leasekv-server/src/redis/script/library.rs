@@ -51,7 +51,7 @@ const SHARED: [&str; 11] = [
     "xpcall",
 ];
 /// A Lua state is not reused after a script that ran more instructions than this. Such a script may have recursed
-/// deeply, which would change the recursion limit for later scripts.
+/// deeply, and Lua would then let later scripts recurse deeper than on a member with a new state.
 const MAX_KEPT_INSTRUCTIONS: u32 = 10_000;
 /// The memory limit for reusing a Lua state, in bytes. Garbage collection is off, so a state grows with each script.
 const MAX_KEPT_BYTES: usize = 4 << 20;
@@ -71,7 +71,6 @@ pub(super) struct Host {
     pub(super) random: Random,
     /// The RESP version in which the script gets replies from `redis.call`.
     pub(super) protocol: Cell<Protocol>,
-    /// The settings of `cjson`.
     pub(super) json: Cell<json::Settings>,
     /// The right operand of a `..` or `^` in progress. We implement these operators as two metamethod calls, and the
     /// first call saves the operand here for the second.

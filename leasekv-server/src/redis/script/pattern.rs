@@ -4,7 +4,6 @@
 use super::budget::Budget;
 use super::thrown::Thrown;
 
-/// The maximum number of captures in a pattern.
 const MAX_CAPTURES: usize = 32;
 /// The maximum recursion depth of the matcher. It prevents a stack overflow.
 const MAX_DEPTH: usize = 200;
@@ -22,7 +21,6 @@ pub(super) enum Capture {
     Open(usize),
 }
 
-/// A match in a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Match {
     pub(super) start: usize,

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use super::sha1;
 
-/// The maximum number of cached scripts.
 const MAX_TEXTS: usize = 2_000;
 /// The maximum total size of the cached scripts.
 const MAX_BYTES: usize = 32 << 20;
@@ -45,12 +44,10 @@ impl Texts {
         Some(text)
     }
 
-    /// Whether the script with this SHA-1 is cached.
     pub fn has(&self, sha1: &str) -> bool {
         self.new.contains_key(sha1) || self.old.contains_key(sha1)
     }
 
-    /// Evicts all scripts from the cache.
     pub fn clear(&mut self) {
         *self = Texts::default();
     }

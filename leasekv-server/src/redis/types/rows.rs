@@ -47,7 +47,7 @@ impl Collection {
         })
     }
 
-    /// Encodes the collection for a snapshot, one row per element. Skips the first `start` rows.
+    /// Encodes the collection as rows for a snapshot. Skips the first `start` rows.
     pub(crate) fn rows_from(&self, start: usize) -> Box<dyn Iterator<Item = Cow<'_, [u8]>> + '_> {
         let rest = start..usize::MAX;
         match self {

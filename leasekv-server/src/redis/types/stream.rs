@@ -69,7 +69,8 @@ pub(crate) struct Group {
 pub(crate) struct Consumer {
     pub group: Text,
     pub name: Text,
-    /// When the consumer was created, or last read or claimed entries. In milliseconds on the cluster's clock.
+    /// When the consumer was created, or last read or claimed entries. In milliseconds on the clock that expires keys,
+    /// which is not Unix time.
     pub seen_ms: u64,
 }
 
@@ -79,7 +80,7 @@ pub(crate) struct Pending {
     pub group: Text,
     pub consumer: Text,
     pub id: EntryId,
-    /// The time of the entry's last delivery, in milliseconds on the cluster's clock.
+    /// The time of the entry's last delivery, in milliseconds on the clock that expires keys.
     pub delivered_ms: u64,
     pub deliveries: i64,
 }
@@ -344,7 +345,6 @@ impl Stream {
         )
     }
 
-    /// A group's pending entries in a range of IDs.
     pub(crate) fn pending(&self, group: &[u8], ids: RangeInclusive<EntryId>) -> Iter<'_, Pending> {
         self.pending.range(self.pending_places(group, ids))
     }

@@ -91,6 +91,7 @@ impl Options {
         if self.is_approximate {
             count = count.min(self.limit.map_or(100 * BLOCK, or_all));
             if count < len {
+                // Round down to the end of a block. Blocks are counted from the first entry that was ever added.
                 let removed = (stream.past.added as usize).saturating_sub(len);
                 count = count.saturating_sub((removed + count) % BLOCK);
             }
