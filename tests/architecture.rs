@@ -60,7 +60,6 @@ fn faults(code: &str, table: &[Row], place: usize) -> Vec<String> {
     faults
 }
 
-/// The first word of a text.
 fn word(text: &str) -> &str {
     let end = text.find(|c: char| !c.is_alphanumeric() && c != '_');
     &text[..end.unwrap_or(text.len())]

@@ -91,6 +91,7 @@ pub(crate) struct Cluster<M: Machine> {
     network: BTreeMap<(Duration, u64), (Id, Parcel<M>)>,
     sent: u64,
     weather: Weather,
+    /// The links that lose all messages, as `(sender, receiver)`.
     pub(crate) cut: BTreeSet<(Id, Id)>,
     /// The machine that has unprocessed input, if any. Processing is put off so that inputs that arrive at the same
     /// instant form one batch.

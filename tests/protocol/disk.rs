@@ -9,10 +9,8 @@ use leasekv::consensus::image::Image;
 use leasekv::consensus::snapshot::Snapshot;
 use leasekv::consensus::{Command, Index, Restored, Write};
 
-/// The default duration of a write.
 const SYNC: Duration = Duration::from_millis(1);
 
-/// A machine's disk.
 #[derive(Clone)]
 pub(crate) struct Disk<C> {
     image: Image<C>,
@@ -20,7 +18,6 @@ pub(crate) struct Disk<C> {
     under_way: VecDeque<(Write<C>, Index)>,
     /// The time at which the last pending write will be durable.
     done_at: Duration,
-    /// The duration of a write.
     pub(crate) takes: Duration,
 }
 

@@ -13,11 +13,9 @@ use leasekv::routes::{self, Routes};
 pub(crate) trait Machine {
     /// The commands in the machine's log.
     type Command: consensus::Command;
-    /// The messages between machines.
     type Letter: Clone + Debug + Display;
     /// The answers to clients.
     type Answer;
-    /// The options with which a machine is created.
     type Options: Clone;
 
     fn new(id: Id, peers: &[Id], options: &Self::Options, seed: u64, now: Time) -> Self;

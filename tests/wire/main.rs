@@ -73,7 +73,7 @@ const PUT_IN: &[&str] = &[
     "é",
 ];
 
-/// Drops the error's details, so that two decoders compare equal whenever both fail.
+/// Drops the error's details, so that the results of `decode` and `decode_any` compare equal whenever both fail.
 fn read(outcome: Result<Incoming, Unreadable>) -> Option<Incoming> {
     outcome.ok()
 }

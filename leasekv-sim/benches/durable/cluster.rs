@@ -86,7 +86,6 @@ impl Cluster {
         cluster
     }
 
-    /// Returns the index of the leader, if there is one.
     pub(crate) fn leader(&self) -> Option<usize> {
         let leads = |member: &Member| member.replica.view().consensus().leads();
         self.members.iter().position(leads)

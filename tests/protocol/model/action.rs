@@ -23,11 +23,9 @@ pub(crate) enum Kind {
 /// One step of the model.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
-    /// A message arrives.
     Deliver(Arc<Envelope>),
     /// A message arrives, and a copy of it stays in flight.
     Duplicate(Arc<Envelope>),
-    /// Messages are lost.
     Lose(Vec<Arc<Envelope>>),
     /// A client sends a put or a get to this replica.
     Ask(Kind, Id),

@@ -16,7 +16,6 @@ use super::state::{State, number, puts};
 /// Something notable that happens during one step of the model checker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Event {
-    /// A leader is elected.
     Elected,
     /// A follower relays the leader's entries to another follower.
     Relayed,
@@ -66,7 +65,6 @@ pub(crate) enum Event {
     CommittedBeforeLeader,
 }
 
-/// The number of occurrences of each event.
 #[derive(Default)]
 pub(crate) struct Seen(Mutex<BTreeMap<Event, usize>>);
 

@@ -489,6 +489,7 @@ fn changes_of_the_lease_are_safe() {
     check(Scene::Lease(LONG, SHORT), WAITS);
 }
 
+/// Injects deliberate bugs into consensus. For each one, the search must find a violation of the listed property.
 #[test]
 fn mistakes_about_configurations_are_found() {
     for (mistake, scene, budget, promise) in [

@@ -28,7 +28,6 @@ use stateright::{Checker, HasDiscoveries, Model};
 /// The maximum number of states, which limits the memory. A search that reaches it is reported as incomplete.
 const MOST_STATES: usize = 40_000_000;
 
-/// The result of a search.
 struct Found {
     /// The search's state counts and depth, formatted for the Markdown table in `docs/model-check.md`.
     cells: String,

@@ -27,7 +27,6 @@ use crate::machine::{Machine, ask};
 const KEY: &str = "k";
 const SEED: u64 = 7;
 
-/// A state in the model check.
 #[derive(Clone)]
 pub(crate) struct State {
     nodes: Vec<Arc<Node>>,
@@ -193,7 +192,6 @@ impl State {
         self
     }
 
-    /// Adds messages that are on their way.
     pub(crate) fn with_letters(mut self, letters: Vec<Arc<Envelope>>) -> State {
         for envelope in letters {
             self.put_in_post(envelope);

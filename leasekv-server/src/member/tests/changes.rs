@@ -37,6 +37,7 @@ fn thousands_of_seeds_with_changes() {
     assert_kept(0..2_000, &changing(5));
 }
 
+/// Injects deliberate bugs into membership changes. The simulation must detect each of them.
 #[test]
 fn mistakes_in_changes_are_found() {
     for mistake in [

@@ -69,13 +69,10 @@ pub(super) enum Act {
     Count(Request),
     /// Runs a transaction on the watched list. It appends the list's length, as the client last read it.
     PushCount,
-    /// Takes a lock.
     Take,
-    /// Releases a lock.
     Release,
 }
 
-/// The outcome of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Done,

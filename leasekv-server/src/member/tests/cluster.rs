@@ -26,7 +26,6 @@ pub(super) const MAX_MACHINES: usize = 16;
 /// A connection from one member to another.
 #[derive(Clone, Copy)]
 struct Link {
-    /// The unique number of the connection.
     connected: u64,
     /// Whether the other member has accepted the connection.
     is_open: bool,
@@ -62,8 +61,9 @@ pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     /// The number of founding members.
     pub(super) founders: usize,
-    /// The start of the current period in which the leader's clock is reliable; `None` while it may be wrong. The tests
-    /// check expiry times only for keys written in this period.
+    /// The start of the current period in which the clock for key expiry is reliable; `None` while it may be wrong.
+    /// Leaders pass that clock on in log entries. A leader that has not learned it falls back on its own wall clock,
+    /// which the simulation sets wrong. The tests check expiry times only for keys written in this period.
     pub(super) trusted_since: Option<Duration>,
     /// The time at which members are allowed to use the latest version of the log format.
     switches_at: Duration,
@@ -512,8 +512,8 @@ impl Cluster {
         self.act(from, |_, _| {});
     }
 
-    /// Passes an input to a member, and wakes the member shortly afterwards. The delay lets it process several inputs
-    /// as a batch.
+    /// Passes an input to a member through a closure, and wakes the member shortly afterwards. The delay lets it
+    /// process several inputs as a batch. With an empty closure, this only wakes the member.
     pub(super) fn act(
         &mut self,
         at: usize,
@@ -805,7 +805,7 @@ impl Cluster {
         members.filter(|member| member.consensus().leads()).count()
     }
 
-    /// Ends all faults, and starts all members that do not run.
+    /// Ends all faults, and starts all members that do not run. In 30 % of the runs, all members crash once more first.
     pub(super) fn calm(&mut self) {
         self.is_calm = true;
         self.sides.fill(true);

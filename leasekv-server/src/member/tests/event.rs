@@ -7,6 +7,9 @@ use leasekv::consensus::Message;
 /// The words of a request, beginning with the command's name.
 pub(super) type Request = Vec<Vec<u8>>;
 
+/// An event in the simulation. Some carry a number that shows whether they are outdated, and are then ignored:
+/// - `connected` identifies a connection between two members, which may have been replaced since.
+/// - `life` identifies a process on a machine, which may have ended since.
 pub(super) enum Event {
     /// A Raft message arrives. It is dropped if the two members have reconnected since it was sent.
     Message {
@@ -70,7 +73,6 @@ pub(super) enum Event {
     Operates { operator: usize },
     /// A random fault occurs.
     Fault,
-    /// A member is started.
     Starts { at: usize, life: u64 },
     /// A network partition ends.
     Heals { cut: u64 },

@@ -47,13 +47,12 @@ pub(super) struct Lock {
     /// The lock's ID, in the range `0..LOCKS`.
     name: u32,
     token: String,
-    /// The lock's time to live.
     lives: Duration,
     /// The time of the first request for the lock.
     asked_at: Duration,
     /// The fencing number, and the time at which the client received it. `None` until the lock is granted.
     number: Option<(u64, Duration)>,
-    /// When the cluster's clock last became reliable, as of this lock's grant; `None` if the clock was unreliable.
+    /// When the clock for key expiry last became reliable, as of this lock's grant; `None` if the clock was unreliable.
     /// Locks requested before that time may have expired early.
     trusted_since: Option<Duration>,
     /// The time at which the client first asked to release the lock.

@@ -58,7 +58,6 @@ pub(super) struct Node {
     pub(super) told: (RoleName, u32, Option<Id>),
     /// The member's next wake-up: `(time, event ID)`.
     pub(super) alarm: (Duration, u64),
-    /// The time until which the process is paused.
     pub(super) paused_until: Duration,
 }
 

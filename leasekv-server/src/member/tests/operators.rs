@@ -77,8 +77,9 @@ impl Operators {
         let (before, commit) = (log.configured_at(), log.commit());
         let has_committed = log.id_at(commit).is_some_and(|it| it.term == term);
         let outcome = member.pursue(goal, &node.peers);
-        // If the leader has just appended a membership change, check Raft's two preconditions for that. Violating them
-        // rarely causes visible damage, so no other check would notice.
+        // If the leader has just appended a membership change, check Raft's two preconditions: the leader has committed
+        // an entry of its term, and the previous change is committed. Violating them rarely causes visible damage, so
+        // no other check would notice.
         if member.consensus().log().configured_at() != before {
             if !has_committed {
                 cluster.break_promise(format!(

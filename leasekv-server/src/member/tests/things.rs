@@ -78,7 +78,6 @@ impl Thing {
         value
     }
 
-    /// Returns the request that writes the key.
     pub(super) fn request(&self) -> Request {
         let key = self.key.clone().into_bytes();
         let mut request = match self.elements {
@@ -135,8 +134,8 @@ impl Thing {
 
     /// Checks the reply to a read of this key. The reply arrived at `now`.
     ///
-    /// Expiry times can be checked only while the cluster's clock is accurate. `trusted_since` is when the clock became
-    /// accurate; if the key was written earlier, its expiry is not checked.
+    /// Expiry times can be checked only while the cluster's clock for key expiry is reliable. `trusted_since` is when
+    /// it became reliable. If the key was written earlier, or with `None`, its expiry is not checked.
     pub(super) fn check(
         &mut self,
         look: Look,
