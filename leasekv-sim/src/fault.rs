@@ -13,7 +13,6 @@ use leasekv::id::Id;
 pub enum FaultKind<R = Id, P = Partition> {
     /// The simulator terminates a replica. Any unread datagrams from that replica are lost.
     Kill {
-        /// The replica to terminate.
         replica: R,
         /// How the replica is terminated, and whether it restarts. Traces do not store this field.
         #[serde(skip)]
@@ -21,12 +20,10 @@ pub enum FaultKind<R = Id, P = Partition> {
     },
     /// A replica dies unexpectedly. A config cannot plan this.
     Died {
-        /// The replica that dies.
         replica: R,
     },
     /// A killed replica is restarted, because its planned downtime is over.
     Start {
-        /// The replica that restarts.
         replica: R,
         /// Whether the replica's directory is emptied before the restart. Traces do not store this field.
         #[serde(skip)]
@@ -34,12 +31,10 @@ pub enum FaultKind<R = Id, P = Partition> {
     },
     /// A replica is paused. It neither sends nor receives, and messages to it wait.
     Pause {
-        /// The replica that is paused.
         replica: R,
     },
     /// A paused replica continues.
     Resume {
-        /// The replica that continues.
         replica: R,
     },
     /// The network is partitioned. This replaces any earlier partition.

@@ -6,10 +6,8 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
-/// The size of the buffer for reading a file.
 const BUFFER_BYTES: usize = 1 << 18;
 
-/// An opened file.
 pub type Input = BufReader<Box<dyn Read>>;
 
 /// Whether a path on the command line stands for the standard input or output.

@@ -20,7 +20,6 @@ const MAX_SEEDS: usize = 50;
 pub struct Failed {
     /// The run's settings, such as its config and seed. Output files are turned off.
     pub task: Task,
-    /// The digest of the run's trace.
     pub digest: u64,
 }
 
@@ -35,6 +34,7 @@ pub fn commands(sweeps: &[Sweep]) -> String {
         let seeds: Vec<String> = failed.map(|sample| sample.seed.to_string()).collect();
         if !seeds.is_empty() {
             let shown = &seeds[..seeds.len().min(MAX_SEEDS)];
+            // A single seed needs a trailing comma: `--seeds 17` would mean the seeds 0 to 16.
             let comma = if shown.len() == 1 { "," } else { "" };
             let list = shown.join(",") + comma;
             writeln!(text, "  {} --seeds {list}", sweep.command).expect("memory");

@@ -16,7 +16,6 @@ pub struct Baseline {
     sweeps: Vec<Sweep>,
 }
 
-/// The result of a comparison with earlier results.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
     /// The differences from the earlier results, formatted for the user.

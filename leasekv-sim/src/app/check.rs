@@ -12,7 +12,6 @@ use leasekv::linearizability::{Outcome, check};
 
 use crate::input;
 
-/// The exit status for a linearizable history.
 pub const LINEARIZABLE: u8 = 0;
 /// The exit status for a history that is not linearizable.
 pub const VIOLATED: u8 = 1;

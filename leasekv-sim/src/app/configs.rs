@@ -16,7 +16,6 @@ const MAX_TYPOS: usize = 3;
 /// A config, and the place where it was found.
 #[derive(Debug)]
 pub struct Found {
-    /// The parsed and validated config.
     pub config: Config,
     /// The path of the config's file. For a built-in config, its name.
     pub shown: String,

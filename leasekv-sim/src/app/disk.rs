@@ -7,9 +7,7 @@ use std::path::Path;
 
 use leasekv::disk::inspect::inspect;
 
-/// The exit status for an undamaged directory.
 pub const SOUND: u8 = 0;
-/// The exit status for a damaged directory.
 pub const DAMAGED: u8 = 1;
 
 /// Writes a description of a replica's directory to `to`, without changing anything. Returns the exit status: [`SOUND`]

@@ -15,7 +15,6 @@ use crate::verdict::samples::Sweep;
 pub struct Summary<'s> {
     /// The results of the runs, grouped by config.
     pub sweeps: &'s [Sweep],
-    /// The planned number of runs.
     pub planned: u64,
     /// The time that the whole batch of runs took.
     pub took: Duration,
@@ -24,7 +23,6 @@ pub struct Summary<'s> {
 }
 
 impl Summary<'_> {
-    /// The number of runs with a violation.
     pub fn violations(&self) -> usize {
         let violations = self.sweeps.iter().map(|sweep| sweep.violations().count());
         violations.sum()

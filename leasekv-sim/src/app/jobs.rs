@@ -32,7 +32,6 @@ pub struct How<'p> {
     pub at_a_time: usize,
     /// Whether to print the simulator's notes about what happens during a run.
     pub show_notes: bool,
-    /// Whether to show the replicas' output.
     pub show_output: bool,
     /// Whether to keep the traces of failed runs.
     pub keep_failed: bool,
@@ -40,12 +39,9 @@ pub struct How<'p> {
     pub directories: Option<&'p Path>,
 }
 
-/// The result of a run.
 #[derive(Debug)]
 pub struct Made {
-    /// The task that was run, with its config and seed.
     pub task: Task,
-    /// The run's report.
     pub report: Report,
     /// The first invariant violation, if any. Invariants are checked only for replicas that run in-process.
     pub broken: Option<Violation>,

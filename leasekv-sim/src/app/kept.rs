@@ -14,7 +14,7 @@ use crate::trace::{Trace, file};
 use crate::verdict::report::Report;
 use crate::verdict::samples::Sweep;
 
-/// Failed runs are grouped by kind of failure. Beyond this many groups, new kinds are counted as "something else".
+/// The maximum number of kinds of failure that are told apart. Further kinds are counted as "something else".
 const MAX_KINDS: usize = 100;
 
 /// Groups failed runs by kind of failure, and saves the trace of each group's worst run in a directory.

@@ -38,7 +38,8 @@ pub fn merge(files: &[PathBuf], ends: Ends) -> Result<Outcome, String> {
         was_interrupted: false,
     };
     let mut outcome = conclude(&many, ends, None, Written::default());
-    // As in a sweep on one machine, failed runs are tolerated only for the built-in replica in virtual time.
+    // `conclude` tolerates runs that fail the course's test without a safety violation. That is meant only for the
+    // built-in replica in virtual time. For any other replica, and in real time, one failed run fails the whole batch.
     let mut failed = sweeps.iter().filter(|sweep| sweep.failed() > 0);
     if failed.any(|sweep| !sweep.way.is_virtual || replay::names_other_replica(&sweep.command)) {
         outcome.end = End::Failed;

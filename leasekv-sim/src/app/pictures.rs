@@ -11,7 +11,6 @@ use crate::trace::{Trace, file};
 /// The files for a run's trace and HTML page, if they are requested.
 #[derive(Debug, Default)]
 pub struct Pictures {
-    /// The file for the trace.
     pub trace: Option<Target>,
     /// The file for the HTML page.
     pub report: Option<Target>,

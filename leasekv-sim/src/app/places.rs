@@ -28,7 +28,8 @@ impl Target {
     pub fn try_out(path: &Path) -> Result<Target, String> {
         let opened = match std::fs::metadata(path) {
             _ if input::is_standard(path) => take_stdout().map(Some),
-            // The path may be a dangling symbolic link. Remove the new file, not the link.
+            // There is no such file: create it as a trial, and remove it again. Resolve the path first, because it may
+            // be a dangling symbolic link, and the link must stay.
             Err(_) => File::create(path)
                 .and_then(|_| std::fs::canonicalize(path))
                 .and_then(std::fs::remove_file)

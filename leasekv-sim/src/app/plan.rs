@@ -25,15 +25,13 @@ use leasekv::replica::Options;
 /// A planned run and its output files. With `--seeds` and in-process replicas, one `Task` covers all seeds of a config.
 #[derive(Debug)]
 pub struct Task {
-    /// The test, if this task comes from the university course's test suite.
+    /// The course's test that this task runs. `None` unless the user has asked for `all`.
     pub test: Option<&'static Test>,
-    /// The scenario to simulate.
     pub config: Arc<Config>,
     /// The path of the config file, or the name of a built-in config.
     pub shown: String,
     /// The config's name or path as the user has written it.
     pub called: String,
-    /// The seed for the run's random numbers.
     pub seed: u64,
     /// The file for the clients' history.
     pub history: Option<Target>,
@@ -134,7 +132,6 @@ pub struct Plan {
     pub replicas: Replicas,
     /// The number of runs to execute in parallel.
     pub jobs: usize,
-    /// Whether to show the replicas' output.
     pub show_output: bool,
     /// Where to keep the replicas' data directories after the run. `None` if they are not kept.
     pub directories: Option<PathBuf>,

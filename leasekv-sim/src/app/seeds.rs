@@ -4,7 +4,6 @@ use std::ops::Range;
 
 use rayon::prelude::*;
 
-/// The maximum number of seeds that the user may select.
 pub const MAX_SEEDS: u64 = 10_000_000;
 
 /// The seeds that the user has selected, as non-overlapping ranges in command-line order.
@@ -40,7 +39,6 @@ impl Seeds {
         }
     }
 
-    /// The number of seeds.
     pub fn count(&self) -> u64 {
         let counts = self
             .0

@@ -5,7 +5,6 @@
 pub struct BuiltIn {
     /// The path in `configs`, without the extension, for example `extra/chaos`.
     pub path: &'static str,
-    /// The text of the file.
     pub text: &'static str,
 }
 

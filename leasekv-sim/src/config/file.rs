@@ -45,9 +45,7 @@ pub struct Config {
     pub purpose: Option<String>,
     /// The time during which clients make requests.
     pub lifetime: Duration,
-    /// The number of replicas.
     pub replicas: usize,
-    /// The number of clients.
     pub clients: usize,
     /// The number of keys that all clients share. With 0, each client uses its own keys.
     pub shared_keys: usize,
@@ -71,7 +69,6 @@ pub struct Config {
     pub disk: Option<DiskFaults>,
     /// The limit on messages between replicas. A run that reaches it ends early.
     pub max_packets: u64,
-    /// The seed, if the file contains one.
     pub seed: Option<u64>,
     /// The planned events, such as kills and partitions, sorted by time.
     pub events: Vec<PlannedEvent>,

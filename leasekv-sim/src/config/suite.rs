@@ -9,7 +9,6 @@ pub struct Test {
     pub name: &'static str,
     /// The heading under which the test is listed.
     pub group: &'static str,
-    /// A short description.
     pub description: &'static str,
 }
 

@@ -14,7 +14,6 @@ use leasekv::text;
 /// The JSON key that gives the points for all unlisted tests.
 const DEFAULT: &str = "default";
 
-/// The points of each test.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Points(BTreeMap<String, f64>);
 

@@ -20,7 +20,6 @@ pub struct Envelope<'a, P> {
     pub leader: Id,
     /// The message's `type`, as the sender wrote it.
     pub kind: Cow<'a, str>,
-    /// The destination and the content.
     pub body: Body<'a, P>,
 }
 
@@ -44,7 +43,6 @@ pub enum Body<'a, P> {
 pub struct Answer<'a> {
     /// The index of the client.
     pub client: usize,
-    /// The kind of the answer.
     pub kind: AnswerKind,
     /// The message ID (MID) of the request that this answers.
     pub mid: Cow<'a, str>,
@@ -52,7 +50,6 @@ pub struct Answer<'a> {
     pub value: Option<Cow<'a, str>>,
 }
 
-/// The kind of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnswerKind {
     /// The request was carried out.
@@ -64,7 +61,6 @@ pub enum AnswerKind {
 }
 
 impl AnswerKind {
-    /// All kinds of answers.
     pub const ALL: [AnswerKind; 3] = [AnswerKind::Ok, AnswerKind::Redirect, AnswerKind::Fail];
 
     /// The value of the JSON field `type` in an answer, such as `"ok"`.
@@ -81,9 +77,7 @@ impl AnswerKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Op {
-    /// Read a key.
     Get,
-    /// Write a key.
     Put,
 }
 
@@ -107,7 +101,6 @@ impl Mid {
         text.as_bytes().try_into().ok().map(Mid)
     }
 
-    /// Returns the message ID as a string.
     pub fn as_str(&self) -> &str {
         // Clients create message IDs only from letters and digits, so this is always valid text.
         std::str::from_utf8(&self.0).unwrap_or("")
@@ -141,9 +134,7 @@ pub struct ClientRequest {
     pub leader: Id,
     /// The message ID of this request. Each retry gets a new ID.
     pub mid: Mid,
-    /// The requested operation.
     pub op: Op,
-    /// The key.
     pub key: Arc<str>,
     /// The value that a put writes. `None` for a get.
     pub value: Option<Arc<str>>,

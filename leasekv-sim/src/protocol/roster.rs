@@ -4,7 +4,6 @@
 
 use leasekv::id::Id;
 
-/// The default number of clients.
 pub const CLIENTS: usize = 8;
 
 /// The gap between replica IDs and client IDs. With 5 replicas, the first client has the ID 5 + 16 = 21.
@@ -49,12 +48,10 @@ impl Roster {
         Roster { clients, ..self }
     }
 
-    /// The number of clients.
     pub fn clients(&self) -> usize {
         self.clients
     }
 
-    /// The number of replicas.
     pub fn replicas(&self) -> usize {
         self.replicas
     }

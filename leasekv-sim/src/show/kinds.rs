@@ -17,7 +17,6 @@ const DRAWN_LETTERS: usize = 16;
 /// A group of runs that used the same config and failed in the same way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kind {
-    /// The config's name.
     pub config: String,
     /// The text by which these runs were grouped; see [`common`].
     pub common: String,

@@ -11,12 +11,10 @@ pub struct Paint {
 }
 
 impl Paint {
-    /// Creates a `Paint` with or without colours.
     pub fn new(colour: bool) -> Self {
         Paint { colour }
     }
 
-    /// Whether texts are coloured.
     pub fn colour(self) -> bool {
         self.colour
     }
@@ -25,7 +23,6 @@ impl Paint {
         style.force_styling(self.colour).apply_to(text).to_string()
     }
 
-    /// Formats a heading.
     pub fn heading(self, text: &str) -> String {
         self.apply(Style::new().bold(), text)
     }
@@ -39,7 +36,6 @@ impl Paint {
         self.apply(Style::new().red().bold(), text)
     }
 
-    /// Formats a warning.
     pub fn warning(self, text: &str) -> String {
         self.apply(Style::new().yellow(), text)
     }

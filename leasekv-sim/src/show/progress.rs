@@ -7,7 +7,6 @@ use crate::record::status::Status;
 /// The progress bar's maximum refresh rate.
 const DRAWN_PER_SECOND: u8 = 10;
 
-/// The contents of a progress bar.
 #[derive(Debug)]
 pub(crate) enum Sight {
     /// The progress of a single run.
@@ -16,7 +15,6 @@ pub(crate) enum Sight {
     Runs {
         /// The number of finished runs.
         done: usize,
-        /// The total number of runs.
         total: usize,
         /// The number of runs that execute in parallel.
         at_a_time: usize,
@@ -37,7 +35,6 @@ impl Progress {
         Progress(ProgressBar::with_draw_target(Some(1), target).with_style(style))
     }
 
-    /// Updates the bar.
     pub(crate) fn show(&self, sight: &Sight) {
         let status = match sight {
             Sight::Run(status) => status,

@@ -23,14 +23,12 @@ const MIN_SLICES: usize = 20;
 /// millisecond.
 const WAITS: Duration = Duration::from_millis(50);
 
-/// The appearance of a chart.
 #[derive(Clone, Copy, Debug)]
 pub struct Look {
     /// The terminal's width; `None` if the output is not a terminal.
     pub columns: Option<u16>,
     /// Whether the chart may use non-ASCII characters.
     pub unicode: bool,
-    /// The colouring of the chart in the terminal.
     pub paint: Paint,
 }
 

@@ -177,7 +177,8 @@ fn doomed(sweeps: &[Sweep], text: &mut String) {
     }
 }
 
-/// Lists the first of a config's failed runs, each with a shell command that reproduces it. The rest are only counted.
+/// Lists a config's first few violations and failed runs, each with a shell command that reproduces it. The rest are
+/// only counted.
 pub fn failures(sweep: &Sweep) -> String {
     let command = &sweep.command;
     let mut text = String::new();

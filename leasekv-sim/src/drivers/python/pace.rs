@@ -59,8 +59,8 @@ impl Pace {
         self.draw(span(100, 400), span(200, 8_000))
     }
 
-    /// Draws the time until the process is next interrupted, and the duration of the interruption. `None` if processes
-    /// are never interrupted.
+    /// Draws the next stall, a period in which the process gets no CPU, as (time until it begins, its duration).
+    /// `None` on an idle machine, where processes never stall.
     pub(super) fn standstill(&mut self) -> Option<(Duration, Duration)> {
         match self.machine {
             Machine::Idle => None,

@@ -244,6 +244,7 @@ impl Process {
     fn read_kind(&mut self) -> io::Result<u8> {
         loop {
             match self.read_array()? {
+                // The program has entered a debugger. Skip the rest of this message: two times and two counts.
                 [3] => {
                     self.read_array::<24>()?;
                     self.stream.set_read_timeout(None)?;

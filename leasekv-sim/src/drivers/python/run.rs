@@ -48,14 +48,10 @@ const MAX_TURNS: u64 = 5_000_000;
 /// The interval, in real time, at which signals are checked and the progress bar is updated.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Order<'o> {
-    /// The replica's program.
     pub program: &'o Path,
-    /// The scenario to run: its replicas, requests and faults.
     pub config: Arc<Config>,
-    /// The seed of all random numbers in the run.
     pub seed: u64,
     /// The speed of the simulated machine.
     pub machine: Machine,
@@ -63,7 +59,6 @@ pub struct Order<'o> {
     pub keep_recording: bool,
     /// Whether to show the simulator's own log lines.
     pub show_notes: bool,
-    /// Whether to show the replicas' output.
     pub show_output: bool,
 }
 
@@ -138,8 +133,8 @@ struct Driver<'o> {
     hops: StreamRng,
     rates: StreamRng,
     pace: Pace,
-    /// The source of small random delays for client requests. The delays imitate the imprecise timers of a real
-    /// machine. `None` if the config requires exact times.
+    /// Makes the simulator wake up slightly late for client requests and planned faults, as on a real machine.
+    /// `None` if the config sets `punctual`.
     waits: Option<Waits>,
     now: Duration,
 }

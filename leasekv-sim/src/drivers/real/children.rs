@@ -31,11 +31,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// The arguments with which a replica is started, and restarted.
 #[derive(Clone, Debug)]
 pub struct Arguments {
-    /// The replica's program.
     pub program: PathBuf,
     /// The port of the simulator's socket for this replica.
     pub port: u16,
-    /// The replica's own ID.
     pub own: Id,
     /// The IDs of the other replicas.
     pub peers: Vec<Id>,
@@ -163,12 +161,10 @@ impl<'w> Children<'w> {
         self.replicas[replica].life.is_over()
     }
 
-    /// Pauses a replica.
     pub fn pause(&self, replica: usize) {
         self.signal_running(replica, Signal::STOP);
     }
 
-    /// Continues a paused replica.
     pub fn resume(&self, replica: usize) {
         self.signal_running(replica, Signal::CONT);
     }

@@ -22,7 +22,6 @@ struct Held<T> {
 }
 
 impl<T> Delayed<T> {
-    /// Creates an empty queue.
     pub fn new() -> Self {
         Delayed {
             held: BinaryHeap::new(),

@@ -90,7 +90,6 @@ impl Life {
         Ok(())
     }
 
-    /// Returns the process ID.
     pub(super) fn process(&self) -> u32 {
         self.child.id()
     }

@@ -35,9 +35,9 @@ use crate::verdict::report::Report;
 use crate::world::border::{Action, Input};
 use crate::world::simulation::Simulation;
 
-/// How long the simulator busy-polls after sending a datagram. Most replies arrive faster than a thread can wake up, so
-/// sleeping would inflate the measured latencies. At a few dozen requests per second, polling costs about 1 % of a
-/// core.
+/// How long the simulator keeps checking its sockets without sleeping (busy-polls) after it has sent a datagram. Most
+/// replies arrive faster than a thread can wake up, so sleeping would inflate the measured latencies. At a few dozen
+/// requests per second, this costs about 1 % of a core.
 const STAY_AWAKE: Duration = Duration::from_micros(300);
 /// The maximum time that the main loop sleeps. It must wake up regularly to notice that stdout was closed, or that
 /// another thread has asked it to stop.
@@ -66,18 +66,13 @@ pub struct Stage<'s> {
     pub watchdog: &'s Watchdog,
     /// The signals that request a stop or report the death of a child process.
     pub signals: &'s mut Signals,
-    /// The terminal, which shows the output.
     pub terminal: &'s mut Terminal,
 }
 
-/// The parameters of one run, including its output options.
 #[derive(Clone, Debug)]
 pub struct Order<'o> {
-    /// The replica's program.
     pub program: &'o Path,
-    /// The scenario to simulate.
     pub config: Arc<Config>,
-    /// The seed for the run's random numbers.
     pub seed: u64,
     /// The parent directory for the replicas' data, which is then kept after the run. With `None`, replicas that need a
     /// disk get temporary directories.
@@ -86,7 +81,6 @@ pub struct Order<'o> {
     pub keep_recording: bool,
     /// Whether to show the simulator's own messages.
     pub show_notes: bool,
-    /// Whether to show the replicas' output.
     pub show_output: bool,
     /// The number of other runs that execute in parallel with this one.
     pub others: usize,

@@ -26,7 +26,6 @@ pub(super) struct Said {
 }
 
 impl Said {
-    /// Whether more output may arrive.
     pub(super) fn may_have_more(&self) -> bool {
         self.open_pipes.load(Ordering::Acquire) > 0
     }
@@ -41,7 +40,6 @@ impl Said {
 /// Reads a replica's stdout and stderr, and forwards the lines. The same reader is used after the replica restarts.
 #[derive(Clone, Debug)]
 pub struct Reader {
-    /// The replica whose output is read.
     pub own: Id,
     /// The time at which the run began.
     pub began: Instant,

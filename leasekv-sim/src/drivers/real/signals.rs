@@ -25,6 +25,7 @@ const REQUESTS: [i32; 3] = [SIGINT, SIGTERM, SIGHUP];
 pub struct Signals {
     /// A socket that becomes readable on SIGCHLD or a stop signal.
     wake: UnixStream,
+    /// The number of the stop signal that has arrived, or 0 if there was none.
     stop: Arc<AtomicUsize>,
     /// Whether all runs must stop because of an error.
     abandoned: Arc<AtomicBool>,

@@ -11,12 +11,11 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::sockopt;
 
-/// The size of the buffer passed to `recv_from`: one byte more than the longest possible datagram.
+/// The size of the buffer passed to `recv_from`: larger than any UDP datagram.
 const DATAGRAM_BYTES: usize = 1 << 16;
 /// The size of the kernel's receive buffer for each socket: enough for about ten thousand datagrams.
 const BUFFER_BYTES: usize = 8 << 20;
 
-/// The sockets of a run.
 #[derive(Debug)]
 pub(super) struct Sockets {
     lines: Vec<Line>,

@@ -20,7 +20,7 @@ const MAX_LINES: usize = 2_000_000;
 /// restart.
 type Line = (Life, Duration, Option<String>);
 
-/// One incarnation of a replica. Each restart increments `number`.
+/// Identifies one process of a replica. Each restart increments `number`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Life {
     replica: usize,

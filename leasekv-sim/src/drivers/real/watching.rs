@@ -16,7 +16,7 @@ use leasekv::id::Id;
 
 /// The interval between checks for scheduling delays.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Socket buffers are checked for overflows once per this many iterations of the monitoring thread.
+/// Socket buffers are checked for overflows only once in this many checks for scheduling delays.
 const SOCKETS_EVERY: u32 = 10;
 /// The shortest wait for a CPU that is reported as a sign of an overloaded host. A process's waits are summed over each
 /// sampling interval.

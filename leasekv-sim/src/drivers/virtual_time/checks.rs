@@ -101,7 +101,6 @@ impl Checks {
         self.violation.is_some()
     }
 
-    /// Returns the first invariant violation, if there was one.
     pub(super) fn into_violation(self) -> Option<Violation> {
         self.violation
     }

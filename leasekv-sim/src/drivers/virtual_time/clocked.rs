@@ -22,7 +22,6 @@ pub(super) struct Core {
     pub(super) disk: Option<Disk<Command>>,
     /// The replica's initial random seed. Each restart derives a new seed from it.
     seed: u64,
-    /// The number of times that the replica has been started.
     lives: u64,
     /// Whether a simulated fault has ever erased this replica's disk. Such a replica is not expected to catch up,
     /// because its peers ignore a member that has lost its data.
@@ -75,7 +74,6 @@ impl Core {
         core
     }
 
-    /// Returns the replica's options, such as timeouts.
     pub(super) fn options(&self) -> Options {
         self.replica.view().options()
     }

@@ -1,4 +1,4 @@
-//! Drives a [`Simulation`] in virtual time. The replicas run inside this process, and are called *cores*.
+//! Drives a [`Simulation`] in virtual time. The replicas run inside this process.
 //!
 //! In-memory queues replace the sockets. Each datagram between a replica and the simulator gets a random latency,
 //! determined by the run's seed. Computation takes no virtual time.
@@ -45,7 +45,8 @@ const HOP_MAX: Duration = Duration::from_micros(50);
 /// The largest number of datagrams that wait for a paused replica. Further ones are lost. This is about the capacity of
 /// a socket's buffer on Linux.
 const MAX_WAITING: usize = 300;
-/// The maximum number of datagrams that a replica handles in one batch. The real event loop has this limit too.
+/// The maximum number of queued inputs that a replica handles in one step after a pause. The real event loop has this
+/// limit too.
 const MAX_RECEIVED_AT_ONCE: usize = 512;
 
 /// The maximum number of replica steps in a run. It ensures that a run ends even if the replicas never become idle.
@@ -254,6 +255,7 @@ impl Driver {
         }
         core.paused = Some(VecDeque::new());
         let options = core.replica.view().consensus().options();
+        // A deliberate bug for tests: the replica reads its clock before the pause, and trusts that reading after it.
         if options.makes(Mistake::ClockReadTooEarly) {
             core.clock_read_at = Some(self.now);
         }

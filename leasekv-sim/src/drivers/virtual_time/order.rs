@@ -7,14 +7,10 @@ use crate::config::Config;
 use leasekv::disk::Settings;
 use leasekv::replica::Options;
 
-/// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Order {
-    /// The scenario to simulate.
     pub config: Arc<Config>,
-    /// The seed of all random numbers.
     pub seed: u64,
-    /// The replicas' options, such as timeouts.
     pub options: Options,
     /// The replicas' storage settings, used only in runs with disks. `None` means the defaults, but with a random log
     /// segment size for each replica.

@@ -19,7 +19,6 @@ pub(in crate::drivers) struct Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// Creates an empty queue.
     pub(in crate::drivers) fn new() -> Queue<T> {
         Queue {
             due: BinaryHeap::new(),

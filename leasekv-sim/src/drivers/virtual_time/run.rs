@@ -10,10 +10,8 @@ use crate::verdict::report::Report;
 use crate::verdict::violation::Violation;
 use leasekv::course::encode::encode_letter;
 
-/// The results of a run.
 #[derive(Clone, Debug)]
 pub struct Run {
-    /// The simulator's report.
     pub report: Report,
     /// All messages and state changes of the run; `None` if recording was off.
     pub recording: Option<Recording>,

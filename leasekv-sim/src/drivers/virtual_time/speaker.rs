@@ -25,7 +25,6 @@ pub(super) fn set(who: Option<(Duration, Id)>) {
     SPEAKER.set(who);
 }
 
-/// Writes a debug log line for a replica's input.
 pub(super) fn hears(input: &Input) {
     match input {
         Input::Letter { from, letter } => debug!("<- {from} {letter:?}"),
@@ -34,7 +33,6 @@ pub(super) fn hears(input: &Input) {
     }
 }
 
-/// Writes a debug log line for a replica's output.
 pub(super) fn says(output: &Output) {
     match output {
         Output::Send { to, letter } => debug!("-> {to} {letter:?}"),

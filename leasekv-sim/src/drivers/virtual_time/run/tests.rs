@@ -284,6 +284,7 @@ fn a_core_that_stops_leaves_its_recording() {
         };
         let mut order = order;
         order.options.consensus.limits.max_append_entries = 1;
+        // A deliberate bug, which trips an assertion in the replica with some seeds.
         order.options.consensus.mistake = Some(Mistake::CommitOlderTerms);
         let run = run_whatever_happens(&order);
         let is_stop = run.violation.as_ref()?.promise == "a core stopped";
