@@ -55,8 +55,8 @@ fn field(number: u8, bytes: &[u8], to: &mut Vec<u8>) {
     to.extend_from_slice(bytes);
 }
 
-/// Encodes the headers of a call in HPACK. The first call adds them to the connection's header table, so that later
-/// calls need only one byte for each.
+/// Encodes the headers of a call in HPACK. The first call adds four of them to the connection's header table, as
+/// numbers 62 to 65. Later calls send only these numbers, so all calls on a connection must have the same `path`.
 fn headers(path: &str, is_first: bool) -> Vec<u8> {
     const POST: u8 = 0x83;
     const HTTP: u8 = 0x86;

@@ -24,7 +24,6 @@ pub(crate) struct Load {
     /// The number of requests that a connection sends before it waits for their responses.
     pub pipeline: u64,
     pub keys: u64,
-    /// The condition that ends the benchmark run.
     pub until: Until,
 }
 
@@ -47,7 +46,7 @@ pub(crate) struct Measured {
     pub tail_ms: f64,
     /// The longest latency in milliseconds.
     pub longest_ms: f64,
-    /// The CPU time per request, summed over all servers, in microseconds.
+    /// The CPU time per request, summed over all servers, in microseconds. [`run`] leaves it NaN for its caller to set.
     pub cost_us: f64,
 }
 

@@ -97,7 +97,7 @@ fn outage(system: &mut System, fault: Fault) -> Duration {
     acknowledged_at.expect("waited for") - killed_at
 }
 
-/// Sets one key after the other, and follows redirects to the leader.
+/// Sets one key after the other, and follows redirects to the leader. Records in `shared` when the outage ends.
 fn put_on(client: u64, kind: Kind, addresses: &[SocketAddr], shared: &Shared) {
     let mut others = addresses.iter().cycle().skip(client as usize);
     let mut connection = None;

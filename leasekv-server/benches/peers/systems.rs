@@ -203,7 +203,6 @@ impl System {
         ask().unwrap_or(false)
     }
 
-    /// Whether a server accepts connections.
     pub(crate) fn listens(&self, place: usize) -> bool {
         TcpStream::connect(self.addresses[place]).is_ok()
     }

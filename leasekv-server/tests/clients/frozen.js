@@ -1,5 +1,5 @@
-// Tests that ioredis and node-redis leave a frozen leader. Its connections stay open, so only the messages of the other
-// members tell the clients that there is a new leader.
+// Tests that ioredis and node-redis leave a frozen leader. Its connections stay open, so only the `+switch-master`
+// messages of the other members tell the clients that there is a new leader.
 //
 // Usage: frozen.js PORT... The leader's port must come last, because node-redis gets messages from the first member
 // only. Prints a line when it is ready. The test then freezes the leader, and closes stdin.

@@ -23,7 +23,6 @@ struct Lines {
     answers: [usize; WORKERS],
 }
 
-/// A request of a worker.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Request<'a> {
     pub(crate) worker: usize,

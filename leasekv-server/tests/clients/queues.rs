@@ -76,7 +76,7 @@ const LIBRARIES: [Library; 8] = [
     },
 ];
 
-/// A library that runs each job exactly once.
+/// Describes a library that runs each job exactly once, and whose worker never needs a restart.
 const fn exact(package: &'static str, example: &'static str, pending: &'static str) -> Library {
     Library {
         package,

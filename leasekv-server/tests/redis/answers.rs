@@ -363,6 +363,8 @@ pub(crate) fn compare_transactions() {
 
 /// Compares our reply with Redis' reply. Ignores the order of keys, small differences in expiry times, and the results
 /// of `RANDOMKEY` and `DBSIZE`. If the replies match, returns the number of bytes consumed from `theirs`.
+///
+/// `late_ms` is the time from setting our keyspace's clock until Redis' replies had arrived.
 fn same_but_for_time_and_order(
     command: &[Vec<u8>],
     ours: &[u8],

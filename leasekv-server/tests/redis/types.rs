@@ -12,8 +12,8 @@ use crate::server::Redis;
 const SEQUENCES: u64 = 1_500;
 const COMMANDS: usize = 100;
 
-/// Command templates for each type. A capital letter is replaced by a random word from [`words`], and `a|b` by either
-/// word. Parts after a `?` are optional.
+/// Command templates for each type, separated by commas. A capital letter is replaced by a random word from [`words`],
+/// and `a|b` by either word. At each `?`, the command may end.
 const FORMS: [&str; 6] = [
     "lpush|rpush K V ? V V ? V, lpush|rpush K V V V, lpushx|rpushx K V ? V, lpop|rpop K ? N, llen K, lrange K N N, lindex K N, \
      lset K N V, ltrim K N N, lrem K N V, linsert K before|after|x V V, rpoplpush K K, brpoplpush K K T, lmove K K E E, \
@@ -159,6 +159,9 @@ fn snapshot(keyspace: &Keyspace) -> Vec<u8> {
 }
 
 /// Runs `commands` on a real Redis and on each of our `keyspaces`, and asserts that all give the same replies.
+///
+/// `tokens` has an item for each command. If it is `Some` and the command is a write, our keyspaces get the command
+/// with the prefix `ONCE token`, which must not change the reply.
 fn assert_same(
     both: &mut Both,
     keyspaces: &mut [Keyspace],

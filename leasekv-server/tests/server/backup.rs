@@ -118,7 +118,7 @@ fn a_running_cluster_is_dumped_through_any_member_and_restored() {
     for number in 0..500 {
         client.ask(&["SET", &format!("key {number}"), "value", "EX", "1000"]);
     }
-    // The whole value is longer than any request may be, so it is written in two parts.
+    // The value gets 16 MiB, which is too long for one request. So write it in two parts.
     let part = "x".repeat(8 << 20);
     client.ask(&["SET", "long", &part]);
     client.ask(&["APPEND", "long", &part]);

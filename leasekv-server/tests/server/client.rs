@@ -11,7 +11,6 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 /// The timeout for a reply.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
     Simple(String),
@@ -75,7 +74,6 @@ impl Socket {
     }
 }
 
-/// A connection to a server.
 pub(crate) struct Client {
     wire: BufReader<Box<dyn Wire>>,
     socket: Socket,

@@ -19,7 +19,8 @@ use crate::client::{Client, Value};
 /// The timeout of [`wait_until`]. It is generous, because the machine may be busy.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The server processes of one test: either a cluster or a single standalone server.
+/// The server processes of one test: either a cluster or a single standalone server. Methods identify a server by its
+/// index, which starts at 0. Its member ID is the index plus one.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     directory: TempDir,
@@ -104,7 +105,6 @@ impl Cluster {
         (0..self.processes.len()).filter(|place| self.processes[*place].is_some())
     }
 
-    /// The directory of a server.
     pub(crate) fn data(&self, place: usize) -> PathBuf {
         self.directory.path().join(format!("{}", place + 1))
     }
@@ -238,7 +238,6 @@ impl Cluster {
         Client::connect_by(self.addresses[place], self.tls.as_ref())
     }
 
-    /// Connects to a server.
     pub(crate) fn client(&self, place: usize) -> Client {
         self.try_client(place).expect("it listens")
     }
@@ -254,7 +253,6 @@ impl Cluster {
         })
     }
 
-    /// Connects to the leader.
     pub(crate) fn leaders_client(&self) -> Client {
         self.client(self.leader())
     }

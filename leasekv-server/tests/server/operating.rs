@@ -140,8 +140,8 @@ fn members_link_with_renewed_certificates() {
     for place in 0..2 {
         signal(&mut cluster.client(place), Signal::HUP);
     }
-    // On restart, member 2 loads the new CA file. So it can connect to members 0 and 1 only if they have switched to
-    // their new certificates.
+    // On restart, the server with index 2 loads the new CA file. So it can connect to the other two only if they have
+    // switched to their new certificates.
     cluster.kill(2);
     cluster.spawn(2, &[]);
     wait_until("it is linked to both", || {

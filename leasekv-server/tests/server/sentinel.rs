@@ -205,8 +205,8 @@ fn a_replaced_leader_closes_the_connections_that_need_a_leader() {
     assert!(plain.is_closed());
     reader.ask(&["PING"]);
     observer.ask(&["PING"]);
-    // The deposed leader replies with `MOVED`. A client that keeps ignoring this redirect is disconnected, so that it
-    // has to look up the leader again.
+    // The deposed leader replies with `MOVED`. Sentinel clients do not follow such redirects. So a client that still
+    // sends requests a second later is disconnected, which makes it look up the leader again.
     let mut late = cluster.client(old);
     for _ in 0..2 {
         let moved = late.ask(&["GET", "a"]).text();

@@ -81,7 +81,7 @@ fn clients_and_members_speak_encrypted_and_strangers_are_refused() {
         Value::ok()
     );
     assert_eq!(cluster.insist(&["STRLEN", "a"]), Value::Integer(1_000_000));
-    // These replies are longer than the buffer of a socket.
+    // These replies do not fit into a socket's buffer, so the server must send them in several writes.
     let mut client = cluster.leaders_client();
     client
         .send(&request(&["GET", "a"]).repeat(20))

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 use crate::traces::Played;
 use crate::webdriver::Browser;
 
-/// The number of messages in the message storm.
 const STORM: u64 = 300_000;
 /// The number of output lines with which a replica floods the trace.
 const LINES: u64 = 100_000;
@@ -67,7 +66,7 @@ fn a_storm_is_drawn_as_bands() {
     }
     assert_eq!(browser.complaints(), json!([]));
     // The page must count every message. Exactly one message in this trace was lost, and the page must show that one
-    // individually.
+    // individually. In the page's data, fate 1 means lost, and effect 0 means that a message completed a request.
     let shown = browser.number("leasekv.diagram.shown()");
     assert!(shown >= number as f64 * 0.99, "{shown} of {number}");
     assert_eq!(browser.number("leasekv.model.total"), f64::from(number));

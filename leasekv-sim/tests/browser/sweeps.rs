@@ -121,8 +121,8 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
     assert_eq!(browser.complaints(), json!([]));
 }
 
-/// A value equal to a grade's threshold does not earn that grade. So the chart must draw the value's bar on the worse
-/// side of the threshold line.
+/// A metric earns a tier only if it is below the tier's threshold. So the chart must draw the bar of a value that
+/// equals a threshold on the worse side of the threshold's line, which is the right side.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn bars_stand_on_the_right_side_of_thresholds() {

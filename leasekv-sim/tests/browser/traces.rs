@@ -14,7 +14,6 @@ pub(crate) struct Played {
     pub(crate) lines: Vec<Value>,
 }
 
-/// Runs the simulator with these arguments.
 pub(crate) fn simulator(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
         // Run the simulator in the repository's root, so that HTML reports show the paths that a user would type.
@@ -50,7 +49,6 @@ impl Played {
         }
     }
 
-    /// Returns the path of the HTML report.
     pub(crate) fn page(&self) -> PathBuf {
         self.directory.path().join("report.html")
     }

@@ -38,7 +38,6 @@ class Raft:
         return (len(self.others) + 1) // 2 + 1
 
     def send(self, dst, kind, **keys):
-        """Sends a message."""
         self.raw(json.dumps({"src": self.id, "dst": dst, "leader": self.leader, "type": kind, **keys}))
 
     def raw(self, text):
@@ -94,7 +93,6 @@ class Raft:
             self.next[other] += len(entries)
 
     def receive(self, message):
-        """Handles a message."""
         kind = message["type"]
         if kind in ("get", "put"):
             self.request(message)
@@ -108,7 +106,7 @@ class Raft:
                 self.request(request)
 
     def on_elect(self, message, current):
-        """Votes, if the candidate's log is complete enough."""
+        """Handles a request for a vote. In all handlers, `current` says whether the message is of our term."""
         last = len(self.log) - 1
         complete = (message["last_term"], message["last"]) >= (self.log[last][0], last)
         if current and complete and self.vote in (None, message["src"]):

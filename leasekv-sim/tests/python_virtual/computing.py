@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Enters an endless loop after its first message."""
+"""Deliberate bug: enters an endless loop after its first message."""
 
 import json
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Crashes on the first client request, with an exception chained to a socket error."""
+"""Deliberate bug: crashes on the first client request, with an exception chained to a socket error."""
 
 import socket
 from typing import Any

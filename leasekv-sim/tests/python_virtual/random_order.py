@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Sends an object's memory address, which can differ between runs with the same seed. Never answers a put."""
+"""Deliberate bugs: never answers a put, and sends a memory address, which can differ between runs with one seed."""
 
 from typing import Any
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Waits with `selectors`. Its heartbeats carry values that normally vary: random numbers, UUIDs, hashes, its PID."""
+"""Waits with `selectors`. Heartbeats carry random numbers, UUIDs, hashes and the PID, which the seed must determine."""
 
 import json
 import os

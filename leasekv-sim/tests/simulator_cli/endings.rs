@@ -13,6 +13,8 @@ use crate::bench::{
 };
 
 /// A shell script that starts the replica as its child. If only the shell is killed, the replica keeps running.
+///
+/// The replica gets the script's path (`$0`) as an extra argument, so that [`processes_with`] finds both by that path.
 const WRAPPER: &str = r#""$ECHO" "$@" "$0"
 exit"#;
 

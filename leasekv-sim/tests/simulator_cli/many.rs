@@ -39,8 +39,8 @@ fn files(bench: &Bench) -> BTreeSet<String> {
 #[test]
 fn what_failed_how_often_is_told_and_the_worst_of_each_kind_is_kept() {
     let bench = Bench::new(json!({"seed": 7, "mix": 0}));
-    // There are two kinds of failures. In all runs, the replicas do not replicate anything. In all runs but one,
-    // replica 0003 also crashes.
+    // Provoke two kinds of failures. In all runs, the replicas do not replicate anything. Replica 0003 also crashes,
+    // except in the one run whose `mkdir first` succeeds.
     let script = r#"[ "$2" = 0003 ] && ! mkdir first 2>/dev/null && (sleep 1; echo "oh no $$" >&2; kill -9 $$) &
 exec "$ECHO" "$@""#;
     let replica = bench.script("perhaps", script);

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Acknowledges a put before anybody else has it."""
+"""Deliberate bug: acknowledges a put before any other replica has it."""
 
 import common
 

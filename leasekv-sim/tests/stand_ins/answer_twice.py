@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Answers every put twice."""
+"""Deliberate bug: answers every put twice."""
 
 import common
 

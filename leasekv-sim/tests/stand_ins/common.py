@@ -31,7 +31,6 @@ class Replica:
         self.socket.bind(("localhost", 0))
 
     def send(self, dst, kind, **keys):
-        """Sends a message."""
         message = {"src": self.id, "dst": dst, "leader": self.leader, "type": kind, **keys}
         self.socket.sendto(json.dumps(message).encode(), ("localhost", self.port))
 
@@ -69,7 +68,6 @@ class Replica:
         self.send("FFFF", "heartbeat", term=self.term)
 
     def receive(self, message):
-        """Handles a message."""
         kind = message["type"]
         if kind in ("get", "put"):
             return self.request(message)

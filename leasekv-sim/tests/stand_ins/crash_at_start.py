@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Crashes before its hello, with a traceback."""
+"""Deliberate bug: crashes before its hello, with a traceback."""
 
 import common
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Replica 0001 crashes in the middle of the run, with a traceback."""
+"""Deliberate bug: replica 0001 crashes in the middle of the run, with a traceback."""
 
 import common
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Loses all its state when it restarts."""
+"""Deliberate bug: loses all its state when it restarts."""
 
 import os
 import time

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Persists its state like `remembers.py`, but ignores SIGTERM."""
+"""Deliberate bug: ignores SIGTERM. Persists its state like `remembers.py`."""
 
 import signal
 

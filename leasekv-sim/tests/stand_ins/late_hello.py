@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Replica 0002 sends its hello 8 seconds late, long after the clients have started."""
+"""Deliberate bug: replica 0002 sends its hello 8 seconds late, long after the clients have started."""
 
 import time
 

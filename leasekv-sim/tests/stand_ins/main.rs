@@ -41,11 +41,9 @@ struct StandIn {
     events: &'static str,
     /// Whether the run is expected to fail; `None` if the test accepts either result.
     fails: Option<bool>,
-    /// The run's clock: real or virtual.
     time: Clock,
 }
 
-/// The choice between real and virtual time for a run.
 #[derive(Clone, Copy, PartialEq)]
 enum Clock {
     /// Virtual time, in which a run takes less than a second.
@@ -245,7 +243,8 @@ fn has_browser() -> bool {
     is_required || Browser::is_installed()
 }
 
-/// `docs/protocol.md` builds a replica in three steps. This lists why each step's program fails; `None` if it passes.
+/// `docs/protocol.md` builds a replica in three steps. For each step's program, this is the kind of cause with which
+/// its run must fail; `None` if it must pass.
 const STEPS: [Option<&str>; 3] = [Some("no_answers"), Some("early_answer"), None];
 
 /// Runs a program from `docs/protocol.md`, and checks its result.

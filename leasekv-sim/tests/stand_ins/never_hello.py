@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Never says hello."""
+"""Deliberate bug: never sends the `hello` message that announces a replica to the bench."""
 
 import common
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Sends no periodic heartbeats. Only traffic caused by clients keeps the followers from taking over."""
+"""Deliberate bug: sends no periodic heartbeats. Only traffic caused by clients keeps followers from taking over."""
 
 import common
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Prints what it does, again and again."""
+"""Deliberate bug: floods stdout, with 1,500 lines in each turn of its event loop."""
 
 import common
 

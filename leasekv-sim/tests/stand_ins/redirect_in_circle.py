@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Each replica redirects clients to the next replica, in a circle."""
+"""Deliberate bug: each replica redirects clients to the next replica, in a circle."""
 
 import common
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Never notices that its leader is dead, and sends every client there."""
+"""Deliberate bug: never notices that its leader is dead, and sends every client there."""
 
 import common
 

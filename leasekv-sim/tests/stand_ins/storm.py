@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Answers every heartbeat with two more."""
+"""Deliberate bug: answers each heartbeat and each echo with two echoes, so that messages multiply."""
 
 import common
 
