@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use leasekv::consensus::Storage;
 use leasekv_sim::config::Config;
 use leasekv_sim::drivers::virtual_time::order::Order;
 use leasekv_sim::drivers::virtual_time::run::{Run, run};
@@ -36,6 +37,7 @@ struct Taken {
     whole: Duration,
     without_checks: Duration,
     without_history: Duration,
+    with_disks: Duration,
     linearizability: Duration,
     verdict: Duration,
     steps: u64,
@@ -59,12 +61,15 @@ fn measure(config: &Arc<Config>, seed: u64) -> Taken {
         keep_history: false,
         ..order.clone()
     };
+    let mut with_disks = order.clone();
+    with_disks.options.consensus.storage = Storage::Stable;
     let Run { report, steps, .. } = run(&order);
     let history = report.history.as_deref().expect("it was asked for");
     let mut taken = Taken {
         whole: Duration::MAX,
         without_checks: Duration::MAX,
         without_history: Duration::MAX,
+        with_disks: Duration::MAX,
         linearizability: Duration::MAX,
         verdict: Duration::MAX,
         steps,
@@ -84,6 +89,7 @@ fn measure(config: &Arc<Config>, seed: u64) -> Taken {
             (&mut taken.whole, play(&order)),
             (&mut taken.without_checks, play(&without_checks)),
             (&mut taken.without_history, play(&without_history)),
+            (&mut taken.with_disks, play(&with_disks)),
             (
                 &mut taken.linearizability,
                 timed(|| Linearizability::of(history)).0,
@@ -104,7 +110,7 @@ fn median<T: Ord + Copy>(taken: &[Taken], what: impl Fn(&Taken) -> T) -> T {
 
 fn main() {
     println!(
-        "{:<18}{:>8}{:>11}{:>10}{:>8}{:>10}{:>9} | {:>10}{:>9}{:>17}{:>9}{:>21}",
+        "{:<18}{:>8}{:>11}{:>10}{:>8}{:>10}{:>9} | {:>10}{:>9}{:>17}{:>9}{:>21} | {:>16}",
         "config",
         "lasts",
         "a run takes",
@@ -116,7 +122,8 @@ fn main() {
         "history",
         "linearizability",
         "verdict",
-        "cores and simulation"
+        "cores and simulation",
+        "speed with disks"
     );
     for name in CONFIGS {
         let file = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
@@ -143,7 +150,7 @@ fn main() {
             share(|taken| taken.verdict),
         ];
         println!(
-            "{:<18}{:>6} s{:>8.3} ms{:>9.0}x{:>8}{:>10}{:>6.0} ns | {:>9.1}%{:>8.1}%{:>16.1}%{:>8.1}%{:>20.1}%",
+            "{:<18}{:>6} s{:>8.3} ms{:>9.0}x{:>8}{:>10}{:>6.0} ns | {:>9.1}%{:>8.1}%{:>16.1}%{:>8.1}%{:>20.1}% | {:>15.2}x",
             config.name,
             config.total().as_secs(),
             whole.as_secs_f64() * 1e3,
@@ -156,6 +163,7 @@ fn main() {
             parts[2],
             parts[3],
             100.0 - parts.iter().sum::<f64>(),
+            100.0 / share(|taken| taken.with_disks),
         );
     }
 }

@@ -12,23 +12,18 @@ mod start;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cluster::{Cluster, PUT_BYTES, processor_time};
-use leasekv::consensus::Storage;
+use cluster::{Cluster, PUT_BYTES};
 use leasekv::id::Id;
-use leasekv_sim::config::Config;
-use leasekv_sim::drivers::virtual_time::order::Order;
-use leasekv_sim::drivers::virtual_time::run::run;
 
 /// A benchmark function. Its argument is an empty scratch directory.
 type Measure = fn(&Path);
 
 /// All benchmarks, with their command-line names.
-const ROWS: [(&str, Measure); 7] = [
+const ROWS: [(&str, Measure); 6] = [
     // This must run first, because the process keeps memory that the other benchmarks have freed.
     ("memory", memory),
     ("bytes", bytes),
@@ -36,7 +31,6 @@ const ROWS: [(&str, Measure); 7] = [
     ("put", put),
     ("start", start::start),
     ("stall", stall),
-    ("virtual", virtual_time),
 ];
 
 /// Options that disable snapshots.
@@ -214,35 +208,6 @@ fn memory(_: &Path) {
         "memory of three replicas after 1 and after 10 million puts over {KEYS} keys: {first:.0} and {:.0} MiB; wanted: bounded",
         taken()
     );
-}
-
-/// Measures how much simulated disks slow down the simulator in virtual time.
-fn virtual_time(_: &Path) {
-    const SEEDS: u64 = 40;
-    for name in ["simple-2", "advanced-4"] {
-        let file = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
-            .join(format!("configs/{name}.json"));
-        let config = Arc::new(Config::load(&file).expect("a config of this repository"));
-        let fastest = |seed: u64, storage: Storage| {
-            let mut order = Order::new(Arc::clone(&config), seed);
-            order.options.consensus.storage = storage;
-            let times = (0..5).map(|_| {
-                let began = processor_time();
-                let run = run(&order);
-                assert!(run.violation.is_none(), "{name}, seed {seed}");
-                processor_time() - began
-            });
-            times.min().expect("five")
-        };
-        let [without, with] = [Storage::Memory, Storage::Stable].map(|storage| {
-            let times = (0..SEEDS).map(|seed| fastest(seed, storage));
-            quantile(times.collect(), 0.5)
-        });
-        println!(
-            "virtual time, {name}: a run takes {without:.2?}, with simulated disks {with:.2?}: {:.2} times as fast; wanted: 0.5",
-            without.as_secs_f64() / with.as_secs_f64()
-        );
-    }
 }
 
 /// Returns a quantile of `times`. For example, a `share` of 0.5 gives the median.
