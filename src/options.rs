@@ -362,7 +362,9 @@ mod tests {
                 "the option replies has no effect any more",
             ]
         );
+        let page = include_str!("../docs/options.md");
         for (name, today) in EARLIER_NAMES {
+            assert!(page.contains(&format!("`{name}`")), "{name}");
             let is_known = |name| Options::default().slots().iter().any(|it| it.1 == name);
             assert!(!is_known(name) && today.is_none_or(is_known), "{name}");
         }

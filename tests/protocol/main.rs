@@ -127,7 +127,7 @@ scripts! { kv, crate::kv_script::KvScript:
     redirect_and_hold,
     settled_too_early,
     snapshot_in_parts,
-    star_last_replies,
+    star_leader_answers,
     superseded,
     suspicion,
     take_over,

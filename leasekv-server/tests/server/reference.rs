@@ -117,7 +117,8 @@ fn the_page_lists_all_commands_for_members() {
     assert_eq!(listed.collect::<Vec<_>>(), offered);
 }
 
-/// Reads a private constant from the server's source. Its value may be a number, a product or a left shift.
+/// Reads a private constant from the source. `module` is a path from the server's `src`. The value may be a number, a
+/// product or a left shift.
 fn constant(module: &str, name: &str) -> usize {
     let source = read(&format!("leasekv-server/src/{module}.rs"));
     let (_, rest) = source.split_once(&format!("const {name}: ")).expect(name);
@@ -150,6 +151,13 @@ const LIMITS: &[[&str; 4]] = &[
     ["guarantees", "up to # together", "server/commands/transactions", "MAX_WATCHED_BYTES"],
     ["guarantees", "more than # keys of a database", "redis/keyspace/watched", "MAX_WATCHED"],
     ["guarantees", "database with more than # keys", "redis/keyspace/scans", "MAX_KEYS"],
+    ["locks", "at most # tokens", "redis/keyspace/tokens", "MAX_TOKENS"],
+    ["server", "(#, or an eighth", "server/room", "RESERVE_BYTES"],
+    ["server", "pauses while # of writes", "../../src/disk/writer", "MAX_WAITING_BYTES"],
+    ["disk", "While # of batches", "../../src/disk/writer", "MAX_WAITING_BYTES"],
+    ["disk", "one frame, up to #", "../../src/disk/writer", "MAX_TOGETHER_BYTES"],
+    ["members", "up to # members", "../../src/consensus/members", "MAX_MEMBERS"],
+    ["members", "can use # IDs", "../../src/consensus/configuration", "MAX_IDS"],
 ];
 
 #[test]

@@ -177,4 +177,11 @@ fn probes_and_prometheus_are_answered_over_http() {
             "no {line} in\n{metrics}"
         );
     }
+    let quoted = include_str!("../../../docs/server.md").split('`');
+    let documented: Vec<_> = quoted.filter(|it| it.starts_with("leasekv_")).collect();
+    assert!(!documented.is_empty());
+    for name in documented {
+        let is_offered = metrics.contains(&format!("# TYPE {name} "));
+        assert!(is_offered, "docs/server.md names {name}");
+    }
 }

@@ -16,6 +16,7 @@ use leasekv::consensus::{
 use leasekv::id::Id;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
+use super::assert_on_page;
 use super::options::{TICK, batched, stable};
 
 const FOUNDERS: [Id; 3] = [Id(0), Id(1), Id(2)];
@@ -446,14 +447,16 @@ impl Search {
     }
 }
 
-fn check(scene: Scene, budget: Budget) {
-    Search {
+/// Fails if a guarantee is violated. Returns the number of different states.
+fn check(scene: Scene, budget: Budget) -> usize {
+    let search = Search {
         scene,
         budget,
         mistake: None,
-    }
-    .run()
-    .assert_properties();
+    };
+    let checker = search.run();
+    checker.assert_properties();
+    checker.unique_state_count()
 }
 
 const FAULTS: Budget = Budget {
@@ -473,20 +476,21 @@ const WAITS: Budget = Budget { waits: 2, ..FAULTS };
 
 #[test]
 fn three_four_three_is_safe() {
-    check(Scene::AddFirst, FAULTS);
-    check(Scene::AddFirst, CONTEST);
+    let [faults, contest] = [FAULTS, CONTEST].map(|budget| check(Scene::AddFirst, budget));
+    assert_on_page("three, four, three", &format!("| {faults}; {contest} |"));
 }
 
 #[test]
 fn three_two_three_is_safe() {
-    check(Scene::RemoveFirst, FAULTS);
-    check(Scene::RemoveFirst, CONTEST);
+    let [faults, contest] = [FAULTS, CONTEST].map(|budget| check(Scene::RemoveFirst, budget));
+    assert_on_page("three, two, three", &format!("| {faults}; {contest} |"));
 }
 
 #[test]
 fn changes_of_the_lease_are_safe() {
-    check(Scene::Lease(SHORT, LONG), WAITS);
-    check(Scene::Lease(LONG, SHORT), WAITS);
+    let longer = check(Scene::Lease(SHORT, LONG), WAITS);
+    let shorter = check(Scene::Lease(LONG, SHORT), WAITS);
+    assert_on_page("leases", &format!("| {longer}; {shorter} |"));
 }
 
 /// Injects deliberate bugs into consensus. For each one, the search must find a violation of the listed property.

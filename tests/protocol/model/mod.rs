@@ -47,11 +47,15 @@ fn check(name: &str, bounded: Bounded) {
         assert!(bounded.seen.has(*event), "{name}: {event:?} never happens");
     }
     assert!(found.is_complete, "{name}: not all was searched");
+    assert_on_page(name, &found.cells);
+}
+
+/// Fails unless a table in `docs/model-check.md` has these cells. Commas in the page are ignored.
+fn assert_on_page(name: &str, cells: &str) {
     let page = include_str!("../../../docs/model-check.md").replace(',', "");
     assert!(
-        page.contains(&found.cells),
-        "{name}: update its row in docs/model-check.md to {}",
-        found.cells
+        page.contains(cells),
+        "{name}: update its row in docs/model-check.md to {cells}"
     );
 }
 
