@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use crate::consensus::Storage;
-use crate::replica::Options;
+use crate::replica::{MAX_ENTRY_BYTES, Options};
 use crate::routes::Plan;
 
 const LONGEST: Duration = Duration::from_secs(3_600);
@@ -30,11 +30,26 @@ const EARLIER_NAMES: [(&str, Option<&str>); 12] = [
     ("retry_saving", None),
 ];
 
-/// One warning for each obsolete option name in `text`. The text must be valid for [`Options::from_text`].
+/// Whether the setting is a size that the first release accepted, but that no longer fits into a datagram. Such a size
+/// is lowered to [`MAX_ENTRY_BYTES`].
+fn is_lowered(name: &str, value: &str) -> bool {
+    const EARLIER_MAX: usize = 63_007;
+    matches!(name, "max_put_bytes" | "max_append_bytes")
+        && value
+            .parse()
+            .is_ok_and(|bytes: usize| MAX_ENTRY_BYTES < bytes && bytes <= EARLIER_MAX)
+}
+
+/// One warning for each obsolete option name and each lowered size in `text`. The text must be valid for
+/// [`Options::from_text`].
 pub fn warnings(text: &str) -> impl Iterator<Item = String> {
-    let names = text.split(',').filter_map(|part| part.split_once('='));
-    names.filter_map(|(name, _)| {
-        let (name, today) = EARLIER_NAMES.iter().find(|it| it.0 == name.trim())?;
+    let settings = text.split(',').filter_map(|part| part.split_once('='));
+    settings.filter_map(|(name, value)| {
+        let name = name.trim();
+        if is_lowered(name, value.trim()) {
+            return Some(format!("the option {name} is lowered to {MAX_ENTRY_BYTES}"));
+        }
+        let (name, today) = EARLIER_NAMES.iter().find(|it| it.0 == name)?;
         Some(match today {
             Some(today) => format!("the option {name} is called {today} today"),
             None => format!("the option {name} has no effect any more"),
@@ -177,6 +192,9 @@ impl Options {
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        if is_lowered(name, value) {
+            return self.set(name, &MAX_ENTRY_BYTES.to_string());
+        }
         let earlier = EARLIER_NAMES.iter().find(|(earlier, _)| *earlier == name);
         let name = match earlier {
             Some((_, Some(today))) => today,
@@ -422,6 +440,19 @@ mod tests {
             let timing = Options::from_text(text).expect(text).consensus.timing;
             assert_eq!(timing.heartbeat_interval, Duration::from_millis(1_500));
             assert!(Options::from_text(&format!("{text},heartbeat_interval=1900ms")).is_err());
+        }
+    }
+
+    #[test]
+    fn sizes_that_b426002_accepted_are_lowered_with_a_warning() {
+        for name in ["max_put_bytes", "max_append_bytes"] {
+            for (bytes, count) in [(62_507, 0), (62_508, 1), (63_007, 1)] {
+                let text = format!("{name} = {bytes}");
+                let options = Options::from_text(&text).expect(&text);
+                assert_eq!(options.changes(), format!("{name}=62507"));
+                assert_eq!(warnings(&text).count(), count, "{text}");
+            }
+            assert!(Options::from_text(&format!("{name}=63008")).is_err());
         }
     }
 

@@ -13,6 +13,9 @@ use crate::kv::store::Store;
 use crate::kv::{self, Answer, Command, Note, Request, Service};
 use crate::routes::{self, Routes};
 
+/// The bytes available for entries in one append: the maximum UDP payload, minus 3,000 for the other fields.
+pub const MAX_ENTRY_BYTES: usize = 65_507 - 3_000;
+
 /// All settings of a replica.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Options {
@@ -279,15 +282,13 @@ impl Options {
     ///
     /// The violated constraint, as a sentence.
     pub fn check(&self) -> Result<(), String> {
-        /// The bytes available for entries in one append: the maximum UDP payload, minus 3,000 for the other fields.
-        const ROOM: usize = 65_507 - 3_000;
         self.consensus.check()?;
         self.routes.check()?;
         self.kv.check()?;
         let entries = self.consensus.limits.max_append_bytes;
-        if entries.max(self.kv.limits.max_put_bytes) > ROOM {
+        if entries.max(self.kv.limits.max_put_bytes) > MAX_ENTRY_BYTES {
             return Err(format!(
-                "max_put_bytes and max_append_bytes must be at most {ROOM}, so that an append fits into a datagram"
+                "max_put_bytes and max_append_bytes must be at most {MAX_ENTRY_BYTES}, so that an append fits into a datagram"
             ));
         }
         Ok(())
