@@ -26,11 +26,11 @@ struct Shape {
     /// The average pause of a client between two operations, as a multiple of an operation's average duration.
     pause: f64,
     /// The share of puts that never return.
-    never: f64,
+    unreturned_share: f64,
     /// The number of distinct values that puts choose from. 0 means that every put writes a unique value.
     values: usize,
     /// The number of gets that are changed to return an outdated value.
-    stale: usize,
+    stale_gets: usize,
 }
 
 const PLAIN: Shape = Shape {
@@ -39,9 +39,9 @@ const PLAIN: Shape = Shape {
     keys: 1,
     clients: 32,
     pause: 0.0,
-    never: 0.0,
+    unreturned_share: 0.0,
     values: 0,
-    stale: 0,
+    stale_gets: 0,
 };
 
 fn shapes() -> Vec<Shape> {
@@ -58,39 +58,39 @@ fn shapes() -> Vec<Shape> {
             name: "many keys",
             operations: 300_000,
             keys: 10_000,
-            never: 0.02,
+            unreturned_share: 0.02,
             ..PLAIN
         },
         Shape {
             name: "many keys, stale",
             operations: 300_000,
             keys: 10_000,
-            never: 0.02,
-            stale: 100,
+            unreturned_share: 0.02,
+            stale_gets: 100,
             ..PLAIN
         },
         Shape {
             name: "one key, long",
             operations: 300_000,
-            never: 0.02,
+            unreturned_share: 0.02,
             ..PLAIN
         },
         Shape {
             name: "one key, long, stale",
             operations: 300_000,
-            never: 0.02,
-            stale: 1,
+            unreturned_share: 0.02,
+            stale_gets: 1,
             ..PLAIN
         },
     ];
-    for stale in [0, 1, 20] {
-        for never in [0.0, 0.3, 0.9] {
+    for stale_gets in [0, 1, 20] {
+        for unreturned_share in [0.0, 0.3, 0.9] {
             for values in [0, 300, 100, 30, 10, 3, 2] {
                 shapes.push(Shape {
                     name: "hot key",
-                    never,
+                    unreturned_share,
                     values,
-                    stale,
+                    stale_gets,
                     ..PLAIN
                 });
             }
@@ -99,33 +99,33 @@ fn shapes() -> Vec<Shape> {
     shapes
 }
 
-fn draw(shape: &Shape, seed: u64) -> Vec<Operation> {
-    let mut random = SmallRng::seed_from_u64(seed);
+fn random_history(shape: &Shape, seed: u64) -> Vec<Operation> {
+    let mut rng = SmallRng::seed_from_u64(seed);
     let mut ready = vec![0_u64; shape.clients];
     let mut drawn: Vec<(Option<u64>, Operation)> = (0..shape.operations)
         .map(|index| {
             let client = index % shape.clients;
-            let pause = random.random_range(0.0..=2.0 * shape.pause) * 1e6;
-            let invoked = ready[client] + pause as u64 + random.random_range(0..1000);
-            let effect = invoked + random.random_range(0..1_000_000);
-            let returned = effect + random.random_range(0..1_000_000);
+            let pause = rng.random_range(0.0..=2.0 * shape.pause) * 1e6;
+            let invoked = ready[client] + pause as u64 + rng.random_range(0..1000);
+            let effect = invoked + rng.random_range(0..1_000_000);
+            let returned = effect + rng.random_range(0..1_000_000);
             ready[client] = returned;
-            let is_put = random.random_bool(0.5);
-            let returns = !is_put || !random.random_bool(shape.never);
-            let late = effect + random.random_range(0..100_000_000);
+            let is_put = rng.random_bool(0.5);
+            let returns = !is_put || !rng.random_bool(shape.unreturned_share);
+            let late = effect + rng.random_range(0..100_000_000);
             let effect = match returns {
                 true => Some(effect),
-                false => random.random_bool(0.5).then_some(late),
+                false => rng.random_bool(0.5).then_some(late),
             };
             let value = match shape.values {
                 0 => format!("value {index:026}"),
-                values => format!("value {:026}", random.random_range(0..values)),
+                values => format!("value {:026}", rng.random_range(0..values)),
             };
             let operation = Operation {
                 client: Id(client as u16),
                 request: index as u32,
                 kind: if is_put { Kind::Put } else { Kind::Get },
-                key: format!("key {:028}", random.random_range(0..shape.keys)).into(),
+                key: format!("key {:028}", rng.random_range(0..shape.keys)).into(),
                 value: value.into(),
                 invoked_ns: invoked,
                 returned_ns: returns.then_some(returned),
@@ -143,9 +143,9 @@ fn draw(shape: &Shape, seed: u64) -> Vec<Operation> {
         }
     }
     // Inject stale reads: make some gets return a value that their key had much earlier.
-    let mut left = shape.stale;
+    let mut left = shape.stale_gets;
     while left > 0 {
-        let at = random.random_range(shape.operations / 2..shape.operations);
+        let at = rng.random_range(shape.operations / 2..shape.operations);
         let (earlier, later) = drawn.split_at_mut(at);
         let get = &mut later[0].1;
         let is_older = |other: &&(Option<u64>, Operation)| {
@@ -175,7 +175,7 @@ fn main() {
         "history", "operations", "keys", "clients", "never", "values", "stale", "time"
     );
     for (seed, shape) in shapes().iter().enumerate() {
-        let operations = draw(shape, seed as u64);
+        let operations = random_history(shape, seed as u64);
         let mut fastest = Duration::MAX;
         let mut outcome = None;
         for _ in 0..REPETITIONS {
@@ -202,12 +202,12 @@ fn main() {
             shape.operations,
             shape.keys,
             shape.clients,
-            shape.never * 100.0,
+            shape.unreturned_share * 100.0,
             match shape.values {
                 0 => "own".to_owned(),
                 values => values.to_string(),
             },
-            shape.stale,
+            shape.stale_gets,
             fastest.as_secs_f64() * 1000.0,
         );
     }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use leasekv::consensus::Time;
 use leasekv::course::decode::{Incoming, decode};
-use leasekv::course::encode::{encode_answer, encode_letter};
+use leasekv::course::encode::{encode_answer, encode_peer_message};
 use leasekv::id::Id;
 use leasekv::replica::{Input, Options, Output, Replica};
 
@@ -28,9 +28,9 @@ const WARM_UP: u64 = 1_000;
 /// A phase of handling a message.
 #[derive(Clone, Copy)]
 enum Phase {
-    Read,
-    Think,
-    Write,
+    Decode,
+    Handle,
+    Encode,
 }
 
 #[derive(Default)]
@@ -52,8 +52,8 @@ struct Cluster {
 }
 
 fn main() {
-    let puts = std::env::args().find_map(|argument| argument.parse().ok());
-    let requests: u64 = puts.unwrap_or(40_000);
+    let requested = std::env::args().find_map(|argument| argument.parse().ok());
+    let requests: u64 = requested.unwrap_or(40_000);
     let mut cluster = Cluster::new();
     let leader = cluster.elect();
     for number in 0..WARM_UP {
@@ -99,10 +99,10 @@ impl Cluster {
             let deadlines = self.replicas.iter().map(Replica::deadline);
             self.now = deadlines.min().expect("replicas").max(self.now);
             for index in 0..self.replicas.len() {
-                self.act(index, None);
+                self.step(index, None);
             }
-            self.settle();
-            let leads = |replica: &Replica| replica.view().consensus().leads();
+            self.deliver_all();
+            let leads = |replica: &Replica| replica.view().consensus().is_leader();
             if let Some(leader) = self.replicas.iter().position(leads) {
                 return leader;
             }
@@ -124,30 +124,32 @@ impl Cluster {
         let request = format!(r#"{{"src":"{src}","dst":"{dst}","leader":"{dst}",{rest}}}"#);
         self.now = self.now + Duration::from_micros(500);
         self.queue.push_back((leader, request.into_bytes()));
-        self.settle();
+        self.deliver_all();
     }
 
-    fn settle(&mut self) {
+    fn deliver_all(&mut self) {
         while let Some((to, bytes)) = self.queue.pop_front() {
             self.now = self.now + Duration::from_micros(30);
-            self.act(to, Some(bytes));
+            self.step(to, Some(bytes));
         }
     }
 
     /// Runs one step of a replica, as the replica's event loop does: passes it a datagram, if there is one, and sends
     /// the datagrams that result.
-    fn act(&mut self, index: usize, bytes: Option<Vec<u8>>) {
+    fn step(&mut self, index: usize, bytes: Option<Vec<u8>>) {
         let now = self.now;
         let mut input = None;
         if let Some(bytes) = bytes {
-            self.count(Phase::Read, |_| {
+            self.measure(Phase::Decode, |_| {
                 input = match decode(&bytes).expect("a replica's own words") {
                     Incoming::Request { request, .. } => Some(Input::Request(request)),
-                    Incoming::Letter { from, letter, .. } => Some(Input::Letter { from, letter }),
+                    Incoming::Peer {
+                        from, peer_message, ..
+                    } => Some(Input::Peer { from, peer_message }),
                 };
             });
         }
-        self.count(Phase::Think, |cluster| {
+        self.measure(Phase::Handle, |cluster| {
             if let Some(input) = input {
                 cluster.replicas[index].receive(now, input);
             }
@@ -158,8 +160,10 @@ impl Cluster {
         let own = Id(index as u16);
         let mut buffer = Vec::with_capacity(4_096);
         for output in outputs {
-            self.count(Phase::Write, |_| match &output {
-                Output::Send { to, letter } => encode_letter(&mut buffer, own, *to, letter),
+            self.measure(Phase::Encode, |_| match &output {
+                Output::Send { to, peer_message } => {
+                    encode_peer_message(&mut buffer, own, *to, peer_message)
+                }
                 Output::Answer(answer) => encode_answer(&mut buffer, own, answer),
             });
             self.bytes += buffer.len();
@@ -170,7 +174,7 @@ impl Cluster {
         }
     }
 
-    fn count(&mut self, phase: Phase, work: impl FnOnce(&mut Cluster)) {
+    fn measure(&mut self, phase: Phase, work: impl FnOnce(&mut Cluster)) {
         if !self.counting {
             return work(self);
         }
@@ -200,7 +204,7 @@ impl Cluster {
                 cost.time.as_nanos() as f64 / calls,
             );
         }
-        let written = &self.costs[Phase::Write as usize];
+        let written = &self.costs[Phase::Encode as usize];
         println!(
             "{:.2} datagrams written a request, {:.0} bytes each",
             written.calls as f64 / requests as f64,

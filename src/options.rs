@@ -8,14 +8,14 @@ use crate::consensus::Storage;
 use crate::replica::{MAX_ENTRY_BYTES, Options};
 use crate::routes::Plan;
 
-const LONGEST: Duration = Duration::from_secs(3_600);
+const MAX_DURATION: Duration = Duration::from_secs(3_600);
 
 /// The default heartbeat interval of earlier releases. It replaces today's longer default if the user's timeouts are
 /// too short for that one, so that options written for those releases stay valid.
 const FALLBACK_HEARTBEAT: Duration = Duration::from_millis(1_500);
 
 /// Obsolete option names, as (old name, new name). The new name is `None` if the option no longer has any effect.
-const EARLIER_NAMES: [(&str, Option<&str>); 12] = [
+const OBSOLETE_NAMES: [(&str, Option<&str>); 12] = [
     ("election_timeout_min", Some("election_timeout")),
     ("election_timeout_max", None),
     ("append_retry_min", Some("retry_min")),
@@ -49,7 +49,7 @@ pub fn warnings(text: &str) -> impl Iterator<Item = String> {
         if is_lowered(name, value.trim()) {
             return Some(format!("the option {name} is lowered to {MAX_ENTRY_BYTES}"));
         }
-        let (name, today) = EARLIER_NAMES.iter().find(|it| it.0 == name)?;
+        let (name, today) = OBSOLETE_NAMES.iter().find(|it| it.0 == name)?;
         Some(match today {
             Some(today) => format!("the option {name} is called {today} today"),
             None => format!("the option {name} has no effect any more"),
@@ -80,7 +80,7 @@ enum Slot<'a> {
 impl Slot<'_> {
     fn text(&self) -> String {
         match self {
-            Slot::Time(time) => write_time(**time),
+            Slot::Time(time) => format_duration(**time),
             Slot::Count(count) => count.to_string(),
             Slot::Size(size) => size.to_string(),
             Slot::Term(term) => term.to_string(),
@@ -94,7 +94,7 @@ impl Slot<'_> {
     /// Parses `text` and sets the option. The error says what was expected.
     fn set(self, text: &str) -> Result<(), &'static str> {
         match self {
-            Slot::Time(slot) => *slot = read_time(text)?,
+            Slot::Time(slot) => *slot = parse_duration(text)?,
             Slot::Count(slot) => *slot = text.parse().map_err(|_| "a whole number below 2^32")?,
             Slot::Size(slot) => *slot = text.parse().map_err(|_| "a whole number")?,
             Slot::Term(slot) => *slot = text.parse().map_err(|_| "a whole number")?,
@@ -143,7 +143,7 @@ impl Options {
             .filter(|part| !part.is_empty())
         {
             if setting == "prompt" {
-                self.be_prompt();
+                self.apply_prompt_preset();
                 continue;
             }
             let (name, value) = setting
@@ -166,7 +166,7 @@ impl Options {
     /// Applies the preset `prompt`, which cuts tail latency but costs about a third more messages on a lossy network.
     /// - The leader resends a lost message without waiting for the next entry.
     /// - If a follower that has the job of answering clients goes silent, the leader takes over that job sooner.
-    fn be_prompt(&mut self) {
+    fn apply_prompt_preset(&mut self) {
         self.routes.message_price = Duration::from_millis(1);
         self.kv.timing.answerer_doubt = self.kv.timing.answerer_patience;
     }
@@ -195,7 +195,7 @@ impl Options {
         if is_lowered(name, value) {
             return self.set(name, &MAX_ENTRY_BYTES.to_string());
         }
-        let earlier = EARLIER_NAMES.iter().find(|(earlier, _)| *earlier == name);
+        let earlier = OBSOLETE_NAMES.iter().find(|(earlier, _)| *earlier == name);
         let name = match earlier {
             Some((_, Some(today))) => today,
             Some((_, None)) => return Ok(()),
@@ -321,7 +321,7 @@ impl Options {
 }
 
 /// Formats a duration in the largest unit in which it is a whole number.
-fn write_time(time: Duration) -> String {
+fn format_duration(time: Duration) -> String {
     let micros = time.as_micros();
     match micros {
         _ if micros.is_multiple_of(1_000_000) => format!("{}s", micros / 1_000_000),
@@ -331,7 +331,7 @@ fn write_time(time: Duration) -> String {
 }
 
 /// Parses a duration with its unit. The error says what was expected.
-fn read_time(text: &str) -> Result<Duration, &'static str> {
+fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     const EXPECTED: &str = "a time such as 250us, 300ms or 2s";
     let split = text
         .find(|c: char| c.is_ascii_alphabetic())
@@ -344,7 +344,7 @@ fn read_time(text: &str) -> Result<Duration, &'static str> {
         "s" => Duration::from_secs(number),
         _ => return Err(EXPECTED),
     };
-    if time > LONGEST {
+    if time > MAX_DURATION {
         return Err("a time of an hour at most");
     }
     Ok(time)
@@ -381,7 +381,7 @@ mod tests {
             ]
         );
         let page = include_str!("../docs/options.md");
-        for (name, today) in EARLIER_NAMES {
+        for (name, today) in OBSOLETE_NAMES {
             assert!(page.contains(&format!("`{name}`")), "{name}");
             let is_known = |name| Options::default().slots().iter().any(|it| it.1 == name);
             assert!(!is_known(name) && today.is_none_or(is_known), "{name}");

@@ -4,13 +4,13 @@
 use std::hash::Hasher;
 use std::time::Duration;
 
-use crate::consensus::fingerprint::Measure;
+use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::log::Log;
 use crate::consensus::snapshot::Snapshot;
 use crate::consensus::{self, Consensus, Entry, Index, LogId, Message, RoleName, Term, Time};
 use crate::id::Id;
 use crate::kv::store::Store;
-use crate::kv::{self, Answer, Command, Note, Request, Service};
+use crate::kv::{self, Answer, AnswerReport, Command, Request, Service};
 use crate::routes::{self, Routes};
 
 /// The bytes available for entries in one append: the maximum UDP payload, minus 3,000 for the other fields.
@@ -42,9 +42,9 @@ pub struct Replica {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Input {
     /// A message from another replica.
-    Letter {
+    Peer {
         from: Id,
-        letter: Letter,
+        peer_message: PeerMessage,
     },
     Request(Request),
     /// The disk has synced the `Write` with this sequence number, and all earlier ones.
@@ -53,10 +53,10 @@ pub enum Input {
 
 /// A message between replicas. It wraps a Raft message, and also tells the receiver which puts have been answered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Letter {
+pub struct PeerMessage {
     pub message: Message<Command>,
     /// The sender's progress in answering puts. Replicas exchange this because followers answer clients too.
-    pub note: Option<Note>,
+    pub report: Option<AnswerReport>,
 }
 
 /// A set of changes to stable storage.
@@ -93,7 +93,7 @@ impl Restored {
     ) -> Result<Restored, String> {
         let limit = options.kv.limits.max_remembered_puts;
         let store = match &consensus.snapshot {
-            Some(snapshot) => Store::of(&*snapshot.state, limit)?,
+            Some(snapshot) => Store::from_snapshot(&*snapshot.state, limit)?,
             None => Store::new(limit),
         };
         Ok(Restored {
@@ -108,10 +108,7 @@ impl Restored {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Output {
     /// Send a message to another replica. It may be lost.
-    Send {
-        to: Id,
-        letter: Letter,
-    },
+    Send { to: Id, peer_message: PeerMessage },
     /// Answer a client. A replica answers a request at most once, unless it receives the request again.
     Answer(Answer),
 }
@@ -125,8 +122,8 @@ impl Replica {
     ///
     /// If the options are inconsistent ([`Options::check`]), or `peers` contains `id` or a duplicate.
     pub fn new(id: Id, peers: &[Id], options: Options, seed: u64, now: Time) -> Replica {
-        if let Err(relation) = options.check() {
-            panic!("the options do not fit together: {relation}");
+        if let Err(constraint) = options.check() {
+            panic!("the options do not fit together: {constraint}");
         }
         Replica {
             consensus: Consensus::new(id, peers, options.consensus, seed, now),
@@ -153,8 +150,8 @@ impl Replica {
         seed: u64,
         now: Time,
     ) -> Result<Replica, String> {
-        if let Err(relation) = options.check() {
-            panic!("the options do not fit together: {relation}");
+        if let Err(constraint) = options.check() {
+            panic!("the options do not fit together: {constraint}");
         }
         let Restored {
             consensus,
@@ -180,9 +177,9 @@ impl Replica {
     ///
     /// The caller need not wait for the disk before it sends messages. If a message depends on a write, the replica
     /// itself holds it back until the write is durable.
-    pub fn writes(&mut self) -> Option<Write> {
-        let consensus = self.consensus.writes()?;
-        let settled = self.service.note().settled;
+    pub fn take_write(&mut self) -> Option<Write> {
+        let consensus = self.consensus.take_write()?;
+        let settled = self.service.report().settled;
         Some(Write { consensus, settled })
     }
 
@@ -195,33 +192,33 @@ impl Replica {
     /// could make an expired lease look valid.
     pub fn receive(&mut self, now: Time, input: Input) {
         match input {
-            Input::Letter { from, letter } => {
-                let responds_to = routes::responds_to(&letter.message);
-                let is_current = letter.message.term == self.consensus.term();
-                if !self.consensus.receive(now, from, letter.message) {
+            Input::Peer { from, peer_message } => {
+                let responds_to = routes::echoed_sent_at(&peer_message.message);
+                let is_current = peer_message.message.term == self.consensus.term();
+                if !self.consensus.receive(now, from, peer_message.message) {
                     return;
                 }
                 if let Some(sent_at) = responds_to.filter(|_| is_current) {
                     self.routes.on_response(&self.consensus, sent_at);
                 }
-                if let Some(note) = letter.note {
-                    self.service.hear(from, note);
+                if let Some(report) = peer_message.report {
+                    self.service.receive_report(from, report);
                 }
             }
-            Input::Request(request) => self.service.ask(request),
-            Input::Durable(number) => self.consensus.durable(now, number),
+            Input::Request(request) => self.service.submit(request),
+            Input::Durable(number) => self.consensus.on_durable(now, number),
         }
     }
 
     /// Fires the timers that are due at `now`, and produces the outputs for all inputs since the last call.
     pub fn advance(&mut self, now: Time) {
         self.consensus.advance(now);
-        self.routes.follow(&self.consensus);
+        self.routes.sync_with_consensus(&self.consensus);
         self.service.advance(&mut self.consensus, &mut self.routes);
         self.routes.flush(&mut self.consensus, now);
         // A leader redirects waiting clients only if it seems to have lost its quorum. `flush` detects that, so this
         // call must come after `flush`.
-        self.service.pass_on_overdue(&self.consensus, &self.routes);
+        self.service.redirect_overdue(&self.consensus, &self.routes);
     }
 
     /// The time by which [`advance`](Self::advance) must be called again.
@@ -234,13 +231,16 @@ impl Replica {
 
     /// Takes the outputs since the last call, in order. Answers come first, because clients are waiting for them.
     pub fn outputs(&mut self) -> impl Iterator<Item = Output> {
-        let note = Some(self.service.note());
-        let letters = self.consensus.outbox().map(move |envelope| {
+        let report = Some(self.service.report());
+        let peer_messages = self.consensus.drain_outbox().map(move |envelope| {
             let (to, message) = (envelope.to, envelope.message);
-            let letter = Letter { message, note };
-            Output::Send { to, letter }
+            let peer_message = PeerMessage { message, report };
+            Output::Send { to, peer_message }
         });
-        self.service.answers().map(Output::Answer).chain(letters)
+        self.service
+            .drain_answers()
+            .map(Output::Answer)
+            .chain(peer_messages)
     }
 
     /// Read-only access to this replica.
@@ -262,10 +262,10 @@ impl Replica {
         } = self;
         // Timestamps older than the service's longest timeout all have the same effect, so they get the same hash.
         let horizon = service.options().timing.answerer_return;
-        let measure = Measure::new(now, step, horizon);
-        consensus.fingerprint(measure, hasher);
-        routes.fingerprint(consensus, measure, hasher);
-        service.fingerprint(measure, hasher);
+        let scale = TimeScale::new(now, step, horizon);
+        consensus.fingerprint(scale, hasher);
+        routes.fingerprint(consensus, scale, hasher);
+        service.fingerprint(scale, hasher);
     }
 
     /// Reseeds the random number generator. A model checker calls this so that a step's result does not depend on how
@@ -295,16 +295,16 @@ impl Options {
     }
 }
 
-impl std::fmt::Display for Letter {
+impl std::fmt::Display for PeerMessage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.message)?;
-        match self.note {
-            Some(note) => {
-                let Note {
+        match self.report {
+            Some(report) => {
+                let AnswerReport {
                     applied,
                     settled,
                     forgotten,
-                } = note;
+                } = report;
                 write!(f, " applied={applied} settled={settled}")?;
                 match forgotten {
                     Index::ZERO => Ok(()),
@@ -330,8 +330,8 @@ impl<'a> View<'a> {
 
     /// When this replica, as leader, will suspect that it is cut off, unless a quorum responds first. `None` if it is
     /// not the leader, or too few messages have gone unanswered.
-    pub fn doubts_from(&self) -> Option<Time> {
-        self.replica.routes.doubts_from(self.consensus())
+    pub fn doubts_quorum_at(&self) -> Option<Time> {
+        self.replica.routes.doubts_quorum_at(self.consensus())
     }
 
     /// The replica's key-value service, which holds the store and the waiting client requests.
@@ -349,7 +349,7 @@ impl<'a> View<'a> {
     }
 
     pub fn id(&self) -> Id {
-        self.consensus().members().own()
+        self.consensus().members().own_id()
     }
 
     /// The replica's current time: the last `now` that the caller passed in.
@@ -374,8 +374,8 @@ impl<'a> View<'a> {
         self.consensus().log()
     }
 
-    pub fn commit(&self) -> Index {
-        self.log().commit()
+    pub fn commit_index(&self) -> Index {
+        self.log().commit_index()
     }
 
     /// The term and index of the last log entry.

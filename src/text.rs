@@ -27,7 +27,7 @@ pub fn excerpt(text: &str, max_characters: usize) -> String {
 ///
 /// A message that asks for UTF-8, with the number of the invalid line if it is known.
 pub fn decode(bytes: &[u8]) -> Result<&str, String> {
-    let bytes = without_mark(bytes)?;
+    let bytes = strip_bom(bytes)?;
     str::from_utf8(bytes).map_err(|error| {
         let before = &bytes[..error.valid_up_to()];
         let line = 1 + before.iter().filter(|&&byte| byte == b'\n').count();
@@ -40,7 +40,7 @@ pub fn decode(bytes: &[u8]) -> Result<&str, String> {
 /// # Errors
 ///
 /// A message that asks for UTF-8, if the file is saved as UTF-16.
-pub fn without_mark(bytes: &[u8]) -> Result<&[u8], String> {
+pub fn strip_bom(bytes: &[u8]) -> Result<&[u8], String> {
     // Look for a UTF-16 byte order mark or a zero byte. In UTF-16, every ASCII character contains a zero byte.
     let start = &bytes[..bytes.len().min(2)];
     if start == b"\xff\xfe" || start == b"\xfe\xff" || start.contains(&0) {
@@ -52,16 +52,16 @@ pub fn without_mark(bytes: &[u8]) -> Result<&[u8], String> {
 /// The lines of a file, without blank ones.
 #[derive(Debug)]
 pub struct Lines<R> {
-    from: R,
+    reader: R,
     number: usize,
     line: Vec<u8>,
 }
 
 impl<R: BufRead> Lines<R> {
-    /// Creates a reader for the lines of `from`.
-    pub fn new(from: R) -> Lines<R> {
+    /// Creates a reader for the lines of `reader`.
+    pub fn new(reader: R) -> Lines<R> {
         Lines {
-            from,
+            reader,
             number: 0,
             line: Vec::new(),
         }
@@ -77,14 +77,14 @@ impl<R: BufRead> Lines<R> {
         loop {
             self.line.clear();
             let longest = MAX_LINE_BYTES as u64 + 1;
-            let mut from = (&mut self.from).take(longest);
-            let length = from.read_until(b'\n', &mut self.line)?;
+            let mut reader = (&mut self.reader).take(longest);
+            let length = reader.read_until(b'\n', &mut self.line)?;
             if length == 0 {
                 return Ok(None);
             }
             self.number += 1;
             if self.number == 1 {
-                let text = without_mark(&self.line).map_err(invalid)?.len();
+                let text = strip_bom(&self.line).map_err(invalid)?.len();
                 self.line.drain(..length - text);
             }
             if length > MAX_LINE_BYTES {

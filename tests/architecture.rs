@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 /// Identifiers that are forbidden in modules without I/O. They give access to clocks, threads, sockets, files or random
 /// numbers.
-const MACHINE: [&str; 10] = [
+const IO_NAMES: [&str; 10] = [
     "Instant",
     "SystemTime",
     "std::thread",
@@ -42,38 +42,38 @@ fn table(text: &str) -> Vec<Row> {
 }
 
 /// Checks one source file for forbidden imports and I/O, and returns one message per violation. The file belongs to the
-/// module `table[place]`.
-fn faults(code: &str, table: &[Row], place: usize) -> Vec<String> {
-    let is_above = |name: &str| table.iter().position(|row| row.module == name) <= Some(place);
-    let mut faults = Vec::new();
+/// module `table[position]`.
+fn violations(code: &str, table: &[Row], position: usize) -> Vec<String> {
+    let is_above = |name: &str| table.iter().position(|row| row.module == name) <= Some(position);
+    let mut violations = Vec::new();
     for (line, number) in code.lines().zip(1..) {
         let line = line.split("//").next().unwrap_or_default();
-        let mut used = line.split("crate::").skip(1).map(word);
+        let mut used = line.split("crate::").skip(1).map(first_word);
         if let Some(name) = used.find(|name| !is_above(name)) {
-            faults.push(format!("{number}: uses {name}, which is further down"));
+            violations.push(format!("{number}: uses {name}, which is further down"));
         }
-        let mut named = MACHINE.iter().filter(|name| line.contains(**name));
-        if let Some(name) = named.next().filter(|_| !table[place].has_io) {
-            faults.push(format!("{number}: names {name}, but has no I/O"));
+        let mut named = IO_NAMES.iter().filter(|name| line.contains(**name));
+        if let Some(name) = named.next().filter(|_| !table[position].has_io) {
+            violations.push(format!("{number}: names {name}, but has no I/O"));
         }
     }
-    faults
+    violations
 }
 
-fn word(text: &str) -> &str {
+fn first_word(text: &str) -> &str {
     let end = text.find(|c: char| !c.is_alphanumeric() && c != '_');
     &text[..end.unwrap_or(text.len())]
 }
 
 /// Reads the code of a file, without the tests at its end.
-fn code(path: &Path) -> String {
+fn non_test_code(path: &Path) -> String {
     let text = fs::read_to_string(path).expect("a text");
     let end = text.find("#[cfg(test)]\nmod tests {");
     text[..end.unwrap_or(text.len())].to_owned()
 }
 
 /// Collects all Rust files in a directory, except for test files.
-fn files(directory: &Path, found: &mut Vec<PathBuf>) {
+fn collect_files(directory: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(directory).expect("a directory") {
         let path = entry.expect("an entry").path();
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
@@ -81,7 +81,7 @@ fn files(directory: &Path, found: &mut Vec<PathBuf>) {
             continue;
         }
         match path.is_dir() {
-            true => files(&path, found),
+            true => collect_files(&path, found),
             false if path.extension().is_some_and(|it| it == "rs") => found.push(path),
             false => {}
         }
@@ -96,7 +96,7 @@ fn modules_use_what_the_tables_allow() {
         let package = root.join(package);
         let table = table(&fs::read_to_string(package.join("lib.rs")).expect("a text"));
         let mut found = Vec::new();
-        files(&package, &mut found);
+        collect_files(&package, &mut found);
         assert!(
             found.len() > 50,
             "{}: most files are missing",
@@ -104,13 +104,13 @@ fn modules_use_what_the_tables_allow() {
         );
         for path in found {
             let inside = path.strip_prefix(&package).expect("below it");
-            let module = word(inside.to_str().expect("UTF-8")).to_owned();
+            let module = first_word(inside.to_str().expect("UTF-8")).to_owned();
             if module == "lib" || module == "main" {
                 continue;
             }
-            let place = table.iter().position(|row| row.module == module);
-            let place = place.unwrap_or_else(|| panic!("{module} is not in its table"));
-            let faults = faults(&code(&path), &table, place);
+            let position = table.iter().position(|row| row.module == module);
+            let position = position.unwrap_or_else(|| panic!("{module} is not in its table"));
+            let faults = violations(&non_test_code(&path), &table, position);
             all.extend(
                 faults
                     .iter()
@@ -125,7 +125,7 @@ fn modules_use_what_the_tables_allow() {
 fn uses_from_below_and_words_of_the_machine_are_found() {
     let table = table("//! | [`low`] | a | no |\n//! | [`high`] | b | yes |\n");
     let code = "use crate::low::A;\nuse crate::high::B; // crate::high\nuse std::time::{Duration, Instant};\n";
-    let said = |place| faults(code, &table, place);
+    let said = |position| violations(code, &table, position);
     assert_eq!(
         said(0),
         [

@@ -11,15 +11,15 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use leasekv::disk::directory::{Directory, Recovered, ValidLog};
-use leasekv::disk::found::Found;
+use leasekv::disk::directory::{Directory, RecoveredMetadata, ValidLog};
 use leasekv::disk::header::DirectoryOwner;
 use leasekv::disk::inspect::inspect;
 use leasekv::disk::real::RealFiles;
-use leasekv::disk::{About, Batch, HardState, Job, OpenError, Settings, Writer};
+use leasekv::disk::recovered::RecoveredItem;
+use leasekv::disk::{Batch, HardState, Job, OpenError, Settings, SnapshotMeta, Writer};
 use leasekv::id::Id;
 
-const WHOSE: DirectoryOwner = DirectoryOwner {
+const OWNER: DirectoryOwner = DirectoryOwner {
     seed: None,
     cluster: 0xABC,
     replica: Id(3),
@@ -29,8 +29,8 @@ const DIRECTORY_VARIABLE: &str = "LEASEKV_TEST_DIRECTORY";
 
 #[derive(Debug, Default)]
 struct Contents {
-    recovered: Recovered,
-    snapshot: Option<About>,
+    recovered: RecoveredMetadata,
+    snapshot: Option<SnapshotMeta>,
     /// The length of the snapshot, in bytes.
     bytes: usize,
     /// The entries of the log, each with its index, term and text.
@@ -38,17 +38,17 @@ struct Contents {
 }
 
 impl Contents {
-    fn take(&mut self, found: Found<'_>) {
+    fn add(&mut self, found: RecoveredItem<'_>) {
         match found {
-            Found::Snapshot(about) => self.snapshot = Some(about.clone()),
-            Found::Piece(piece) => self.bytes += piece.len(),
-            Found::Entry(entry) => {
+            RecoveredItem::Snapshot(about) => self.snapshot = Some(about.clone()),
+            RecoveredItem::Piece(piece) => self.bytes += piece.len(),
+            RecoveredItem::Entry(entry) => {
                 let text = String::from_utf8_lossy(entry.bytes);
                 self.entries
                     .push((entry.index, entry.term, text.into_owned()));
             }
-            Found::TruncateAfter(last) => self.entries.retain(|(index, ..)| *index <= last),
-            Found::Kept(..) => {}
+            RecoveredItem::TruncateAfter(last) => self.entries.retain(|(index, ..)| *index <= last),
+            RecoveredItem::Metadata(..) => {}
         }
     }
 }
@@ -59,11 +59,11 @@ fn open(path: &Path) -> Result<(Directory<RealFiles>, Contents), OpenError> {
     let end = Instant::now() + Duration::from_secs(3);
     loop {
         let mut contents = Contents::default();
-        let take = |found: Found<'_>| {
-            contents.take(found);
+        let take = |found: RecoveredItem<'_>| {
+            contents.add(found);
             Ok(())
         };
-        match Directory::open(path, WHOSE, Settings::with_segment_bytes(4_096), take) {
+        match Directory::open(path, OWNER, Settings::with_segment_bytes(4_096), take) {
             Err(OpenError::InUse { .. }) if Instant::now() < end => {
                 std::thread::sleep(Duration::from_millis(20));
             }
@@ -78,7 +78,7 @@ fn open(path: &Path) -> Result<(Directory<RealFiles>, Contents), OpenError> {
 
 fn entry(index: u64) -> Batch {
     let mut batch = Batch::new();
-    batch.entry(index, 1 + index / 10, format!("entry {index}").as_bytes());
+    batch.append_entry(index, 1 + index / 10, format!("entry {index}").as_bytes());
     batch
 }
 
@@ -86,7 +86,7 @@ fn entry(index: u64) -> Batch {
 fn fill(path: &Path) {
     let (mut directory, _) = open(path).expect("a new directory");
     let mut batch = Batch::new();
-    batch.hard_state(HardState {
+    batch.set_hard_state(HardState {
         term: 11,
         vote: Some(4),
         incarnation: 0xC0FFEE,
@@ -95,7 +95,7 @@ fn fill(path: &Path) {
     for index in 1..=100 {
         directory.write([&entry(index)]).expect("written");
     }
-    let about = About {
+    let about = SnapshotMeta {
         index: 40,
         term: 5,
         extra: b"3 s".to_vec(),
@@ -103,11 +103,11 @@ fn fill(path: &Path) {
     directory.begin_snapshot(&about).expect("written");
     directory.add_piece(&[1; 3_000]).expect("written");
     directory
-        .finish_snapshot(ValidLog::EntriesBehind)
+        .finish_snapshot(ValidLog::EntriesAfter)
         .expect("written");
 }
 
-fn line_of(error: &OpenError) -> String {
+fn one_line_message(error: &OpenError) -> String {
     let line = error.to_string();
     assert!(!line.contains('\n'), "{line}");
     line
@@ -115,9 +115,9 @@ fn line_of(error: &OpenError) -> String {
 
 #[test]
 fn everything_is_back_when_it_is_opened_again() {
-    let place = tempfile::tempdir().expect("a directory");
+    let temp_dir = tempfile::tempdir().expect("a directory");
     // The parent directory `data` does not exist yet, so opening must create it too.
-    let path = place.path().join("data/0003");
+    let path = temp_dir.path().join("data/0003");
     fill(&path);
     let (_directory, contents) = open(&path).expect("it is sound");
     let state = contents.recovered.hard_state.expect("a hard state");
@@ -135,46 +135,46 @@ fn everything_is_back_when_it_is_opened_again() {
 
 #[test]
 fn another_replicas_or_clusters_directory_is_refused() {
-    let place = tempfile::tempdir().expect("a directory");
-    fill(place.path());
-    let refused = |whose| {
-        let opened = Directory::open(place.path(), whose, Settings::default(), |_| Ok(()));
-        line_of(&opened.expect_err("it is refused"))
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    fill(temp_dir.path());
+    let refused = |owner| {
+        let opened = Directory::open(temp_dir.path(), owner, Settings::default(), |_| Ok(()));
+        one_line_message(&opened.expect_err("it is refused"))
     };
     let said = refused(DirectoryOwner {
         replica: Id(4),
-        ..WHOSE
+        ..OWNER
     });
     assert!(said.contains("replica 0003, and replica 0004"), "{said}");
     let said = refused(DirectoryOwner {
         cluster: 0xABD,
-        ..WHOSE
+        ..OWNER
     });
     assert!(said.contains("ABC, and cluster 0"), "{said}");
-    let header = place.path().join("header");
+    let header = temp_dir.path().join("header");
     assert!(said.starts_with(&header.display().to_string()), "{said}");
 }
 
 #[test]
 fn a_later_format_is_refused() {
-    let place = tempfile::tempdir().expect("a directory");
-    fill(place.path());
-    let header = place.path().join("header");
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    fill(temp_dir.path());
+    let header = temp_dir.path().join("header");
     let text = fs::read(&header).expect("a header");
     let text = String::from_utf8_lossy(&text).replace("format 2", "format 6");
     fs::write(&header, text).expect("written");
-    let said = line_of(&open(place.path()).expect_err("it is refused"));
+    let said = one_line_message(&open(temp_dir.path()).expect_err("it is refused"));
     assert!(said.contains("format 6, and format 5"), "{said}");
 }
 
 #[test]
 fn a_directory_is_used_once_at_a_time() {
-    let place = tempfile::tempdir().expect("a directory");
-    let first = open(place.path()).expect("a new directory");
-    let said = line_of(&open(place.path()).expect_err("it is in use"));
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let first = open(temp_dir.path()).expect("a new directory");
+    let said = one_line_message(&open(temp_dir.path()).expect_err("it is in use"));
     assert!(said.contains("another process uses it") || said.contains("another process uses this"));
     drop(first);
-    open(place.path()).expect("it is free again");
+    open(temp_dir.path()).expect("it is free again");
 }
 
 /// A command that runs one test of this program in another process.
@@ -187,14 +187,14 @@ fn other_process(test: &str, directory: &Path) -> Command {
 }
 
 /// In a child process started by [`other_process`], returns the data directory to use. Otherwise returns `None`.
-fn given() -> Option<std::path::PathBuf> {
+fn child_directory() -> Option<std::path::PathBuf> {
     std::env::var_os(DIRECTORY_VARIABLE).map(Into::into)
 }
 
 #[test]
 #[ignore = "run by another test, as another process"]
 fn finds_it_in_use() {
-    if let Some(path) = given() {
+    if let Some(path) = child_directory() {
         let opened = open(&path);
         assert!(matches!(opened, Err(OpenError::InUse { .. })), "{opened:?}");
     }
@@ -202,10 +202,10 @@ fn finds_it_in_use() {
 
 #[test]
 fn another_process_is_kept_out() {
-    let place = tempfile::tempdir().expect("a directory");
-    let here = open(place.path()).expect("a new directory");
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let here = open(temp_dir.path()).expect("a new directory");
     let finds_it = || {
-        let output = other_process("finds_it_in_use", place.path()).output();
+        let output = other_process("finds_it_in_use", temp_dir.path()).output();
         output.expect("it runs").status.success()
     };
     assert!(finds_it());
@@ -220,46 +220,48 @@ fn another_process_is_kept_out() {
 #[test]
 #[ignore = "run by another test, as another process"]
 fn writes_until_it_is_killed() {
-    let Some(path) = given() else { return };
+    let Some(path) = child_directory() else {
+        return;
+    };
     let (directory, contents) = open(&path).expect("it can be opened");
     let mut last = contents.entries.last().map_or(0, |(index, ..)| *index);
     let (woken, wakes) = mpsc::channel();
     let writer = Writer::start(directory, move || {
         let _ = woken.send(());
     });
-    let mut told = last;
+    let mut reported = last;
     loop {
-        while last < told + 50 {
+        while last < reported + 50 {
             last += 1;
             writer.submit(last, vec![Job::Write(entry(last))]);
         }
         wakes.recv().expect("the writer lives");
-        told = writer.progress().durable.max(told);
-        println!("durable {told}");
+        reported = writer.progress().durable.max(reported);
+        println!("durable {reported}");
     }
 }
 
 #[test]
 fn what_was_durable_survives_kills() {
-    let place = tempfile::tempdir().expect("a directory");
+    let temp_dir = tempfile::tempdir().expect("a directory");
     let mut durable = 0;
     for round in 0..12 {
-        let mut child = other_process("writes_until_it_is_killed", place.path())
+        let mut child = other_process("writes_until_it_is_killed", temp_dir.path())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
             .expect("it runs");
         let lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
-        let told = lines.filter_map(|line| {
+        let reported = lines.filter_map(|line| {
             let line = line.ok()?;
             line.strip_prefix("durable ")?.parse::<u64>().ok()
         });
-        for index in told.take(1 + 7 * round) {
+        for index in reported.take(1 + 7 * round) {
             durable = durable.max(index);
         }
         child.kill().expect("it lives");
         child.wait().expect("it is gone");
-        let (_directory, contents) = open(place.path()).expect("it can be opened");
+        let (_directory, contents) = open(temp_dir.path()).expect("it can be opened");
         let mut next = 1;
         for (index, _, text) in contents.entries {
             assert_eq!((index, text), (next, format!("entry {next}")));
@@ -272,26 +274,28 @@ fn what_was_durable_survives_kills() {
 
 #[test]
 fn a_torn_tail_is_cut_and_told() {
-    let place = tempfile::tempdir().expect("a directory");
-    fill(place.path());
-    let last = last_segment(place.path());
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    fill(temp_dir.path());
+    let last = last_segment(temp_dir.path());
     let file = fs::OpenOptions::new().write(true).open(&last).expect("it");
-    file.set_len(end_of(&last) - 5).expect("cut");
-    let (directory, contents) = open(place.path()).expect("only torn");
+    file.set_len(used_length(&last) - 5).expect("cut");
+    let (directory, contents) = open(temp_dir.path()).expect("only torn");
     let told = contents.recovered.torn.expect("a torn tail").to_string();
     assert!(told.starts_with(&last.display().to_string()), "{told}");
     let indices = contents.entries.iter().map(|(index, ..)| *index);
     assert!(indices.eq(41..=99));
     drop(directory);
-    let (_directory, contents) = open(place.path()).expect("it is sound");
+    let (_directory, contents) = open(temp_dir.path()).expect("it is sound");
     assert!(contents.recovered.torn.is_none());
 }
 
 #[test]
 fn damage_is_refused_with_file_and_offset_and_seen_by_an_inspection() {
-    let place = tempfile::tempdir().expect("a directory");
-    fill(place.path());
-    let sound = inspect(place.path()).expect("it can be listed").to_string();
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    fill(temp_dir.path());
+    let sound = inspect(temp_dir.path())
+        .expect("it can be listed")
+        .to_string();
     for line in [
         "replica 0003 of cluster 00000000000000000000000000000ABC, format 2",
         "hard state: term 11, voted for 0004, incarnation 00C0FFEE",
@@ -301,18 +305,18 @@ fn damage_is_refused_with_file_and_offset_and_seen_by_an_inspection() {
     ] {
         assert!(sound.contains(line), "{line} is not in\n{sound}");
     }
-    let last = last_segment(place.path());
+    let last = last_segment(temp_dir.path());
     let mut bytes = fs::read(&last).expect("a segment");
-    let at = end_of(&last) as usize - 10;
+    let at = used_length(&last) as usize - 10;
     bytes[at] ^= 4;
     fs::write(&last, &bytes).expect("written");
-    let said = line_of(&open(place.path()).expect_err("it is damaged"));
+    let said = one_line_message(&open(temp_dir.path()).expect_err("it is damaged"));
     let expected = format!("{}, byte ", last.display());
     assert!(said.starts_with(&expected), "{said}");
     assert!(said.contains("its checksum differs"), "{said}");
-    let seen = inspect(place.path()).expect("it can be listed");
+    let seen = inspect(temp_dir.path()).expect("it can be listed");
     assert_eq!(seen.damage, [said]);
-    assert_eq!(seen.whose, Some(WHOSE));
+    assert_eq!(seen.owner, Some(OWNER));
 }
 
 fn last_segment(path: &Path) -> std::path::PathBuf {
@@ -323,7 +327,7 @@ fn last_segment(path: &Path) -> std::path::PathBuf {
 }
 
 /// The length of a log segment's file in bytes, without the preallocated zeros at its end.
-fn end_of(segment: &Path) -> u64 {
+fn used_length(segment: &Path) -> u64 {
     let bytes = fs::read(segment).expect("a segment");
     let last = bytes.iter().rposition(|&byte| byte != 0);
     last.expect("something was written") as u64 + 1
@@ -331,8 +335,8 @@ fn end_of(segment: &Path) -> u64 {
 
 #[test]
 fn a_writer_that_is_dropped_lets_the_directory_go() {
-    let place = tempfile::tempdir().expect("a directory");
-    let (directory, _) = open(place.path()).expect("a new directory");
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let (directory, _) = open(temp_dir.path()).expect("a new directory");
     let (woken, wakes) = mpsc::channel();
     let writer = Writer::start(directory, move || {
         let _ = woken.send(());
@@ -341,6 +345,6 @@ fn a_writer_that_is_dropped_lets_the_directory_go() {
     let minute = Duration::from_secs(60);
     wakes.recv_timeout(minute).expect("it wakes us");
     drop(writer);
-    let (_directory, recovered) = open(place.path()).expect("it is free");
+    let (_directory, recovered) = open(temp_dir.path()).expect("it is free");
     assert_eq!(recovered.entries.len(), 1);
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use leasekv::course::MAX_NUMBER;
 use leasekv::course::decode::decode;
-use net::{CLIENT, Net, PATIENCE};
+use net::{CLIENT, Net, TIMEOUT};
 use serde_json::{Value, json};
 
 fn replica() -> Command {
@@ -18,18 +18,18 @@ fn replica() -> Command {
 impl Net {
     /// Asserts that no replica has exited. `after` is the last input sent, and appears in the failure message.
     fn assert_all_live(&mut self, after: &Value) {
-        for (place, replica) in self.replicas.iter_mut().enumerate() {
+        for (position, replica) in self.replicas.iter_mut().enumerate() {
             let status = replica.try_wait().expect("a child");
             assert!(
                 status.is_none(),
-                "replica {place} has ended after {after}: {status:?}"
+                "replica {position} has ended after {after}: {status:?}"
             );
         }
     }
 
     /// Forwards messages between the replicas until every type in `types` has been seen.
     fn route_until_sent(&mut self, types: &[&str]) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !types.iter().all(|it| self.longest.contains_key(*it)) {
             assert!(Instant::now() < deadline, "only {:?}", self.longest.keys());
             self.route();
@@ -38,9 +38,9 @@ impl Net {
     }
 
     /// Closes the simulator's ports, and waits until every replica has ended.
-    fn assert_ends_alone(mut self) {
+    fn assert_exit_without_simulator(mut self) {
         self.sockets.clear();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         for replica in &mut self.replicas {
             loop {
                 if let Some(status) = replica.try_wait().expect("a child") {
@@ -119,10 +119,10 @@ fn help_and_version_are_printed() {
 #[test]
 fn replicas_end_by_themselves_when_the_simulator_is_gone() {
     // Test both cases: the simulator disappears before a leader is elected, and afterwards.
-    Net::start(3, "", None).assert_ends_alone();
+    Net::start(3, "", None).assert_exit_without_simulator();
     let mut net = Net::start(3, "", None);
     net.put("k", "v");
-    net.assert_ends_alone();
+    net.assert_exit_without_simulator();
 }
 
 #[test]
@@ -202,11 +202,11 @@ fn absurd_messages_between_replicas_stop_none_of_them() {
     let mut altered: Vec<(String, Value)> = originals.iter().flat_map(with_absurd_values).collect();
     // Send the messages with a corrupted term last. They can depose the leader, and the remaining test messages would
     // then be ignored as stale.
-    altered.sort_by_key(|(place, _)| place == "/term");
+    altered.sort_by_key(|(pointer, _)| pointer == "/term");
     let sent = altered.len();
     let mut read = 0;
-    for (place, mut message) in altered {
-        if place != "/term" {
+    for (pointer, mut message) in altered {
+        if pointer != "/term" {
             message["term"] = json!(net.term);
         }
         let datagram = message.to_string().into_bytes();
@@ -229,7 +229,7 @@ fn absurd_messages_between_replicas_stop_none_of_them() {
 /// Makes the replicas exchange messages of all types except `TimeoutNow`, and returns one of each.
 fn messages_of_all_types(net: &mut Net) -> Vec<Value> {
     net.put("k", "v");
-    let leader = net.ask(json!({"type": "get", "key": "k"}))["leader"].clone();
+    let leader = net.submit(json!({"type": "get", "key": "k"}))["leader"].clone();
     let follower = if leader == "0000" { "0001" } else { "0000" };
     net.cut_off = Some(follower.to_owned());
     for number in 0..5 {
@@ -248,19 +248,19 @@ fn messages_of_all_types(net: &mut Net) -> Vec<Value> {
 /// Returns copies of `message`, each with one field set to an absurd value, as (JSON pointer to the field, copy).
 fn with_absurd_values(message: &Value) -> Vec<(String, Value)> {
     let mut copies = Vec::new();
-    for place in places_of_values(message) {
-        let value = message.pointer(&place).expect("a value");
-        for absurd in absurd_instead_of(value) {
+    for pointer in leaf_pointers(message) {
+        let value = message.pointer(&pointer).expect("a value");
+        for absurd in absurd_replacements(value) {
             let mut copy = message.clone();
-            *copy.pointer_mut(&place).expect("a value") = absurd;
-            copies.push((place.clone(), copy));
+            *copy.pointer_mut(&pointer).expect("a value") = absurd;
+            copies.push((pointer.clone(), copy));
         }
     }
     copies
 }
 
 /// The JSON pointers of all values that are neither lists nor objects.
-fn places_of_values(value: &Value) -> Vec<String> {
+fn leaf_pointers(value: &Value) -> Vec<String> {
     let inner: Vec<(String, &Value)> = match value {
         Value::Array(list) => {
             let numbered = list.iter().enumerate();
@@ -269,14 +269,14 @@ fn places_of_values(value: &Value) -> Vec<String> {
         Value::Object(map) => map.iter().map(|(key, it)| (key.clone(), it)).collect(),
         _ => return vec![String::new()],
     };
-    let places = inner.into_iter().flat_map(|(key, value)| {
-        let places = places_of_values(value).into_iter();
-        places.map(move |rest| format!("/{key}{rest}"))
+    let pointers = inner.into_iter().flat_map(|(key, value)| {
+        let pointers = leaf_pointers(value).into_iter();
+        pointers.map(move |rest| format!("/{key}{rest}"))
     });
-    places.collect()
+    pointers.collect()
 }
 
-fn absurd_instead_of(value: &Value) -> Vec<Value> {
+fn absurd_replacements(value: &Value) -> Vec<Value> {
     match value {
         Value::Number(number) => {
             let number = number.as_u64().expect("no message has others");
@@ -300,12 +300,12 @@ fn large_values_are_stored_and_those_beyond_the_limit_refused() {
     net.put("large", &large);
     assert_eq!(net.get("large"), large);
     // Two such values do not fit into one datagram, so a follower receives them in separate appends.
-    for place in 0..4 {
-        net.put(&format!("large {place}"), &large);
+    for position in 0..4 {
+        net.put(&format!("large {position}"), &large);
     }
     assert_eq!(net.get("large 3"), large);
 
-    let leader = net.ask(json!({"type": "get", "key": "large"}))["leader"].clone();
+    let leader = net.submit(json!({"type": "get", "key": "large"}))["leader"].clone();
     let leader = leader.as_str().expect("an ID").to_owned();
     let too_large = "v".repeat(62_000);
     let request = json!({
@@ -313,7 +313,7 @@ fn large_values_are_stored_and_those_beyond_the_limit_refused() {
         "MID": "too large", "key": "k", "value": too_large,
     });
     net.send(&leader, request.to_string().as_bytes());
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let answer = loop {
         assert!(Instant::now() < deadline, "no answer");
         if let Some(answer) = net.route().pop() {

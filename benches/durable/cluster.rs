@@ -10,7 +10,7 @@ use leasekv::consensus::{Storage, Time};
 use leasekv::disk::Writer;
 use leasekv::id::Id;
 use leasekv::kv::{Operation, Request};
-use leasekv::replica::{Input, Letter, Options, Output, Replica};
+use leasekv::replica::{Input, Options, Output, PeerMessage, Replica};
 use leasekv::stored::replicas;
 use rustix::time::{ClockId, clock_gettime};
 
@@ -24,16 +24,16 @@ const TICK: Duration = Duration::from_micros(100);
 /// Replicas and their clients.
 pub(crate) struct Cluster {
     members: Vec<Member>,
-    post: VecDeque<(Id, Id, Letter)>,
+    in_flight: VecDeque<(Id, Id, PeerMessage)>,
     /// Wake-ups from the disk writer threads. Each carries the index of the replica whose disk has made progress.
     woken: Receiver<usize>,
     now: Time,
-    asked: u64,
+    submitted: u64,
     answered: u64,
     /// The replica that neither sends nor receives messages, if any.
     pub(crate) cut_off: Option<Id>,
     /// The CPU time of each event loop iteration of the replicas; `None` if it is not measured.
-    pub(crate) steps: Option<Vec<Duration>>,
+    pub(crate) step_times: Option<Vec<Duration>>,
     /// The number of snapshot writes that the replicas have started.
     pub(crate) snapshots: u64,
 }
@@ -44,19 +44,19 @@ struct Member {
 }
 
 impl Cluster {
-    /// Creates three replicas, and waits until they have a leader. Their data directories go under `place`. With
+    /// Creates three replicas, and waits until they have a leader. Their data directories go under `directory`. With
     /// `None`, they keep everything in memory.
-    pub(crate) fn new(options: &str, place: Option<&Path>) -> Cluster {
+    pub(crate) fn new(options: &str, directory: Option<&Path>) -> Cluster {
         let ids = [0, 1, 2].map(Id);
         let mut options = Options::from_text(options).expect("well-formed");
-        if place.is_some() {
+        if directory.is_some() {
             options.consensus.storage = Storage::Stable;
         }
         let (waker, woken) = mpsc::channel();
         let member = |id: Id| {
             let peers: Vec<Id> = ids.into_iter().filter(|&peer| peer != id).collect();
-            let writer = place.map(|place| {
-                let (path, waker) = (place.join(id.to_string()), waker.clone());
+            let writer = directory.map(|directory| {
+                let (path, waker) = (directory.join(id.to_string()), waker.clone());
                 let wake = move || {
                     // Ignore an error: at the end of a measurement, the receiver is gone.
                     let _ = waker.send(usize::from(id.0));
@@ -70,24 +70,24 @@ impl Cluster {
         };
         let mut cluster = Cluster {
             members: ids.into_iter().map(member).collect(),
-            post: VecDeque::new(),
+            in_flight: VecDeque::new(),
             woken,
             now: Time::ZERO,
-            asked: 0,
+            submitted: 0,
             answered: 0,
             cut_off: None,
-            steps: None,
+            step_times: None,
             snapshots: 0,
         };
         while cluster.leader().is_none() {
-            cluster.go_on();
+            cluster.poll();
         }
-        cluster.serve(1, 100, 1);
+        cluster.run_puts(1, 100, 1);
         cluster
     }
 
     pub(crate) fn leader(&self) -> Option<usize> {
-        let leads = |member: &Member| member.replica.view().consensus().leads();
+        let leads = |member: &Member| member.replica.view().consensus().is_leader();
         self.members.iter().position(leads)
     }
 
@@ -104,51 +104,51 @@ impl Cluster {
 
     /// Whether a replica has committed less than the leader.
     pub(crate) fn is_behind(&self, id: Id) -> bool {
-        let commit = |index: usize| self.members[index].replica.view().commit();
+        let commit = |index: usize| self.members[index].replica.view().commit_index();
         commit(usize::from(id.0)) < commit(self.leader().expect("a leader"))
     }
 
     /// Runs a workload with the given numbers of clients, puts and distinct keys, until all puts are answered. Each
     /// client sends one put at a time.
-    pub(crate) fn serve(&mut self, clients: u64, puts: u64, keys: u64) {
-        let end = self.asked + puts;
+    pub(crate) fn run_puts(&mut self, clients: u64, puts: u64, keys: u64) {
+        let end = self.submitted + puts;
         while self.answered < end {
-            let free = (self.answered + clients).min(end) - self.asked;
+            let free = (self.answered + clients).min(end) - self.submitted;
             if free > 0 {
                 let requests: Vec<Input> = (0..free).map(|_| self.request(keys)).collect();
                 let leader = self.leader().expect("a leader");
                 self.step(leader, requests);
             }
-            self.go_on();
+            self.poll();
         }
     }
 
     fn request(&mut self, keys: u64) -> Input {
-        self.asked += 1;
-        let key = self.asked.wrapping_mul(0x9e37_79b9_7f4a_7c15) % keys;
+        self.submitted += 1;
+        let key = self.submitted.wrapping_mul(0x9e37_79b9_7f4a_7c15) % keys;
         let key = format!("key {key:010}");
-        let value = format!("{:0width$x}", self.asked, width = PUT_BYTES - key.len());
+        let value = format!("{:0width$x}", self.submitted, width = PUT_BYTES - key.len());
         Input::Request(Request {
             client: Id(0x15),
-            mid: format!("{:08x}", self.asked),
+            mid: format!("{:08x}", self.submitted),
             operation: Operation::Put { key, value },
         })
     }
 
     /// Lets the replicas handle all pending messages and finished disk writes. If there are none, advances the clock.
-    pub(crate) fn go_on(&mut self) {
-        let mut has_rested = true;
-        while let Some((from, to, letter)) = self.post.pop_front() {
-            has_rested = false;
+    pub(crate) fn poll(&mut self) {
+        let mut was_idle = true;
+        while let Some((from, to, peer_message)) = self.in_flight.pop_front() {
+            was_idle = false;
             if self.cut_off != Some(to) && self.cut_off != Some(from) {
-                self.step(usize::from(to.0), [Input::Letter { from, letter }]);
+                self.step(usize::from(to.0), [Input::Peer { from, peer_message }]);
             }
         }
         while let Ok(index) = self.woken.try_recv() {
-            has_rested = false;
+            was_idle = false;
             self.step(index, []);
         }
-        if !has_rested {
+        if !was_idle {
             return;
         }
         let has_disks = self.members[0].writer.is_some();
@@ -165,7 +165,7 @@ impl Cluster {
 
     /// Executes one iteration of a replica's event loop, without sockets.
     fn step(&mut self, index: usize, inputs: impl IntoIterator<Item = Input>) {
-        let began = self.steps.is_some().then(processor_time);
+        let began = self.step_times.is_some().then(processor_time);
         let Member { replica, writer } = &mut self.members[index];
         for input in inputs {
             replica.receive(self.now, input);
@@ -178,7 +178,10 @@ impl Cluster {
         replica.advance(self.now);
         for output in replica.outputs() {
             match output {
-                Output::Send { to, letter } => self.post.push_back((Id(index as u16), to, letter)),
+                Output::Send { to, peer_message } => {
+                    self.in_flight
+                        .push_back((Id(index as u16), to, peer_message))
+                }
                 Output::Answer(_) => self.answered += 1,
             }
         }
@@ -188,7 +191,7 @@ impl Cluster {
         {
             self.snapshots += 1;
         }
-        if let (Some(steps), Some(began)) = (&mut self.steps, began) {
+        if let (Some(steps), Some(began)) = (&mut self.step_times, began) {
             steps.push(processor_time() - began);
         }
     }

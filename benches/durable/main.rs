@@ -20,10 +20,10 @@ use cluster::{Cluster, PUT_BYTES};
 use leasekv::id::Id;
 
 /// A benchmark function. Its argument is an empty scratch directory.
-type Measure = fn(&Path);
+type Benchmark = fn(&Path);
 
 /// All benchmarks, with their command-line names.
-const ROWS: [(&str, Measure); 6] = [
+const ROWS: [(&str, Benchmark); 6] = [
     // This must run first, because the process keeps memory that the other benchmarks have freed.
     ("memory", memory),
     ("bytes", bytes),
@@ -34,58 +34,58 @@ const ROWS: [(&str, Measure); 6] = [
 ];
 
 /// Options that disable snapshots.
-const LOG_ALONE: &str = "log_floor=1000000000";
+const NO_SNAPSHOTS: &str = "log_floor=1000000000";
 /// Options that remove the minimum log size for a snapshot, so that even a small store takes snapshots.
-const SMALL: &str = "log_floor=0";
+const EARLY_SNAPSHOTS: &str = "log_floor=0";
 const MILLION: u64 = 1_000_000;
 
 fn main() {
     let arguments = std::env::args().skip(1).filter(|it| it != "--bench");
     let is_row = |name: &String| ROWS.iter().any(|(row, _)| row == name);
-    let (rows, places): (Vec<String>, Vec<String>) = arguments.partition(is_row);
-    let place = places
+    let (rows, directories): (Vec<String>, Vec<String>) = arguments.partition(is_row);
+    let directory = directories
         .first()
         .map_or(PathBuf::from(env!("CARGO_TARGET_TMPDIR")), PathBuf::from);
-    let place = place.join("durable");
-    println!("puts of {PUT_BYTES} bytes, in {}", place.display());
+    let directory = directory.join("durable");
+    println!("puts of {PUT_BYTES} bytes, in {}", directory.display());
     for (name, measure) in ROWS {
         if rows.is_empty() || rows.iter().any(|row| row == name) {
             // An interrupted measurement may have left the directory behind.
-            let _ = fs::remove_dir_all(&place);
-            fs::create_dir_all(&place).expect("a directory");
-            measure(&place);
+            let _ = fs::remove_dir_all(&directory);
+            fs::create_dir_all(&directory).expect("a directory");
+            measure(&directory);
         }
     }
-    fs::remove_dir_all(&place).expect("it is there");
+    fs::remove_dir_all(&directory).expect("it is there");
 }
 
 /// Measures the number of bytes that each replica writes for a put.
-fn bytes(place: &Path) {
+fn bytes(directory: &Path) {
     const KEYS: u64 = 20_000;
     let measure = |options: &str, name: &str, puts: u64| {
-        let mut cluster = Cluster::new(options, Some(&place.join(name)));
+        let mut cluster = Cluster::new(options, Some(&directory.join(name)));
         // Warm up, so that the measurement covers only the steady state.
-        cluster.serve(64, puts, KEYS);
-        let (before, snapshots) = (written(), cluster.snapshots);
-        cluster.serve(64, puts, KEYS);
-        let each = (written() - before) as f64 / (3 * puts) as f64 / PUT_BYTES as f64;
+        cluster.run_puts(64, puts, KEYS);
+        let (before, snapshots) = (bytes_written(), cluster.snapshots);
+        cluster.run_puts(64, puts, KEYS);
+        let each = (bytes_written() - before) as f64 / (3 * puts) as f64 / PUT_BYTES as f64;
         (each, cluster.snapshots - snapshots)
     };
-    let (each, _) = measure(LOG_ALONE, "log", KEYS);
+    let (each, _) = measure(NO_SNAPSHOTS, "log", KEYS);
     println!("bytes written for a put, without snapshots: {each:.2} times the put; wanted: 1.3");
-    let (each, snapshots) = measure(SMALL, "snapshots", 5 * KEYS);
+    let (each, snapshots) = measure(EARLY_SNAPSHOTS, "snapshots", 5 * KEYS);
     println!(
         "  with them, {KEYS} keys put again and again, {snapshots} snapshots: {each:.2} times; wanted: 2.5"
     );
 }
 
 /// Returns the number of bytes that this process has written to files.
-fn written() -> u64 {
-    number_in("/proc/self/io", "wchar:")
+fn bytes_written() -> u64 {
+    proc_field("/proc/self/io", "wchar:")
 }
 
 /// Reads the numeric field `name` from a `/proc` file, for example `wchar:` from `/proc/self/io`.
-fn number_in(file: &str, name: &str) -> u64 {
+fn proc_field(file: &str, name: &str) -> u64 {
     let text = fs::read_to_string(file).expect("Linux has it");
     let line = text.lines().find_map(|line| line.strip_prefix(name));
     let number = line.and_then(|line| line.split_whitespace().next());
@@ -93,12 +93,12 @@ fn number_in(file: &str, name: &str) -> u64 {
 }
 
 /// Measures group commit: the average number of puts per disk sync.
-fn syncs(place: &Path) {
+fn syncs(directory: &Path) {
     const PUTS: u64 = 40_000;
-    let mut cluster = Cluster::new(LOG_ALONE, Some(place));
+    let mut cluster = Cluster::new(NO_SNAPSHOTS, Some(directory));
     let before = cluster.syncs();
     let began = Instant::now();
-    cluster.serve(64, PUTS, PUTS);
+    cluster.run_puts(64, PUTS, PUTS);
     let each = PUTS as f64 / (cluster.syncs() - before) as f64;
     let rate = PUTS as f64 / began.elapsed().as_secs_f64();
     println!("puts a sync with 64 clients: {each:.1}, {rate:.0} puts a second; wanted: 20");
@@ -106,8 +106,8 @@ fn syncs(place: &Path) {
 
 /// Starts a writer thread with its own file. On each request, the thread appends one put's worth of bytes, syncs the
 /// file, and signals that it is done.
-fn writer(place: &Path, number: usize) -> Sender<Sender<()>> {
-    let mut file = File::create(place.join(format!("bare-{number}"))).expect("a file");
+fn spawn_writer(directory: &Path, number: usize) -> Sender<Sender<()>> {
+    let mut file = File::create(directory.join(format!("bare-{number}"))).expect("a file");
     let (asks, asked) = mpsc::channel::<Sender<()>>();
     thread::spawn(move || {
         for done in asked {
@@ -135,11 +135,13 @@ fn write_bare(writers: &[Sender<Sender<()>>], wanted: usize) -> Duration {
 
 /// Measures the put latency of a single client, with all three replicas on one disk. The puts alternate with raw file
 /// writes, which serve as a baseline.
-fn put(place: &Path) {
+fn put(directory: &Path) {
     const BLOCKS: u64 = 20;
     const BLOCK: u64 = 100;
-    let writers: Vec<_> = (0..3).map(|number| writer(place, number)).collect();
-    let mut cluster = Cluster::new("plan=star", Some(place));
+    let writers: Vec<_> = (0..3)
+        .map(|number| spawn_writer(directory, number))
+        .collect();
+    let mut cluster = Cluster::new("plan=star", Some(directory));
     let mut times = [const { Vec::new() }; 3];
     for _ in 0..BLOCKS {
         for _ in 0..BLOCK {
@@ -150,7 +152,7 @@ fn put(place: &Path) {
         }
         for _ in 0..BLOCK {
             let began = Instant::now();
-            cluster.serve(1, 1, MILLION);
+            cluster.run_puts(1, 1, MILLION);
             times[2].push(began.elapsed());
         }
     }
@@ -165,11 +167,11 @@ fn put(place: &Path) {
 
 /// Measures the longest time for which a replica's event loop is blocked while a snapshot of a million keys is taken,
 /// stored or sent.
-fn stall(place: &Path) {
+fn stall(directory: &Path) {
     // Take snapshots more often than by default, so that there are many.
-    let mut cluster = Cluster::new("log_percent=10", Some(place));
+    let mut cluster = Cluster::new("log_percent=10", Some(directory));
     let report = |cluster: &mut Cluster, what: &str| {
-        let steps = cluster.steps.replace(Vec::new()).unwrap_or_default();
+        let steps = cluster.step_times.replace(Vec::new()).unwrap_or_default();
         let snapshots = std::mem::take(&mut cluster.snapshots);
         if !steps.is_empty() {
             let (usual, rare) = (quantile(steps.clone(), 0.5), quantile(steps.clone(), 0.999));
@@ -180,18 +182,18 @@ fn stall(place: &Path) {
         }
     };
     report(&mut cluster, "");
-    cluster.serve(64, MILLION, MILLION);
+    cluster.run_puts(64, MILLION, MILLION);
     report(&mut cluster, "put for the first time");
-    cluster.serve(16, MILLION / 3, MILLION);
+    cluster.run_puts(16, MILLION / 3, MILLION);
     report(&mut cluster, "put again");
     let leader = cluster.leader().expect("a leader");
     let away = Id(((leader + 1) % 3) as u16);
     cluster.cut_off = Some(away);
-    cluster.serve(16, MILLION / 3, MILLION);
+    cluster.run_puts(16, MILLION / 3, MILLION);
     report(&mut cluster, "put again while one replica is cut off");
     cluster.cut_off = None;
     while cluster.is_behind(away) {
-        cluster.go_on();
+        cluster.poll();
     }
     report(&mut cluster, "while that one catches up with a snapshot");
 }
@@ -200,13 +202,13 @@ fn stall(place: &Path) {
 fn memory(_: &Path) {
     const KEYS: u64 = 1_000;
     let mut cluster = Cluster::new("", None);
-    let taken = || number_in("/proc/self/status", "VmRSS:") as f64 / 1024.0;
-    cluster.serve(64, MILLION, KEYS);
-    let first = taken();
-    cluster.serve(64, 9 * MILLION, KEYS);
+    let resident_mib = || proc_field("/proc/self/status", "VmRSS:") as f64 / 1024.0;
+    cluster.run_puts(64, MILLION, KEYS);
+    let first = resident_mib();
+    cluster.run_puts(64, 9 * MILLION, KEYS);
     println!(
         "memory of three replicas after 1 and after 10 million puts over {KEYS} keys: {first:.0} and {:.0} MiB; wanted: bounded",
-        taken()
+        resident_mib()
     );
 }
 

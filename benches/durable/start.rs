@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasekv::consensus::snapshot::{Restorable, Snapshot};
-use leasekv::consensus::spans::Spans;
+use leasekv::consensus::term_starts::TermStarts;
 use leasekv::consensus::{
     Entry, HardState, Incarnation, Index, LogId, Payload, Storage, Term, Time, Write as Remembered,
 };
@@ -45,10 +45,10 @@ fn put(number: u64) -> Arc<Put> {
 
 /// Measures a replica's startup time. The baseline is loading the same amount of data from a plain file into a hash
 /// map.
-pub(crate) fn start(place: &Path) {
-    let path = place.join("replica");
-    let entries = write(&path);
-    let bare = place.join("bare");
+pub(crate) fn start(directory: &Path) {
+    let path = directory.join("replica");
+    let entries = create_directory(&path);
+    let bare = directory.join("bare");
     let puts = (1..=KEYS).chain(1..=entries).map(put);
     let texts: Vec<String> = puts
         .map(|put| format!("{}{}", put.key, put.value))
@@ -58,7 +58,7 @@ pub(crate) fn start(place: &Path) {
     let mut times = [const { Vec::new() }; 3];
     for _ in 0..STARTS {
         let began = processor_time();
-        let map = fill(&bare);
+        let map = load_plain_file(&bare);
         times[0].push(processor_time() - began);
         assert!(map.len() as u64 <= KEYS);
         drop(map);
@@ -70,7 +70,7 @@ pub(crate) fn start(place: &Path) {
         while replica.view().service().applied() < Index(KEYS + entries) {
             now = now + Duration::from_millis(1);
             replica.advance(now);
-            if let Some(write) = replica.writes() {
+            if let Some(write) = replica.take_write() {
                 replica.receive(
                     now,
                     leasekv::replica::Input::Durable(write.consensus.number),
@@ -89,9 +89,9 @@ pub(crate) fn start(place: &Path) {
 
 /// Creates the data directory for a one-replica cluster, with a snapshot and a log. Returns the number of entries after
 /// the snapshot.
-fn write(path: &Path) -> u64 {
-    let whose = opening::whose(ID, &[]);
-    let opened = Directory::open(path, whose, Settings::default(), |_| Ok(()));
+fn create_directory(path: &Path) -> u64 {
+    let owner = opening::directory_owner(ID, &[]);
+    let opened = Directory::open(path, owner, Settings::default(), |_| Ok(()));
     let (directory, _) = opened.expect("an empty directory");
     let (woken, wakes) = std::sync::mpsc::channel();
     let wake = move || {
@@ -114,8 +114,8 @@ fn write(path: &Path) -> u64 {
     let snapshot = Snapshot {
         last,
         configuration: None,
-        spans: Spans::new(vec![first], last).expect("one term"),
-        state: store.state(),
+        term_starts: TermStarts::new(vec![first], last).expect("one term"),
+        state: store.snapshot_state(),
     };
     let mut write = Write {
         consensus: Remembered {
@@ -129,7 +129,7 @@ fn write(path: &Path) -> u64 {
                 voted_for: Some(ID),
                 incarnation: Incarnation(1),
                 is_newcomer: false,
-                known: Vec::new(),
+                peer_incarnations: Vec::new(),
             }),
         },
         settled: last.index,
@@ -164,14 +164,14 @@ fn restore(path: &Path) -> Replica {
     let mut options = Options::default();
     options.consensus.storage = Storage::Stable;
     let opened = replicas::open(path, ID, &[], &options, || {});
-    let (_, memory) = opened.expect("as it was left");
-    let memory = memory.expect("it was here");
-    let replica = Replica::restore(ID, &[], options, memory, 1, Time::ZERO);
+    let (_, recovered) = opened.expect("as it was left");
+    let recovered = recovered.expect("it was here");
+    let replica = Replica::restore(ID, &[], options, recovered, 1, Time::ZERO);
     replica.expect("its own memory")
 }
 
 /// Loads keys and values from a plain file into a hash map. This is the baseline for the replica's startup time.
-fn fill(file: &Path) -> HashMap<String, String> {
+fn load_plain_file(file: &Path) -> HashMap<String, String> {
     let text = fs::read_to_string(file).expect("a file");
     let key_bytes = put(1).key.len();
     let mut map = HashMap::new();

@@ -12,24 +12,24 @@ use leasekv_server::redis::{
 };
 
 /// The number of requests that are parsed and run together, as if one read from a socket had returned them.
-const TOGETHER: u64 = 256;
+const BATCH_SIZE: u64 = 256;
 /// The number of keys that are prefetched into the CPU cache together, before their commands run.
-const FETCHED: usize = 16;
+const PREFETCH_KEYS: usize = 16;
 /// The size of a part of the snapshot, in bytes.
 const PART_BYTES: usize = 1 << 20;
 
-/// Returns the key with the given number. The number is multiplied by the prime `jump` to scramble the key order.
-fn key(number: u64, keys: u64, jump: u64) -> String {
-    format!("key:{:012}", number * jump % keys)
+/// Returns the key with the given number. The number is multiplied by the prime `stride` to scramble the key order.
+fn key(number: u64, keys: u64, stride: u64) -> String {
+    format!("key:{:012}", number * stride % keys)
 }
-const JUMPS: [u64; 4] = [7_368_787, 5_915_587, 9_576_890_767, 3_267_000_013];
+const STRIDES: [u64; 4] = [7_368_787, 5_915_587, 9_576_890_767, 3_267_000_013];
 
-/// Encodes up to [`TOGETHER`] requests, one per key, starting at key number `first`. The requests are `SET`s if `value`
-/// is given, and `GET`s otherwise.
-fn requests(first: u64, keys: u64, jump: u64, value: Option<&str>) -> Vec<u8> {
+/// Encodes up to [`BATCH_SIZE`] requests, one per key, starting at key number `first`. The requests are `SET`s if
+/// `value` is given, and `GET`s otherwise.
+fn requests(first: u64, keys: u64, stride: u64, value: Option<&str>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for number in first..(first + TOGETHER).min(keys) {
-        let key = key(number, keys, jump);
+    for number in first..(first + BATCH_SIZE).min(keys) {
+        let key = key(number, keys, stride);
         let request = match value {
             Some(value) => format!("*3\r\n$3\r\nSET\r\n$16\r\n{key}\r\n$256\r\n{value}\r\n"),
             None => format!("*2\r\n$3\r\nGET\r\n$16\r\n{key}\r\n"),
@@ -39,11 +39,11 @@ fn requests(first: u64, keys: u64, jump: u64, value: Option<&str>) -> Vec<u8> {
     bytes
 }
 
-fn sets(keyspace: &mut Keyspace, keys: u64, jump: u64, value: &str) {
+fn measure_sets(keyspace: &mut Keyspace, keys: u64, stride: u64, value: &str) {
     let (mut parser, mut log, mut answers) = (Parser::new(), Vec::new(), Vec::new());
     let (mut reading, mut writing) = (Duration::ZERO, Duration::ZERO);
-    for first in (0..keys).step_by(TOGETHER as usize) {
-        let input = requests(first, keys, jump, Some(value));
+    for first in (0..keys).step_by(BATCH_SIZE as usize) {
+        let input = requests(first, keys, stride, Some(value));
         log.clear();
         answers.clear();
         let begun = Instant::now();
@@ -59,14 +59,14 @@ fn sets(keyspace: &mut Keyspace, keys: u64, jump: u64, value: &str) {
         let begun = Instant::now();
         let mut rest = &log[..];
         while !rest.is_empty() {
-            let mut some: Vec<Args> = Vec::with_capacity(FETCHED);
-            while some.len() < FETCHED && !rest.is_empty() {
-                let (args, behind) = unpack(rest).expect("a request");
-                some.push(args);
-                rest = behind;
+            let mut batch: Vec<Args> = Vec::with_capacity(PREFETCH_KEYS);
+            while batch.len() < PREFETCH_KEYS && !rest.is_empty() {
+                let (args, after) = unpack(rest).expect("a request");
+                batch.push(args);
+                rest = after;
             }
-            keyspace.prefetch(0, some.iter().map(|args| args[1]));
-            for args in some {
+            keyspace.prefetch(0, batch.iter().map(|args| args[1]));
+            for args in batch {
                 let spec = find(args[0]).expect("a command");
                 keyspace.write(spec, &args, &mut Reply::new(Protocol::Resp2, &mut answers));
             }
@@ -81,10 +81,10 @@ fn sets(keyspace: &mut Keyspace, keys: u64, jump: u64, value: &str) {
     );
 }
 
-fn gets(keyspace: &Keyspace, keys: u64) {
+fn measure_gets(keyspace: &Keyspace, keys: u64) {
     let (mut parser, mut answers, mut reading) = (Parser::new(), Vec::new(), Duration::ZERO);
-    for first in (0..keys).step_by(TOGETHER as usize) {
-        let input = requests(first, keys, JUMPS[3], None);
+    for first in (0..keys).step_by(BATCH_SIZE as usize) {
+        let input = requests(first, keys, STRIDES[3], None);
         answers.clear();
         let begun = Instant::now();
         let mut at = 0;
@@ -93,7 +93,7 @@ fn gets(keyspace: &Keyspace, keys: u64) {
             .expect("requests")
         {
             let spec = look_up(&args).expect("a command");
-            assert!(!keyspace.is_due(spec, &args, 0));
+            assert!(!keyspace.read_needs_entry(spec, &args, 0));
             keyspace.read(
                 spec,
                 &args,
@@ -107,7 +107,7 @@ fn gets(keyspace: &Keyspace, keys: u64) {
 }
 
 /// The resident memory of this process in bytes; 0 if the system does not report it.
-fn memory() -> u64 {
+fn resident_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
@@ -117,31 +117,31 @@ fn memory() -> u64 {
 fn main() {
     let keys = std::env::args().find_map(|argument| argument.parse().ok());
     let keys: u64 = keys.unwrap_or(1_000_000);
-    let before = memory();
+    let before = resident_bytes();
     let mut keyspace = Keyspace::new(1);
     println!("{keys} new keys");
-    sets(&mut keyspace, keys, JUMPS[0], &"x".repeat(256));
+    measure_sets(&mut keyspace, keys, STRIDES[0], &"x".repeat(256));
     let counted = keyspace.bytes() as u64 / keys;
     println!(
         "memory: {} bytes a key, by its own count {counted}",
-        (memory() - before) / keys
+        (resident_bytes() - before) / keys
     );
     println!("the same keys again");
-    sets(&mut keyspace, keys, JUMPS[1], &"y".repeat(256));
-    gets(&keyspace, keys);
+    measure_sets(&mut keyspace, keys, STRIDES[1], &"y".repeat(256));
+    measure_gets(&keyspace, keys);
 
     let begun = Instant::now();
     let mut frozen = keyspace.freeze();
     println!("frozen in {:?}; then the same keys again", begun.elapsed());
-    sets(&mut keyspace, keys, JUMPS[2], &"z".repeat(256));
+    measure_sets(&mut keyspace, keys, STRIDES[2], &"z".repeat(256));
     let (mut copy, mut next) = (Keyspace::new(0), 0);
     let (mut writing, mut taking) = (Duration::ZERO, Duration::ZERO);
-    while next < frozen.items() {
+    while next < frozen.end_number() {
         let begun = Instant::now();
-        let (part, end) = frozen.part(next, PART_BYTES);
+        let (part, end) = frozen.encode_chunk(next, PART_BYTES);
         writing += begun.elapsed();
         let begun = Instant::now();
-        copy.take_in(&part).expect("items");
+        copy.load_chunk(&part).expect("items");
         taking += begun.elapsed();
         next = end;
     }
@@ -150,7 +150,7 @@ fn main() {
     let (all, mut longest) = (Instant::now(), Duration::ZERO);
     loop {
         let begun = Instant::now();
-        let is_any_left = frozen.dismantle();
+        let is_any_left = frozen.free_some();
         longest = longest.max(begun.elapsed());
         if !is_any_left {
             break;

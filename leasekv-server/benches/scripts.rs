@@ -25,7 +25,7 @@ const TYPICAL: [(&str, &str); 3] = [
 ];
 
 /// Scripts that run until their execution budget is exhausted, as (name, source).
-const LONGEST: [(&str, &str); 12] = [
+const ENDLESS: [(&str, &str); 12] = [
     ("an empty loop", "while true do end"),
     ("additions", "local n = 0 while true do n = n + 1.5 end"),
     (
@@ -85,7 +85,7 @@ fn main() {
         let a_second = 1_000_000_000 / each.as_nanos().max(1);
         println!("{name}: {each:?}, {a_second} scripts a second");
     }
-    for (name, text) in LONGEST {
+    for (name, text) in ENDLESS {
         let begun = Instant::now();
         assert!(!run(&mut keyspace, text), "{name} ends by itself");
         println!("{name}: {:?}", begun.elapsed());

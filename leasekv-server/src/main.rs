@@ -7,10 +7,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use leasekv_server::launcher;
+use leasekv_server::server::options::{self, GivenOptions, OptionSpec, SERVER_OPTIONS};
 use leasekv_server::server::settings::{
     ADDRESSES, Purpose, Settings, read_address, read_addresses, read_id,
 };
-use leasekv_server::server::words::{self, Said, WORDS, Word};
 use leasekv_server::server::{dump, event_loop, members, remote};
 
 const HELP: &str = "\
@@ -38,9 +38,9 @@ RUST_LOG=off, warn, info [default] or debug sets the level of the log on stderr.
 
 /// The options that are allowed on the command line, but not in a config file.
 #[rustfmt::skip]
-const OWN_WORDS: &[Word] = &[
-    Word { name: "config", value: "FILE", help: "a file with the same options; those of the command line take precedence" },
-    Word { name: "dump", value: "", help: "print all keys in --data as requests for redis-cli --pipe, and end" },
+const COMMAND_LINE_OPTIONS: &[OptionSpec] = &[
+    OptionSpec { name: "config", value: "FILE", help: "a file with the same options; those of the command line take precedence" },
+    OptionSpec { name: "dump", value: "", help: "print all keys in --data as requests for redis-cli --pipe, and end" },
 ];
 
 const MEMBER_HELP: &str = "\
@@ -69,10 +69,10 @@ Exit status: 0 done, 1 refused or not finished, 2 a word or a file cannot be use
 
 /// The options of `leasekv-server member`, in addition to those of a server.
 #[rustfmt::skip]
-const MEMBER_WORDS: &[Word] = &[
-    Word { name: "at", value: "HOST:PORT,...", help: "any members of the cluster [default: the server at --listen]" },
-    Word { name: "config", value: "FILE", help: "a server's config file, for its address, password, TLS files and directory" },
-    Word { name: "timeout", value: "SECONDS", help: "give up after this time [default: 600]" },
+const MEMBER_OPTIONS: &[OptionSpec] = &[
+    OptionSpec { name: "at", value: "HOST:PORT,...", help: "any members of the cluster [default: the server at --listen]" },
+    OptionSpec { name: "config", value: "FILE", help: "a server's config file, for its address, password, TLS files and directory" },
+    OptionSpec { name: "timeout", value: "SECONDS", help: "give up after this time [default: 600]" },
 ];
 
 fn main() -> ExitCode {
@@ -88,13 +88,16 @@ fn main() -> ExitCode {
         if has("--help") || has("-h") {
             return print(&format!(
                 "{MEMBER_HELP}{}{MEMBER_MORE}",
-                words::help(MEMBER_WORDS)
+                options::help(MEMBER_OPTIONS)
             ));
         }
         return member(&arguments[1..]).unwrap_or_else(|problem| complain(&problem, 2));
     }
     if has("--help") || has("-h") {
-        let (all, config) = (words::help(WORDS), words::help(OWN_WORDS));
+        let (all, config) = (
+            options::help(SERVER_OPTIONS),
+            options::help(COMMAND_LINE_OPTIONS),
+        );
         return print(&format!("{HELP}{config}{all}{MORE}"));
     }
     if has("--version") {
@@ -122,13 +125,13 @@ fn main() -> ExitCode {
 
 /// Reads the settings from the command line and the optional config file. The `bool` is true if `--dump` was given.
 fn read(arguments: Vec<String>) -> Result<(Settings, bool), String> {
-    let (said, found) = read_options(arguments, OWN_WORDS)?;
+    let (given, found) = read_options(arguments, COMMAND_LINE_OPTIONS)?;
     let is_dump = found.contains_key("dump");
     let purpose = match is_dump {
         true => Purpose::Dump,
         false => Purpose::Serve,
     };
-    let settings = Settings::read(said, |name| std::env::var_os(name), purpose)?;
+    let settings = Settings::read(given, |name| std::env::var_os(name), purpose)?;
     Ok((settings, is_dump))
 }
 
@@ -136,23 +139,23 @@ fn read(arguments: Vec<String>) -> Result<(Settings, bool), String> {
 /// Their values are returned separately, in the map.
 fn read_options(
     arguments: Vec<String>,
-    own: &'static [Word],
-) -> Result<(Said, BTreeMap<&'static str, String>), String> {
-    let mut said = Said::default();
-    let found = said.in_arguments(arguments.into_iter(), own)?;
+    own: &'static [OptionSpec],
+) -> Result<(GivenOptions, BTreeMap<&'static str, String>), String> {
+    let mut given = GivenOptions::default();
+    let found = given.parse_arguments(arguments.into_iter(), own)?;
     if let Some(file) = found.get("config") {
         let text = std::fs::read(file);
         let text = text.map_err(|error| format!("--config {file}: {error}"))?;
-        said.in_file(file, &text)?;
+        given.parse_file(file, &text)?;
     }
-    Ok((said, found))
+    Ok((given, found))
 }
 
 /// Runs `leasekv-server member`. An error means that the arguments cannot be used.
 fn member(arguments: &[String]) -> Result<ExitCode, String> {
-    let (command, options) = words::split_operands(arguments, MEMBER_WORDS);
-    let (said, found) = read_options(options, MEMBER_WORDS)?;
-    let settings = |purpose| Settings::read(said, |name| std::env::var_os(name), purpose);
+    let (command, options) = options::split_operands(arguments, MEMBER_OPTIONS);
+    let (given, found) = read_options(options, MEMBER_OPTIONS)?;
+    let settings = |purpose| Settings::read(given, |name| std::env::var_os(name), purpose);
     let done = if command == ["recover"] {
         if found.contains_key("at") {
             return Err(
@@ -162,7 +165,7 @@ fn member(arguments: &[String]) -> Result<ExitCode, String> {
         }
         members::recovery::recover(&settings(Purpose::Dump)?)
     } else {
-        let (request, settings) = (member_request(&command)?, settings(Purpose::Ask)?);
+        let (request, settings) = (member_request(&command)?, settings(Purpose::Client)?);
         let at = match found.get("at") {
             Some(at) => read_addresses(at).ok_or(format!("--at {at:?}: expected {ADDRESSES}"))?,
             None => vec![remote::own_address(settings.listen).to_string()],
@@ -173,7 +176,7 @@ fn member(arguments: &[String]) -> Result<ExitCode, String> {
             "--timeout {seconds:?}: expected whole seconds, at least 1"
         ))?;
         let report = |reason: &str| drop(writeln!(std::io::stderr(), "waiting: {reason}"));
-        members::asking::ask(
+        members::asking::submit(
             at,
             &request,
             &settings,

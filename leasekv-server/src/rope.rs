@@ -44,7 +44,7 @@ enum Node<T: Element> {
 
 /// Locks the global list of subtrees that are waiting to be freed. Some of them are freed whenever a rope grows by a
 /// node, so that freeing keeps pace with growth.
-fn dropped() -> MutexGuard<'static, Vec<Box<dyn Send>>> {
+fn free_queue() -> MutexGuard<'static, Vec<Box<dyn Send>>> {
     static DROPPED: Mutex<Vec<Box<dyn Send>>> = Mutex::new(Vec::new());
     DROPPED.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -54,7 +54,7 @@ fn dropped() -> MutexGuard<'static, Vec<Box<dyn Send>>> {
 pub fn free_some(branches: usize) {
     for _ in 0..branches {
         // Dropping `children` may lock the list again, so do not hold the lock beyond this statement.
-        let children = dropped().pop();
+        let children = free_queue().pop();
         if children.is_none() {
             return;
         }
@@ -68,7 +68,7 @@ impl<T: Element> Drop for Node<T> {
                 .iter()
                 .any(|child| Arc::strong_count(&child.node) == 1)
         {
-            dropped().push(Box::new(std::mem::take(children)));
+            free_queue().push(Box::new(std::mem::take(children)));
         }
     }
 }
@@ -325,13 +325,13 @@ impl<T: Element> Tree<T> {
             Node::Branch(children) => {
                 let first = locate(children, &mut { range.start });
                 children.retain_mut(|child| {
-                    let behind =
+                    let rest =
                         range.start.saturating_sub(child.len)..range.end.saturating_sub(child.len);
-                    child.remove(std::mem::replace(&mut range, behind))
+                    child.remove(std::mem::replace(&mut range, rest))
                 });
                 (first.saturating_sub(1)..=first)
                     .rev()
-                    .for_each(|left| join_if_narrow(children, left));
+                    .for_each(|left| merge_if_small(children, left));
             }
         }
         self.summarize();
@@ -340,7 +340,7 @@ impl<T: Element> Tree<T> {
 }
 
 /// Merges a child with its right sibling if the result is at most three quarters full.
-fn join_if_narrow<T: Element>(children: &mut Vec<Tree<T>>, left: usize) {
+fn merge_if_small<T: Element>(children: &mut Vec<Tree<T>>, left: usize) {
     let Some([first, second]) = children.get_mut(left..left + 2) else {
         return;
     };
@@ -368,7 +368,7 @@ pub struct Iter<'a, T: Element> {
 
 impl<'a, T: Element> Iter<'a, T> {
     /// Iterates backwards if `is_reversed`, and forwards otherwise.
-    pub fn directed(mut self, is_reversed: bool) -> impl Iterator<Item = &'a T> {
+    pub fn reversed_if(mut self, is_reversed: bool) -> impl Iterator<Item = &'a T> {
         std::iter::from_fn(move || match is_reversed {
             true => self.next_back(),
             false => self.next(),
@@ -421,10 +421,10 @@ mod tests {
 
     #[test]
     fn a_sorted_rope_behaves_like_a_vector_and_its_copies_stay_unchanged() {
-        let mut chance = Xoshiro256PlusPlus::seed_from_u64(1);
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
         let (mut rope, mut vector, mut copies) = (Rope::default(), Vec::new(), Vec::new());
         for step in 0..200_000 {
-            let number = chance.random_range(0..20_000_usize);
+            let number = rng.random_range(0..20_000_usize);
             let found = rope
                 .search(|it: &usize| (it / 2).cmp(&(number / 2)))
                 .map(|(at, _)| at);

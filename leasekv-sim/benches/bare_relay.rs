@@ -27,7 +27,7 @@ const CONFIGS: [&str; 3] = ["simple-1", "simple-2", "unreliable-1"];
 const ROUNDS: u64 = 3;
 const LIFETIME_SECONDS: u64 = 30;
 /// The highest acceptable ratio of leasekv's median latency to the bare relay's. The output flags higher ratios.
-const BOUND: f64 = 1.15;
+const MAX_RATIO: f64 = 1.15;
 /// The timeout for resending a put. It equals leasekv's shortest retry timeout.
 const RETRY_AFTER: Duration = Duration::from_millis(2);
 
@@ -47,8 +47,8 @@ fn main() -> ExitCode {
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
-        Err(said) => {
-            eprintln!("error: {said}");
+        Err(message) => {
+            eprintln!("error: {message}");
             ExitCode::from(2)
         }
     }
@@ -84,7 +84,7 @@ struct Datagram<'a> {
 }
 
 /// A put that is on its way from the leader through the followers and back. The datagram is kept for resending.
-struct Underway {
+struct InFlight {
     datagram: Vec<u8>,
     sent_at: Instant,
 }
@@ -96,7 +96,7 @@ struct Relay {
     /// The next replica on a put's route, which goes from the leader through two followers and back to the leader.
     next: String,
     values: HashMap<String, String>,
-    underway: HashMap<String, Underway>,
+    in_flight: HashMap<String, InFlight>,
     buffer: Vec<u8>,
 }
 
@@ -108,8 +108,8 @@ fn relay(port: &str, own: &str, peers: &[String]) -> Result<(), String> {
     let mut all: Vec<&str> = peers.iter().map(String::as_str).chain([own]).collect();
     all.sort_unstable();
     let route = &all[..all.len().div_ceil(2)];
-    let place = route.iter().position(|&id| id == own);
-    let next = place.map_or(0, |place| (place + 1) % route.len());
+    let position = route.iter().position(|&id| id == own);
+    let next = position.map_or(0, |position| (position + 1) % route.len());
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).map_err(|error| error.to_string())?;
     let connected = socket.connect((Ipv4Addr::LOCALHOST, port));
     connected.map_err(|error| error.to_string())?;
@@ -119,7 +119,7 @@ fn relay(port: &str, own: &str, peers: &[String]) -> Result<(), String> {
         leader: all[0].to_owned(),
         next: route[next].to_owned(),
         values: HashMap::new(),
-        underway: HashMap::new(),
+        in_flight: HashMap::new(),
         buffer: Vec::new(),
     };
     let hello = json!({"src": own, "dst": "FFFF", "leader": "FFFF", "type": "hello"});
@@ -136,8 +136,8 @@ impl Relay {
         loop {
             // The socket needs a read timeout only while a put may have to be resent. Setting the timeout costs a
             // system call, so skip the call if nothing has changed.
-            if waits_briefly == self.underway.is_empty() {
-                waits_briefly = !self.underway.is_empty();
+            if waits_briefly == self.in_flight.is_empty() {
+                waits_briefly = !self.in_flight.is_empty();
                 let timeout = waits_briefly.then_some(RETRY_AFTER);
                 self.socket
                     .set_read_timeout(timeout)
@@ -146,22 +146,22 @@ impl Relay {
             match self.socket.recv(&mut bytes) {
                 Ok(length) => {
                     if let Ok(datagram) = serde_json::from_slice(&bytes[..length]) {
-                        self.take(datagram);
+                        self.handle(datagram);
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => return,
                 Err(_) => {}
             }
             if waits_briefly {
-                self.send_again();
+                self.resend();
             }
         }
     }
 
     /// Handles a put that has passed through the followers and is back at the leader: answers the client, and stores
     /// the value.
-    fn come_round(&mut self, datagram: Datagram<'_>, mid: Cow<'_, str>) {
-        if self.underway.remove(&*mid).is_some() {
+    fn complete_put(&mut self, datagram: Datagram<'_>, mid: Cow<'_, str>) {
+        if self.in_flight.remove(&*mid).is_some() {
             let client = datagram.client.unwrap_or_default();
             self.answer("ok", &client, mid, None);
             let key = datagram.key.unwrap_or_default().into_owned();
@@ -170,12 +170,12 @@ impl Relay {
         }
     }
 
-    fn take(&mut self, datagram: Datagram<'_>) {
+    fn handle(&mut self, datagram: Datagram<'_>) {
         let Some(mid) = datagram.mid.clone() else {
             return;
         };
         match &*datagram.r#type {
-            "pass" if self.own == self.leader => self.come_round(datagram, mid),
+            "pass" if self.own == self.leader => self.complete_put(datagram, mid),
             "pass" => {
                 let passed = Datagram {
                     src: self.own.as_str().into(),
@@ -204,19 +204,19 @@ impl Relay {
                 };
                 write(&mut self.buffer, &passed);
                 self.send();
-                let underway = Underway {
+                let in_flight = InFlight {
                     datagram: self.buffer.clone(),
                     sent_at: Instant::now(),
                 };
-                self.underway.insert(mid.into_owned(), underway);
+                self.in_flight.insert(mid.into_owned(), in_flight);
             }
             _ => {}
         }
     }
 
-    fn send_again(&mut self) {
+    fn resend(&mut self) {
         let now = Instant::now();
-        for underway in self.underway.values_mut() {
+        for underway in self.in_flight.values_mut() {
             if now.duration_since(underway.sent_at) >= RETRY_AFTER {
                 underway.sent_at = now;
                 let _ = self.socket.send(&underway.datagram);
@@ -252,7 +252,7 @@ fn write(buffer: &mut Vec<u8>, datagram: &Datagram<'_>) {
 
 /// The median latencies of a run, in milliseconds.
 #[derive(Clone, Copy)]
-struct Shown {
+struct Latencies {
     per_answer: f64,
     per_request: f64,
 }
@@ -283,7 +283,7 @@ fn compare(rounds: u64, seconds: u64) -> Result<(), String> {
                 shown.push(play(program, &config, seed)?);
             }
         }
-        let [bare, leasekv] = [of_bare, of_leasekv].map(|shown| Shown {
+        let [bare, leasekv] = [of_bare, of_leasekv].map(|shown| Latencies {
             per_answer: median(shown.iter().map(|shown| shown.per_answer)),
             per_request: median(shown.iter().map(|shown| shown.per_request)),
         });
@@ -295,14 +295,14 @@ fn compare(rounds: u64, seconds: u64) -> Result<(), String> {
             bare.per_request,
             leasekv.per_request,
             leasekv.per_request / bare.per_request,
-            if ratio > BOUND {
+            if ratio > MAX_RATIO {
                 " above the bound"
             } else {
                 ""
             },
         );
     }
-    println!("The bound is {BOUND}, for the medians over all answers.");
+    println!("The bound is {MAX_RATIO}, for the medians over all answers.");
     Ok(())
 }
 
@@ -326,7 +326,7 @@ fn shorten(name: &str, seconds: u64, into: &Path) -> Result<(), String> {
 }
 
 /// Runs the simulator once with `program` as the replica, and returns the median latencies.
-fn play(program: &Path, config: &Path, seed: u64) -> Result<Shown, String> {
+fn play(program: &Path, config: &Path, seed: u64) -> Result<Latencies, String> {
     let results = config.with_extension("results");
     let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
         .arg("--silence")
@@ -346,7 +346,7 @@ fn play(program: &Path, config: &Path, seed: u64) -> Result<Shown, String> {
     let text = std::fs::read_to_string(&results).map_err(|error| error.to_string())?;
     let result: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
     let shown = || {
-        Some(Shown {
+        Some(Latencies {
             per_answer: result["metrics"]["median_latency"].as_f64()? * 1e3,
             per_request: result["request_latency_ms"]["p50"].as_f64()?,
         })

@@ -58,8 +58,8 @@ fn main() -> ExitCode {
         for &rate in &rates {
             match play(mode, rate) {
                 Ok(row) => println!("{row}"),
-                Err(said) => {
-                    eprintln!("error: {rate} requests a second: {said}");
+                Err(message) => {
+                    eprintln!("error: {rate} requests a second: {message}");
                     return ExitCode::from(2);
                 }
             }

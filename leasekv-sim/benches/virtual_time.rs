@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use leasekv::consensus::Storage;
 use leasekv_sim::config::Config;
-use leasekv_sim::drivers::virtual_time::order::Order;
 use leasekv_sim::drivers::virtual_time::run::{Run, run};
+use leasekv_sim::drivers::virtual_time::run_spec::RunSpec;
 use leasekv_sim::verdict::history_check::Linearizability;
 use leasekv_sim::verdict::samples::Sample;
 use leasekv_sim::verdict::scoring::judge;
@@ -33,8 +33,8 @@ const SEEDS: u64 = 100;
 const REPETITIONS: usize = 5;
 
 /// The timings and counts from simulating one seed.
-struct Taken {
-    whole: Duration,
+struct Timings {
+    total: Duration,
     without_checks: Duration,
     without_history: Duration,
     with_disks: Duration,
@@ -51,13 +51,13 @@ fn timed<T>(what: impl FnOnce() -> T) -> (Duration, T) {
     (start.elapsed(), result)
 }
 
-fn measure(config: &Arc<Config>, seed: u64) -> Taken {
-    let order = Order::new(Arc::clone(config), seed);
-    let without_checks = Order {
+fn measure(config: &Arc<Config>, seed: u64) -> Timings {
+    let order = RunSpec::new(Arc::clone(config), seed);
+    let without_checks = RunSpec {
         check_steps: false,
         ..order.clone()
     };
-    let without_history = Order {
+    let without_history = RunSpec {
         keep_history: false,
         ..order.clone()
     };
@@ -65,8 +65,8 @@ fn measure(config: &Arc<Config>, seed: u64) -> Taken {
     with_disks.options.consensus.storage = Storage::Stable;
     let Run { report, steps, .. } = run(&order);
     let history = report.history.as_deref().expect("it was asked for");
-    let mut taken = Taken {
-        whole: Duration::MAX,
+    let mut timings = Timings {
+        total: Duration::MAX,
         without_checks: Duration::MAX,
         without_history: Duration::MAX,
         with_disks: Duration::MAX,
@@ -76,7 +76,7 @@ fn measure(config: &Arc<Config>, seed: u64) -> Taken {
         messages: report.counters.total_msgs,
     };
     for _ in 0..REPETITIONS {
-        let play = |order: &Order| {
+        let play = |order: &RunSpec| {
             let (time, sample) = timed(|| {
                 let run = run(order);
                 Sample::of(&run.report, run.violation.as_ref())
@@ -86,26 +86,26 @@ fn measure(config: &Arc<Config>, seed: u64) -> Taken {
         };
         let verdict = || judge(&report.config, &report.counters, &report.evidence);
         let measured = [
-            (&mut taken.whole, play(&order)),
-            (&mut taken.without_checks, play(&without_checks)),
-            (&mut taken.without_history, play(&without_history)),
-            (&mut taken.with_disks, play(&with_disks)),
+            (&mut timings.total, play(&order)),
+            (&mut timings.without_checks, play(&without_checks)),
+            (&mut timings.without_history, play(&without_history)),
+            (&mut timings.with_disks, play(&with_disks)),
             (
-                &mut taken.linearizability,
+                &mut timings.linearizability,
                 timed(|| Linearizability::of(history)).0,
             ),
-            (&mut taken.verdict, timed(verdict).0),
+            (&mut timings.verdict, timed(verdict).0),
         ];
         for (fastest, time) in measured {
             *fastest = time.min(*fastest);
         }
     }
-    taken
+    timings
 }
 
-fn median<T: Ord + Copy>(taken: &[Taken], what: impl Fn(&Taken) -> T) -> T {
-    let mut values: Vec<T> = taken.iter().map(what).collect();
-    *values.select_nth_unstable(taken.len() / 2).1
+fn median<T: Ord + Copy>(timings: &[Timings], what: impl Fn(&Timings) -> T) -> T {
+    let mut values: Vec<T> = timings.iter().map(what).collect();
+    *values.select_nth_unstable(timings.len() / 2).1
 }
 
 fn main() {
@@ -132,18 +132,18 @@ fn main() {
         let config = Arc::new(Config::load(&file).expect("a config of this repository"));
         // Warm up the caches, and discard the result.
         measure(&config, 0);
-        let taken: Vec<Taken> = (0..SEEDS).map(|seed| measure(&config, seed)).collect();
-        let whole = median(&taken, |taken| taken.whole);
-        let steps = median(&taken, |taken| taken.steps);
-        let share = |part: fn(&Taken) -> Duration| {
-            100.0 * median(&taken, part).as_secs_f64() / whole.as_secs_f64()
+        let timings: Vec<Timings> = (0..SEEDS).map(|seed| measure(&config, seed)).collect();
+        let whole = median(&timings, |taken| taken.total);
+        let steps = median(&timings, |taken| taken.steps);
+        let share = |part: fn(&Timings) -> Duration| {
+            100.0 * median(&timings, part).as_secs_f64() / whole.as_secs_f64()
         };
         let parts = [
-            share(|taken| taken.whole.saturating_sub(taken.without_checks)),
+            share(|taken| taken.total.saturating_sub(taken.without_checks)),
             // The time spent recording the clients' history. Turning the history off also turns off the linearizability
             // check, so that check's time must be subtracted.
             share(|taken| {
-                let more = taken.whole.saturating_sub(taken.without_history);
+                let more = taken.total.saturating_sub(taken.without_history);
                 more.saturating_sub(taken.linearizability)
             }),
             share(|taken| taken.linearizability),
@@ -156,7 +156,7 @@ fn main() {
             whole.as_secs_f64() * 1e3,
             config.total().as_secs_f64() / whole.as_secs_f64(),
             steps,
-            median(&taken, |taken| taken.messages),
+            median(&timings, |taken| taken.messages),
             whole.as_nanos() as f64 / steps as f64,
             parts[0],
             parts[1],

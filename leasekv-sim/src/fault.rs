@@ -6,8 +6,8 @@ use leasekv::id::Id;
 
 /// A fault, or the end of one. The names of the variants and fields are part of the trace format.
 ///
-/// `R` identifies a replica, and `P` a partition. In a config ([`Planned`]), both are rules such as "the leader". Once
-/// the fault happens, they are concrete replica IDs.
+/// `R` identifies a replica, and `P` a partition. In a config ([`PlannedFault`]), both are rules such as "the leader".
+/// Once the fault happens, they are concrete replica IDs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum FaultKind<R = Id, P = Partition> {
@@ -16,12 +16,10 @@ pub enum FaultKind<R = Id, P = Partition> {
         replica: R,
         /// How the replica is terminated, and whether it restarts. Traces do not store this field.
         #[serde(skip)]
-        how: Stop,
+        how: KillMode,
     },
     /// A replica dies unexpectedly. A config cannot plan this.
-    Died {
-        replica: R,
-    },
+    Died { replica: R },
     /// A killed replica is restarted, because its planned downtime is over.
     Start {
         replica: R,
@@ -30,13 +28,9 @@ pub enum FaultKind<R = Id, P = Partition> {
         wiped: bool,
     },
     /// A replica is paused. It neither sends nor receives, and messages to it wait.
-    Pause {
-        replica: R,
-    },
+    Pause { replica: R },
     /// A paused replica continues.
-    Resume {
-        replica: R,
-    },
+    Resume { replica: R },
     /// The network is partitioned. This replaces any earlier partition.
     Split(P),
     /// Messages from one replica to another are blocked. The opposite direction is not affected.
@@ -49,11 +43,11 @@ pub enum FaultKind<R = Id, P = Partition> {
 }
 
 /// A fault in a config. The affected replicas are chosen only when it happens.
-pub type Planned = FaultKind<Who, Sides>;
+pub type PlannedFault = FaultKind<Who, Sides>;
 
 /// How the simulator terminates a replica, and whether it restarts the replica afterwards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Stop {
+pub enum KillMode {
     /// The replica is killed and never restarted.
     #[default]
     Forever,

@@ -44,14 +44,14 @@ fn simulator(arguments: &[&str]) -> Command {
 }
 
 /// Returns the standard output without the duration, which differs from run to run.
-fn said(output: &Output) -> String {
+fn stable_stdout(output: &Output) -> String {
     let text = String::from_utf8(output.stdout.clone()).unwrap();
     let (first, rest) = text.split_once('\n').unwrap();
     let verdict = first.rfind(" (").map_or(first, |seconds| &first[..seconds]);
     format!("{verdict}\n{rest}")
 }
 
-fn complaint(output: &Output) -> String {
+fn error_message(output: &Output) -> String {
     assert!(output.stdout.is_empty());
     String::from_utf8(output.stderr.clone()).unwrap()
 }
@@ -60,7 +60,7 @@ fn complaint(output: &Output) -> String {
 fn a_linearizable_history_is_one_line_and_status_0() {
     let output = check(&history("v"));
     assert_eq!(
-        said(&output),
+        stable_stdout(&output),
         "h.jsonl: linearizable, 2 operations on 1 keys\n"
     );
     assert_eq!(output.status.code(), Some(0));
@@ -70,7 +70,7 @@ fn a_linearizable_history_is_one_line_and_status_0() {
 fn an_empty_history_is_an_error() {
     let output = check("");
     assert_eq!(
-        complaint(&output),
+        error_message(&output),
         "error: h.jsonl: there is no operation to check\n"
     );
     assert_eq!(output.status.code(), Some(2));
@@ -80,7 +80,7 @@ fn an_empty_history_is_an_error() {
 fn a_violation_is_drawn_and_status_1() {
     let output = check(&history(""));
     assert_eq!(
-        said(&output),
+        stable_stdout(&output),
         r#"h.jsonl: not linearizable, 2 operations, violated keys: 1
 
 Key "k":
@@ -101,7 +101,7 @@ get by 0015 returned "" although put "v" by 0015 was acknowledged before it bega
 fn what_is_no_history_is_named_with_its_line_and_status_2() {
     let output = check(&history("v").replace(r#""ok","op":"get""#, r#""done","op":"get""#));
     assert_eq!(
-        complaint(&output),
+        error_message(&output),
         "error: h.jsonl: line 4: unknown variant `done`, expected one of `invoke`, `ok`, `fail`, \
          `redirect` (column 33)\n"
     );
@@ -111,7 +111,7 @@ fn what_is_no_history_is_named_with_its_line_and_status_2() {
 #[test]
 fn a_file_that_is_not_there_is_status_2() {
     let output = simulator(&["--check", "nowhere.jsonl"]).output().unwrap();
-    assert!(complaint(&output).starts_with("error: nowhere.jsonl: "));
+    assert!(error_message(&output).starts_with("error: nowhere.jsonl: "));
     assert_eq!(output.status.code(), Some(2));
 }
 
@@ -127,7 +127,7 @@ fn a_minus_reads_the_standard_input() {
     drop(input);
     let output = child.wait_with_output().unwrap();
     assert_eq!(
-        said(&output),
+        stable_stdout(&output),
         "standard input: linearizable, 2 operations on 1 keys\n"
     );
     assert_eq!(output.status.code(), Some(0));
@@ -153,7 +153,7 @@ fn a_test_and_a_check_do_not_go_together() {
         &[],
     ] {
         let output = simulator(arguments).output().unwrap();
-        assert!(complaint(&output).contains("Usage"), "{arguments:?}");
+        assert!(error_message(&output).contains("Usage"), "{arguments:?}");
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");
     }
 }

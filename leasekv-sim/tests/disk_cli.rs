@@ -12,12 +12,12 @@ use leasekv::id::Id;
 
 /// Opens a replica's directory, and creates it if necessary.
 fn open(path: &Path) -> Directory<RealFiles> {
-    let whose = DirectoryOwner {
+    let owner = DirectoryOwner {
         seed: None,
         cluster: 0xABC,
         replica: Id(3),
     };
-    let opened = Directory::open(path, whose, Settings::default(), |_| Ok(()));
+    let opened = Directory::open(path, owner, Settings::default(), |_| Ok(()));
     opened.expect("a new directory").0
 }
 
@@ -35,21 +35,21 @@ fn show(path: &Path) -> (Option<i32>, String) {
 
 #[test]
 fn a_directory_is_shown_also_while_it_is_used_and_when_it_is_damaged() {
-    let place = tempfile::tempdir().expect("a directory");
-    let mut directory = open(place.path());
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let mut directory = open(temp_dir.path());
     for index in 1..=100 {
         let mut batch = Batch::new();
-        batch.entry(index, 1, b"entry");
+        batch.append_entry(index, 1, b"entry");
         directory.write([&batch]).expect("written");
     }
-    let (status, text) = show(place.path());
+    let (status, text) = show(temp_dir.path());
     assert_eq!(status, Some(0), "{text}");
     assert!(text.contains("log: entries 1 to 100"), "{text}");
     drop(directory);
-    fs::remove_file(place.path().join("header")).expect("it is there");
-    let (status, text) = show(place.path());
+    fs::remove_file(temp_dir.path().join("header")).expect("it is there");
+    let (status, text) = show(temp_dir.path());
     assert_eq!(status, Some(1), "{text}");
     assert!(text.contains("damage: "), "{text}");
-    let (status, text) = show(&place.path().join("nowhere"));
+    let (status, text) = show(&temp_dir.path().join("nowhere"));
     assert_eq!(status, Some(2), "{text}");
 }

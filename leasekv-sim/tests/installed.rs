@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-const PYTHON: &str = "#!/usr/bin/env python3";
+const SHEBANG: &str = "#!/usr/bin/env python3";
 
 /// A test fixture with two temporary directories: the simulator is installed in `programs`, and run in `folder`.
 struct Installed {
@@ -53,14 +53,14 @@ impl Installed {
     }
 
     /// Runs a command, which must succeed, and returns its standard output.
-    fn passed(&self, line: &str) -> String {
+    fn expect_success(&self, line: &str) -> String {
         let output = self.shell(line);
         assert_eq!(output.status.code(), Some(0), "{line}: {output:?}");
         text(&output.stdout)
     }
 
     /// Runs a command, which must be refused with exit status 2, and returns its error message.
-    fn refused(&self, line: &str) -> String {
+    fn expect_refusal(&self, line: &str) -> String {
         let output = self.shell(line);
         assert_eq!(output.status.code(), Some(2), "{line}: {output:?}");
         text(&output.stderr)
@@ -74,13 +74,13 @@ fn text(bytes: &[u8]) -> String {
 #[test]
 fn all_configs_can_be_run_in_an_empty_folder() {
     let installed = Installed::new();
-    let said = installed.passed("leasekv-sim simple-1 --virtual --seed 1");
+    let said = installed.expect_success("leasekv-sim simple-1 --virtual --seed 1");
     let first = "# Running simple-1 with the built-in replica leasekv in virtual time, seed 1\n";
     assert!(said.starts_with(first), "{said}");
-    let said = installed.passed("leasekv-sim all --virtual --seed 1");
+    let said = installed.expect_success("leasekv-sim all --virtual --seed 1");
     assert!(said.starts_with("# Running all with the built-in replica leasekv"));
     assert_eq!(said.matches("[PASS]").count(), 17, "{said}");
-    installed.passed("leasekv-sim configs/extra/chaos.json --virtual --seed 1");
+    installed.expect_success("leasekv-sim configs/extra/chaos.json --virtual --seed 1");
     let left = fs::read_dir(&installed.folder).unwrap().count();
     assert_eq!(left, 0, "no file is written");
 }
@@ -94,14 +94,14 @@ fn the_users_configs_win_over_the_built_in_ones() {
     let config = config.replace(r#""requests": 400"#, r#""requests": 123"#);
     installed.write("configs/crash-3.json", &config, 0o644);
     for (test, requests) in [("crash-3", 123), ("crash-4", 300)] {
-        installed.passed(&format!(
+        installed.expect_success(&format!(
             "leasekv-sim {test} --virtual --seed 1 --history h"
         ));
         let history = fs::read_to_string(installed.folder.path().join("h")).unwrap();
         let has = |request: i32| history.contains(&format!(r#""request":{request},"#));
         assert!(has(requests - 1) && !has(requests), "{test}");
     }
-    let said = installed.refused("leasekv-sim crash-4 -c configs --virtual");
+    let said = installed.expect_refusal("leasekv-sim crash-4 -c configs --virtual");
     assert!(
         said.contains("crash-4: there is no such config; did you mean crash-3?"),
         "{said}"
@@ -113,12 +113,20 @@ fn the_program_calls_itself_as_the_user_does() {
     let installed = Installed::new();
     let usage =
         "Usage: leasekv-sim [OPTIONS] TEST\n       leasekv-sim --from TRACE --report FILE\n";
-    assert!(installed.passed("leasekv-sim --help").contains(usage));
-    assert!(installed.refused("leasekv-sim --bogus").contains(usage));
+    assert!(
+        installed
+            .expect_success("leasekv-sim --help")
+            .contains(usage)
+    );
+    assert!(
+        installed
+            .expect_refusal("leasekv-sim --bogus")
+            .contains(usage)
+    );
     let script = "LEASEKV_COMMAND=../project/run leasekv-sim --help";
     assert!(
         installed
-            .passed(script)
+            .expect_success(script)
             .contains("Usage: ../project/run [OPTIONS] TEST\n")
     );
 }
@@ -128,7 +136,7 @@ fn the_suggested_commands_work() {
     let installed = Installed::new();
     installed.write(
         "forgets",
-        &format!("{PYTHON}\nraise SystemExit('no port')\n"),
+        &format!("{SHEBANG}\nraise SystemExit('no port')\n"),
         0o755,
     );
     let said = text(
@@ -153,10 +161,10 @@ fn the_suggested_commands_work() {
 
     installed.write(
         "waits",
-        &format!("{PYTHON}\nimport threading\nthreading.Thread().start()\n"),
+        &format!("{SHEBANG}\nimport threading\nthreading.Thread().start()\n"),
         0o755,
     );
-    let said = installed.refused("leasekv-sim -r waits simple-1 --virtual --seed 7");
+    let said = installed.expect_refusal("leasekv-sim -r waits simple-1 --virtual --seed 7");
     let (_, command) = said.trim_end().split_once(" In real time: ").expect(&said);
     let again = text(&installed.shell(command).stdout);
     assert!(
@@ -173,13 +181,13 @@ fn the_suggested_commands_work() {
         .lines()
         .find(|line| line.contains(" --from "))
         .expect(&said);
-    installed.passed(command);
+    installed.expect_success(command);
 }
 
 #[test]
 fn the_courses_program_in_the_folder_plays() {
     let installed = Installed::new();
-    let program = format!("{PYTHON}\nprint('here I am')\n");
+    let program = format!("{SHEBANG}\nprint('here I am')\n");
     installed.write("4730kvstore", &program, 0o755);
     let said = text(&installed.shell("leasekv-sim simple-1").stdout);
     let first = said.lines().next().unwrap();
@@ -201,8 +209,8 @@ fn the_courses_program_in_the_folder_plays() {
 
     // `-r leasekv` selects the built-in replica. The option must also appear in the results file, as part of the
     // command that repeats the run.
-    let said =
-        installed.passed("leasekv-sim -r leasekv simple-1 --virtual --seed 1 --json results");
+    let said = installed
+        .expect_success("leasekv-sim -r leasekv simple-1 --virtual --seed 1 --json results");
     assert!(said.contains("with the built-in replica leasekv"), "{said}");
     let result = fs::read_to_string(installed.folder.path().join("results")).unwrap();
     assert!(
@@ -211,7 +219,7 @@ fn the_courses_program_in_the_folder_plays() {
     );
 
     installed.write("4730kvstore", &program, 0o644);
-    let said = installed.refused("leasekv-sim simple-1");
+    let said = installed.expect_refusal("leasekv-sim simple-1");
     assert_eq!(
         said,
         "error: replica 4730kvstore: not executable; chmod +x 4730kvstore makes it so\n"
@@ -221,7 +229,7 @@ fn the_courses_program_in_the_folder_plays() {
 #[test]
 fn a_program_that_a_shell_would_misread_is_refused_with_the_remedy() {
     let installed = Installed::new();
-    let wanted = format!("the first line must be `{PYTHON}`");
+    let wanted = format!("the first line must be `{SHEBANG}`");
     for start in ["", "\u{feff}", "#!/no/such/python\n"] {
         installed.write(
             "kvstore",
@@ -229,14 +237,14 @@ fn a_program_that_a_shell_would_misread_is_refused_with_the_remedy() {
             0o755,
         );
         for time in ["", " --virtual"] {
-            let said = installed.refused(&format!("leasekv-sim -r kvstore simple-1{time}"));
+            let said = installed.expect_refusal(&format!("leasekv-sim -r kvstore simple-1{time}"));
             assert!(said.starts_with("error: replica kvstore: "), "{said}");
             assert!(said.contains(&wanted), "{said}");
             assert_eq!(said.lines().count(), 1, "{said}");
         }
     }
-    installed.write("kvstore", &format!("{PYTHON}\r\nimport os\r\n"), 0o755);
-    let said = installed.refused("leasekv-sim -r kvstore simple-1");
+    installed.write("kvstore", &format!("{SHEBANG}\r\nimport os\r\n"), 0o755);
+    let said = installed.expect_refusal("leasekv-sim -r kvstore simple-1");
     assert!(
         said.contains(&format!("{wanted}, without the carriage return")),
         "{said}"

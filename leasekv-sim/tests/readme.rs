@@ -31,7 +31,7 @@ const PROMPT: &str = "$ ";
 /// The placeholder for omitted lines of output.
 const LEFT_OUT: &str = "...";
 /// The command-line options whose value is an output file.
-const WRITING: [&str; 6] = [
+const OUTPUT_OPTIONS: [&str; 6] = [
     "--report",
     "--trace",
     "--json",
@@ -41,19 +41,17 @@ const WRITING: [&str; 6] = [
 ];
 
 /// A lock that keeps two tests from rewriting a documentation page at the same time.
-static PAGES: Mutex<()> = Mutex::new(());
+static PAGE_LOCK: Mutex<()> = Mutex::new(());
 
 #[test]
 fn samples_in_virtual_time_are_what_is_printed() {
-    hold_against_the_program(|command| command.contains(" --virtual "));
+    check_samples(|command| command.contains(" --virtual "));
 }
 
 #[test]
 #[ignore = "runs real processes for half a minute, and needs Python 3"]
 fn samples_of_real_processes_have_the_shape_of_what_is_printed() {
-    hold_against_the_program(|command| {
-        !command.contains(" --virtual ") && command != "./run cluster"
-    });
+    check_samples(|command| !command.contains(" --virtual ") && command != "./run cluster");
 }
 
 /// Commands in the documentation may only write files into `target/`. So users who try them find no new files in `git
@@ -72,7 +70,8 @@ fn commands_in_the_pages_write_into_target_only() {
                 let file = pair[1].trim_end_matches(['`', '.', ',', ')']);
                 let is_a_name = file.contains('.');
                 assert!(
-                    !(WRITING.contains(&pair[0]) && is_a_name) || file.starts_with("target/"),
+                    !(OUTPUT_OPTIONS.contains(&pair[0]) && is_a_name)
+                        || file.starts_with("target/"),
                     "{}: `{line}` writes {file}, expected a file in target/",
                     page.display()
                 );
@@ -181,8 +180,8 @@ fn the_autograder_grades_a_submission() {
     let page = read(&Path::new(ROOT).join("docs/instructors.md"));
     let script = page.split("`run_autograder`:\n\n```sh\n").nth(1);
     let script = script.and_then(|rest| rest.split("```").next());
-    let place = tempfile::tempdir().expect("a directory");
-    let path = |name: &str| place.path().join(name);
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| temp_dir.path().join(name);
     for name in ["source", "submission", "results"] {
         fs::create_dir(path(name)).expect("a directory");
     }
@@ -191,7 +190,7 @@ fn the_autograder_grades_a_submission() {
     fs::write(path("source/points.json"), r#"{"put": 8}"#).expect("a file");
     let script = script
         .expect("the page has the script")
-        .replace("/autograder", place.path().to_str().expect("UTF-8"))
+        .replace("/autograder", temp_dir.path().to_str().expect("UTF-8"))
         .replace(" all ", " put ");
     let grades = || {
         let status = Command::new("bash").args(["-c", &script]).status();
@@ -215,7 +214,7 @@ fn the_autograder_grades_a_submission() {
 
 /// Checks that the documentation's example commands print the documented output. Runs a command only if `wanted`
 /// returns `true` for it. With `UPDATE_GOLDENFILES=1`, updates the documentation instead.
-fn hold_against_the_program(wanted: impl Fn(&str) -> bool) {
+fn check_samples(wanted: impl Fn(&str) -> bool) {
     let update = std::env::var_os("UPDATE_GOLDENFILES").is_some_and(|value| value == "1");
     let mut seen = 0;
     let mut stale = Vec::new();
@@ -231,7 +230,7 @@ fn hold_against_the_program(wanted: impl Fn(&str) -> bool) {
                 .unwrap_or_else(|error| panic!("{name}: $ {}: {error}\n{output}", sample.command));
             let is_current = match sample.command.contains(" --virtual ") {
                 true => sample.output == expected,
-                false => without_figures(&sample.output) == without_figures(&expected),
+                false => mask_numbers(&sample.output) == mask_numbers(&expected),
             };
             if is_current {
                 continue;
@@ -298,7 +297,7 @@ fn samples(text: &str) -> Vec<Sample> {
 
 /// Rewrites the Markdown file `page`, so that the example `sample` shows `output`.
 fn replace(page: &Path, sample: &Sample, output: &str) {
-    let _guard = PAGES.lock().expect("no test panics while it writes");
+    let _guard = PAGE_LOCK.lock().expect("no test panics while it writes");
     let commands = sample.command.lines();
     let head: String = commands.map(|it| format!("{PROMPT}{it}\n")).collect();
     let old = format!("{head}{}```", sample.output);
@@ -332,9 +331,9 @@ fn excerpt(output: &str, shown: Option<&str>) -> Result<String, String> {
                 .strip_prefix('"')
                 .and_then(|rest| rest.strip_suffix('"'))
                 .ok_or_else(|| format!("shown: {quoted}, expected a text in quotes"))?;
-            let place = lines[from..].iter().position(|l| l.starts_with(start));
-            place
-                .map(|place| from + place)
+            let position = lines[from..].iter().position(|l| l.starts_with(start));
+            position
+                .map(|position| from + position)
                 .ok_or_else(|| format!("no further line begins with {quoted}"))
         };
         let (first, last) = item.split_once(" to ").unwrap_or((item, "one"));
@@ -343,8 +342,8 @@ fn excerpt(output: &str, shown: Option<&str>) -> Result<String, String> {
             "one" => first + 1,
             "end" => lines.len(),
             "blank" => {
-                let place = lines[first..].iter().position(|line| line.is_empty());
-                place.map_or(lines.len(), |place| first + place)
+                let position = lines[first..].iter().position(|line| line.is_empty());
+                position.map_or(lines.len(), |position| first + position)
             }
             last => find(first, last)? + 1,
         };
@@ -359,17 +358,17 @@ fn excerpt(output: &str, shown: Option<&str>) -> Result<String, String> {
 /// Runs commands in a temporary directory with the same `configs` and `examples` as this repository. Returns the
 /// standard output of the last one.
 fn run(commands: &str) -> String {
-    let place = tempfile::tempdir().expect("a directory");
+    let temp_dir = tempfile::tempdir().expect("a directory");
     for name in ["configs", "examples"] {
-        std::os::unix::fs::symlink(Path::new(ROOT).join(name), place.path().join(name))
+        std::os::unix::fs::symlink(Path::new(ROOT).join(name), temp_dir.path().join(name))
             .expect("a link");
     }
-    fs::create_dir(place.path().join("target")).expect("a directory");
+    fs::create_dir(temp_dir.path().join("target")).expect("a directory");
     let mut output = String::new();
     for command in commands.lines() {
-        output = run_in(place.path(), command);
+        output = run_in(temp_dir.path(), command);
     }
-    let left: Vec<_> = fs::read_dir(place.path())
+    let left: Vec<_> = fs::read_dir(temp_dir.path())
         .expect("the directory")
         .map(|entry| entry.expect("an entry").file_name())
         .filter(|name| !["configs", "examples", "target"].iter().any(|n| name == n))
@@ -378,11 +377,11 @@ fn run(commands: &str) -> String {
     output
 }
 
-fn run_in(place: &Path, command: &str) -> String {
+fn run_in(directory: &Path, command: &str) -> String {
     let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"));
     // Pin the environment variables that affect the output.
     program
-        .current_dir(place)
+        .current_dir(directory)
         .env_remove("RUST_LOG")
         .env_remove("LEASEKV_OPTIONS")
         .env_remove("LEASEKV_CONFIG_DIRECTORY")
@@ -400,12 +399,12 @@ fn run_in(place: &Path, command: &str) -> String {
         "$ {command}: exit status {status:?}, expected 0 or 1\n{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    without_clock(&String::from_utf8(output.stdout).expect("UTF-8"))
+    mask_elapsed_time(&String::from_utf8(output.stdout).expect("UTF-8"))
 }
 
 /// Masks the elapsed time: `100 runs in 2.5 s` becomes `100 runs in … s`. In virtual time, no other output depends on
 /// the machine's speed.
-fn without_clock(text: &str) -> String {
+fn mask_elapsed_time(text: &str) -> String {
     let line = |line: &str| match line.split_once(" runs in ") {
         Some((runs, rest)) => {
             let rest = rest.split_once(" s, ").map_or(rest, |(_, rest)| rest);
@@ -417,7 +416,7 @@ fn without_clock(text: &str) -> String {
 }
 
 /// Replaces each number with `#`. Also collapses spaces, because column padding depends on the numbers.
-fn without_figures(text: &str) -> String {
+fn mask_numbers(text: &str) -> String {
     let word = |word: &str| match word {
         // Mask the roles too, because the leader varies from run to run in real time.
         "leader" | "follower" => "member".to_owned(),

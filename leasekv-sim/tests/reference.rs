@@ -41,7 +41,7 @@ fn run_page_lists_the_options() {
 
 #[test]
 fn configs_page_lists_the_keys() {
-    let mut program = known(&json!({"tea": 1}));
+    let mut program = known_names(&json!({"tea": 1}));
     // The key below belongs under `tests`. At the top level it is only tolerated and has no effect, so the docs do not
     // list it there.
     assert!(program.remove("maximum_get_generation_fail_fraction"));
@@ -51,15 +51,18 @@ fn configs_page_lists_the_keys() {
 
     let mut limits = first_column("configs.md", "## Limits");
     limits.insert("benchmarks".to_owned());
-    assert_eq!(limits, known(&with("tests", json!({"tea": 1}))));
+    assert_eq!(
+        limits,
+        known_names(&config_with("tests", json!({"tea": 1})))
+    );
 
     let disk = first_column("configs.md", "### Faults of the disks");
-    assert_eq!(disk, known(&with("disk", json!({"tea": 1}))));
+    assert_eq!(disk, known_names(&config_with("disk", json!({"tea": 1}))));
 }
 
 #[test]
 fn configs_page_lists_the_events_with_their_keys() {
-    let program = known(&with("events", json!([{"type": "tea"}])));
+    let program = known_names(&config_with("events", json!([{"type": "tea"}])));
     let rows = rows("configs.md", "## Events");
     let page: Names = rows.iter().flat_map(|row| quoted(&row[0])).collect();
     assert_eq!(page, program);
@@ -67,8 +70,8 @@ fn configs_page_lists_the_events_with_their_keys() {
         let event = quoted(&row[0]).pop().expect("a name");
         let mut keys: Names = quoted(&row[1]).into_iter().collect();
         keys.extend(["type", "time"].map(str::to_owned));
-        let config = with("events", json!([{"type": event, "tea": 1}]));
-        assert_eq!(keys, known(&config), "{event}");
+        let config = config_with("events", json!([{"type": event, "tea": 1}]));
+        assert_eq!(keys, known_names(&config), "{event}");
     }
 }
 
@@ -89,7 +92,7 @@ fn configs_page_lists_the_configs() {
 
 #[test]
 fn output_page_lists_the_keys_of_the_results() {
-    let results = written("--json", "crash-3");
+    let results = written_lines("--json", "crash-3");
     assert_eq!(
         first_column("output.md", "## For programs"),
         keys(&results[0])
@@ -106,7 +109,7 @@ fn output_page_lists_the_causes_of_failures() {
             continue;
         }
         let text = fs::read_to_string(path).expect("a source file");
-        for call in ["Cause::new(\"", "Cause::hint(\"", "told(\""] {
+        for call in ["Cause::new(\"", "Cause::hint(\"", "crash_cause(\""] {
             let kinds = text.split(call).skip(1);
             code.extend(kinds.filter_map(|rest| rest.split('"').next().map(str::to_owned)));
         }
@@ -118,7 +121,7 @@ fn output_page_lists_the_causes_of_failures() {
 fn protocol_page_lists_the_keys_of_each_message() {
     let keys_of_all = first_column("protocol.md", "## Messages");
     let mut types = Names::new();
-    for line in written("--trace", "crash-3") {
+    for line in written_lines("--trace", "crash-3") {
         if line["MID"].is_null() {
             continue;
         }
@@ -146,7 +149,7 @@ fn trace_page_describes_each_key_and_kind() {
         .into_iter()
         .collect();
     let mut found: BTreeMap<String, Names> = BTreeMap::new();
-    for line in written("--trace", "chaos-disks") {
+    for line in written_lines("--trace", "chaos-disks") {
         let event = line["event"].as_str().expect("an event").to_owned();
         let names = found.entry(event).or_default();
         names.extend(keys(&line));
@@ -180,14 +183,14 @@ fn trace_page_describes_each_key_and_kind() {
 }
 
 /// Returns a minimal config with `key` set to `value`. Tests use it to provoke an error message about `value`.
-fn with(key: &str, value: Value) -> Value {
+fn config_with(key: &str, value: Value) -> Value {
     let mut config = json!({"lifetime": 5, "replicas": 3, "requests": 1, "tests": {}});
     config[key] = value;
     config
 }
 
 /// Runs the simulator on an invalid config, and returns the valid alternatives that the error message lists.
-fn known(config: &Value) -> Names {
+fn known_names(config: &Value) -> Names {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("wrong.json");
     fs::write(&file, config.to_string()).expect("a config");
@@ -200,7 +203,7 @@ fn known(config: &Value) -> Names {
 }
 
 /// Returns the lines that an option such as `--json` writes for a run in virtual time.
-fn written(option: &str, config: &str) -> Vec<Value> {
+fn written_lines(option: &str, config: &str) -> Vec<Value> {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("written.jsonl");
     let name = file.to_str().expect("a plain name");

@@ -14,22 +14,22 @@ use super::mistakes::Mistake;
 use super::node::Consensus;
 use super::replication::installing;
 use super::role::Role;
-use super::snapshot::{Incoming, Restorable, Snapshot, State};
+use super::snapshot::{IncomingSnapshot, Restorable, Snapshot, SnapshotState};
 use super::types::Index;
 
 /// The maximum number of entries that compaction removes in one step, to keep steps short. It must be at least the
 /// number of entries in a full append, or the log could grow faster than it is compacted.
-const MAX_AT_ONCE: usize = 512;
+const MAX_REMOVED_PER_STEP: usize = 512;
 
 /// The log may exceed its size limit by this factor, to keep entries that a lagging follower still needs.
-const FOR_FOLLOWERS: usize = 3;
+const LAGGING_FOLLOWER_FACTOR: usize = 3;
 
 /// Takes, installs and frees the snapshots of a store of type `S`.
 #[derive(Clone, Debug)]
 pub struct Compactor<S> {
     /// The copy-on-write clones of the store, such as snapshots. Holding a reference here lets `compact` free an unused
     /// clone gradually. Dropping a million keys at once would stall the replica.
-    copies: Vec<Arc<dyn State>>,
+    copies: Vec<Arc<dyn SnapshotState>>,
     /// The partly built store, while a snapshot is arriving from the leader.
     received: Option<S>,
 }
@@ -56,34 +56,34 @@ impl<S: Restorable> Compactor<S> {
 
     /// Returns an immutable copy of the store, for use as a snapshot. When the copy is no longer in use,
     /// [`compact`](Self::compact) frees it gradually.
-    pub fn copy(&mut self, store: &S) -> Arc<dyn State> {
-        let state = store.state();
+    pub fn copy(&mut self, store: &S) -> Arc<dyn SnapshotState> {
+        let state = store.snapshot_state();
         self.copies.push(Arc::clone(&state));
         state
     }
 
-    /// Makes `state` the replica's current snapshot, covering the log through index `last`. Get `state` from
-    /// [`copy`](Self::copy).
+    /// Makes `snapshot_state` the replica's current snapshot, covering the log through index `last`. Get
+    /// `snapshot_state` from [`copy`](Self::copy).
     ///
     /// # Panics
     ///
     /// If `last` is not committed, or the previous snapshot already covers it.
-    pub fn keep<C: Command>(
+    pub fn set_snapshot<C: Command>(
         &self,
         consensus: &mut Consensus<C>,
         last: Index,
-        state: Arc<dyn State>,
+        state: Arc<dyn SnapshotState>,
     ) {
         let log = &consensus.core.log;
         assert!(
-            last <= log.commit() && last > consensus.snapshot_last().index,
+            last <= log.commit_index() && last > consensus.snapshot_last().index,
             "a snapshot through {last} is of no use, committed through {}",
-            log.commit()
+            log.commit_index()
         );
-        debug!("a snapshot through {last}: {} items", state.items());
+        debug!("a snapshot through {last}: {} items", state.item_count());
         consensus.core.snapshot = Some(Snapshot {
             last: log.id_at(last).expect("what is committed is in the log"),
-            spans: log.spans_through(last),
+            term_starts: log.term_starts_through(last),
             configuration: log.configuration_at(last).cloned(),
             state,
         });
@@ -96,22 +96,22 @@ impl<S: Restorable> Compactor<S> {
     /// live follower still needs, the limit is three times as high.
     pub fn compact<C: Command>(&mut self, consensus: &mut Consensus<C>, limit: usize) {
         self.copies
-            .retain_mut(|copy| Arc::get_mut(copy).is_none_or(State::dismantle));
+            .retain_mut(|copy| Arc::get_mut(copy).is_none_or(SnapshotState::free_some));
         let through = consensus.snapshot_last().index;
         let Consensus { core, role } = consensus;
-        let needed_by_none = match role {
+        let compactable_through = match role {
             Role::Leader(leader) => leader
                 .replicator
-                .needed_by_none(core.now, &core.options.timing),
+                .compactable_through(core.now, &core.options.timing),
             _ => Index(u64::MAX),
         };
         let log = &mut core.log;
-        log.free_replaced(MAX_AT_ONCE);
-        for _ in 0..MAX_AT_ONCE {
+        log.free_replaced(MAX_REMOVED_PER_STEP);
+        for _ in 0..MAX_REMOVED_PER_STEP {
             let first = log.base().index.next();
-            let limit = match first <= needed_by_none {
+            let limit = match first <= compactable_through {
                 true => limit,
-                false => limit.saturating_mul(FOR_FOLLOWERS),
+                false => limit.saturating_mul(LAGGING_FOLLOWER_FACTOR),
             };
             if first > through || log.bytes() <= limit {
                 break;
@@ -135,17 +135,20 @@ impl<S: Restorable> Compactor<S> {
         let core = &mut consensus.core;
         // Abandon a partly received snapshot if this replica has caught up without it, for example through appends from
         // a new leader.
-        let commit = core.log.commit();
+        let commit = core.log.commit_index();
         core.incoming
-            .take_if(|it| it.last().index <= commit && it.whole().is_none());
-        let parts = core.incoming.as_mut().and_then(Incoming::take_parts);
+            .take_if(|it| it.last().index <= commit && it.term_starts().is_none());
+        let parts = core
+            .incoming
+            .as_mut()
+            .and_then(IncomingSnapshot::take_parts);
         let is_abandoned = core.incoming.is_none() || parts.as_ref().is_some_and(|it| it.are_first);
         if let Some(abandoned) = self.received.take_if(|_| is_abandoned) {
             self.free_gradually(&abandoned);
         }
         let parts = parts?;
         let mut new = self.received.take().unwrap_or_else(|| store.empty());
-        if let Err(problem) = parts.items.iter().try_for_each(|it| new.take_in(it)) {
+        if let Err(problem) = parts.items.iter().try_for_each(|it| new.load_part(it)) {
             error!("refusing a snapshot through {}: {problem}", parts.last);
             core.incoming = None;
             return None;

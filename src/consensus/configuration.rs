@@ -27,7 +27,7 @@ const MAX_IDS: usize = 10_000;
 /// The cluster-wide settings that are replicated through the log: the membership and the lease duration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Configuration {
-    pub seats: BTreeMap<Id, Seat>,
+    pub seats: BTreeMap<Id, MemberConfig>,
     /// The IDs of removed members. These IDs are never reused.
     pub removed: BTreeSet<Id>,
     /// The duration of a leader lease. It is replicated so that a new leader knows how long the old leader's lease can
@@ -37,7 +37,7 @@ pub struct Configuration {
 
 /// One member in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Seat {
+pub struct MemberConfig {
     /// The member's address. Consensus does not interpret it.
     pub address: String,
     /// Whether the member counts for quorums. A member that only receives the log is a *learner*.
@@ -69,11 +69,11 @@ pub enum Change {
 
 impl Configuration {
     /// The configuration of a new cluster, in which all members vote.
-    pub fn first(
+    pub fn initial(
         addresses: impl IntoIterator<Item = (Id, String)>,
         lease: Duration,
     ) -> Configuration {
-        let seat = |address| Seat {
+        let member = |address| MemberConfig {
             address,
             is_voter: true,
             ticket: None,
@@ -81,7 +81,7 @@ impl Configuration {
         Configuration {
             seats: addresses
                 .into_iter()
-                .map(|(id, address)| (id, seat(address)))
+                .map(|(id, address)| (id, member(address)))
                 .collect(),
             removed: BTreeSet::new(),
             lease,
@@ -93,7 +93,7 @@ impl Configuration {
     /// # Errors
     ///
     /// A message for the operator that explains why the change is impossible.
-    pub fn after(&self, change: &Change) -> Result<Configuration, String> {
+    pub fn with_change(&self, change: &Change) -> Result<Configuration, String> {
         let mut next = self.clone();
         match change {
             Change::Join {
@@ -106,27 +106,27 @@ impl Configuration {
                         "the ID {id} belongs to a present or removed member"
                     ));
                 }
-                let seat = Seat {
+                let member = MemberConfig {
                     address: address.clone(),
                     is_voter: false,
                     ticket: Some(*ticket),
                 };
-                next.seats.insert(*id, seat);
+                next.seats.insert(*id, member);
             }
-            Change::Promote(id) => next.seat(*id)?.is_voter = true,
+            Change::Promote(id) => next.member_mut(*id)?.is_voter = true,
             Change::Remove(id) => {
-                next.seat(*id)?;
+                next.member_mut(*id)?;
                 next.seats.remove(id);
                 next.removed.insert(*id);
             }
-            Change::Move(id, address) => next.seat(*id)?.address.clone_from(address),
+            Change::Move(id, address) => next.member_mut(*id)?.address.clone_from(address),
             Change::Lease(lease) => next.lease = *lease,
         }
         next.check()?;
         Ok(next)
     }
 
-    fn seat(&mut self, id: Id) -> Result<&mut Seat, String> {
+    fn member_mut(&mut self, id: Id) -> Result<&mut MemberConfig, String> {
         self.seats
             .get_mut(&id)
             .ok_or_else(|| match self.removed.contains(&id) {
@@ -155,7 +155,7 @@ impl Configuration {
         } else if self
             .seats
             .values()
-            .any(|seat| seat.address.len() > MAX_ADDRESS_BYTES)
+            .any(|member| member.address.len() > MAX_ADDRESS_BYTES)
         {
             Err(format!("an address has at most {MAX_ADDRESS_BYTES} bytes"))
         } else if self.lease.is_zero() || self.lease > MAX_LEASE {
@@ -169,7 +169,7 @@ impl Configuration {
     pub fn voters(&self) -> impl Iterator<Item = Id> {
         self.seats
             .iter()
-            .filter(|(_, seat)| seat.is_voter)
+            .filter(|(_, member)| member.is_voter)
             .map(|(id, _)| *id)
     }
 
@@ -198,16 +198,16 @@ impl Configuration {
 
     /// An upper bound for the encoded size, in bytes.
     pub(super) fn size_bound(&self) -> usize {
-        let seats = self.seats.values().map(|seat| 20 + seat.address.len());
+        let seats = self.seats.values().map(|member| 20 + member.address.len());
         20 + seats.sum::<usize>() + 3 * self.removed.len()
     }
 }
 
 impl fmt::Display for Configuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (id, seat) in &self.seats {
-            let kind = if seat.is_voter { "voter" } else { "learner" };
-            write!(f, "{kind} {id} at {}, ", seat.address.escape_debug())?;
+        for (id, member) in &self.seats {
+            let kind = if member.is_voter { "voter" } else { "learner" };
+            write!(f, "{kind} {id} at {}, ", member.address.escape_debug())?;
         }
         write!(f, "lease {} ms", self.lease.as_millis())
     }
@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     fn of(count: u16) -> Configuration {
-        Configuration::first(
+        Configuration::initial(
             (1..=count).map(|id| (Id(id), String::new())),
             Duration::from_secs(1),
         )
@@ -234,11 +234,11 @@ mod tests {
 
     #[test]
     fn a_learner_changes_the_quorum_only_when_it_is_promoted() -> Result<(), String> {
-        let joined = of(3).after(&join(4))?;
+        let joined = of(3).with_change(&join(4))?;
         assert_eq!(joined.members(Id(1)).quorum(), 2);
         assert_eq!(
             joined
-                .after(&Change::Promote(Id(4)))?
+                .with_change(&Change::Promote(Id(4)))?
                 .members(Id(1))
                 .quorum(),
             3
@@ -248,10 +248,10 @@ mod tests {
 
     #[test]
     fn a_removed_id_never_returns() -> Result<(), String> {
-        let two = of(3).after(&Change::Remove(Id(3)))?;
+        let two = of(3).with_change(&Change::Remove(Id(3)))?;
         assert_eq!(two.unused_id(), Id(4));
-        assert!(two.after(&join(3)).is_err());
-        assert!(two.after(&Change::Promote(Id(3))).is_err());
+        assert!(two.with_change(&join(3)).is_err());
+        assert!(two.with_change(&Change::Promote(Id(3))).is_err());
         Ok(())
     }
 
@@ -259,11 +259,16 @@ mod tests {
     fn a_cluster_keeps_a_voter_and_has_a_limited_size() -> Result<(), String> {
         assert!(
             of(1)
-                .after(&join(2))?
-                .after(&Change::Remove(Id(1)))
+                .with_change(&join(2))?
+                .with_change(&Change::Remove(Id(1)))
                 .is_err()
         );
-        assert!(of(20).after(&join(21))?.after(&join(22)).is_err());
+        assert!(
+            of(20)
+                .with_change(&join(21))?
+                .with_change(&join(22))
+                .is_err()
+        );
         Ok(())
     }
 }

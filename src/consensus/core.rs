@@ -11,15 +11,15 @@ use ::log::{error, info};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::durable::{Changeable, HardState, News, Port, Restored, Write};
+use super::durable::{HardState, HardStateSummary, LogChanges, Restored, Write, WriteTracker};
 use super::entry::{Command, Entry, Payload};
-use super::fingerprint::{Measure, hash_order};
+use super::fingerprint::{TimeScale, hash_order};
 use super::log::Log;
 use super::members::{MAX_MEMBERS, Members};
 use super::message::{Body, Message, VoteResponse};
 use super::mistakes::Mistake;
 use super::options::{Options, Storage};
-use super::snapshot::{Incoming, Snapshot};
+use super::snapshot::{IncomingSnapshot, Snapshot};
 use super::time::Time;
 use super::timers::Timers;
 use super::types::{Incarnation, Index, LogId, Term};
@@ -48,9 +48,9 @@ pub(super) struct Core<C> {
     /// The current cluster members: those of the latest configuration entry, or the initial members if there is no such
     /// entry.
     pub members: Members,
-    founders: Members,
+    initial_members: Members,
     pub options: Options,
-    chance: Xoshiro256PlusPlus,
+    rng: Xoshiro256PlusPlus,
     /// The current time, which is the latest one that was passed to `set_clock`.
     pub now: Time,
     pub timers: Timers,
@@ -72,13 +72,13 @@ pub(super) struct Core<C> {
     peers: BTreeMap<Id, Peer>,
     /// The number of peers whose random storage ID (incarnation) is known. A change of this count triggers a disk
     /// write, so that the IDs survive a restart.
-    identified: usize,
+    known_incarnations: usize,
     /// Whether this replica started with empty storage and has not caught up yet. Such a replica may have lost earlier
     /// votes and entries, so it must not vote. As an exception, it may vote for a candidate with an empty log, so that
     /// a new cluster can elect its first leader.
     pub is_newcomer: bool,
     /// Whether this replica may help to bootstrap a new cluster, by voting or campaigning while its log is empty.
-    pub may_found: bool,
+    pub may_bootstrap: bool,
     /// The latest snapshot, if there is one. It covers all compacted entries, and may also cover entries that are still
     /// in the log.
     pub snapshot: Option<Snapshot>,
@@ -86,21 +86,21 @@ pub(super) struct Core<C> {
     pub is_snapshot_new: bool,
     /// The term of the last leader that transferred leadership to this replica. A transfer ends the old leader's lease,
     /// so this replica need not wait for that lease to expire.
-    pub released: Option<Term>,
+    pub transfer_term: Option<Term>,
     /// A snapshot that is being received.
-    pub incoming: Option<Incoming>,
+    pub incoming: Option<IncomingSnapshot>,
     pub outbox: Vec<Envelope<C>>,
-    pub port: Port,
+    pub write_tracker: WriteTracker,
     /// Outgoing messages that wait for a disk write to become durable, each with that write's sequence number.
-    waiting: VecDeque<(u64, Envelope<C>)>,
+    held_messages: VecDeque<(u64, Envelope<C>)>,
     /// The sequence number of the pending disk write that stores this replica's vote. `None` once the vote is durable.
     vote_write: Option<u64>,
 }
 
 impl<C: Command> Core<C> {
     pub(super) fn new(members: Members, options: Options, seed: u64, now: Time) -> Core<C> {
-        let mut chance = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let incarnation = Incarnation(chance.random());
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let incarnation = Incarnation(rng.random());
         let peers = members
             .peers()
             .iter()
@@ -108,16 +108,16 @@ impl<C: Command> Core<C> {
             .collect();
         // A voter that starts empty may have lost its disk, and with it the record of its vote. Flag it, so that it
         // does not vote twice in one term. A non-voter needs no flag: it joins under a new ID, so it has never voted.
-        let is_newcomer = members.is_voter(members.own());
+        let is_newcomer = members.is_voter(members.own_id());
         let log = match options.storage {
             Storage::Memory => Log::default(),
             Storage::Stable => Log::stored(),
         };
         Core {
-            founders: members.clone(),
+            initial_members: members.clone(),
             members,
             options,
-            chance,
+            rng,
             now,
             timers: Timers::default(),
             term: Term(0),
@@ -128,16 +128,16 @@ impl<C: Command> Core<C> {
             leader_commit: (Time::ZERO, Index::ZERO),
             incarnation,
             peers,
-            identified: 0,
+            known_incarnations: 0,
             is_newcomer,
-            may_found: true,
+            may_bootstrap: true,
             snapshot: None,
             is_snapshot_new: false,
-            released: None,
+            transfer_term: None,
             incoming: None,
             outbox: Vec::new(),
-            port: Port::default(),
-            waiting: VecDeque::new(),
+            write_tracker: WriteTracker::default(),
+            held_messages: VecDeque::new(),
             vote_write: None,
         }
     }
@@ -166,12 +166,12 @@ impl<C: Command> Core<C> {
         core.voted_for = hard_state.voted_for;
         core.incarnation = hard_state.incarnation;
         core.is_newcomer = hard_state.is_newcomer;
-        core.identified = hard_state.known.len();
-        for (id, incarnation) in hard_state.known {
+        core.known_incarnations = hard_state.peer_incarnations.len();
+        for (id, incarnation) in hard_state.peer_incarnations {
             core.peers.entry(id).or_default().incarnation = Some(incarnation);
         }
-        core.follow_configuration();
-        core.port = Port::restored(core.changeable());
+        core.apply_configuration();
+        core.write_tracker = WriteTracker::restored(core.hard_state_summary());
         let last = core.log.last().term;
         if last > core.term {
             // The replica crashed after storing entries of a new term, but before storing the term itself. Adopt that
@@ -183,13 +183,15 @@ impl<C: Command> Core<C> {
     }
 
     /// Adopts the latest cluster configuration in the log. Call this after changing the log.
-    pub(super) fn follow_configuration(&mut self) {
+    pub(super) fn apply_configuration(&mut self) {
         if !self.options.members_change {
             return;
         }
         let configuration = self.log.configuration();
-        let members =
-            configuration.map_or_else(|| self.founders.clone(), |it| it.members(self.own()));
+        let members = configuration.map_or_else(
+            || self.initial_members.clone(),
+            |it| it.members(self.own_id()),
+        );
         if members != self.members {
             if let Some(configuration) = configuration {
                 info!("the configuration is now: {configuration}");
@@ -201,24 +203,25 @@ impl<C: Command> Core<C> {
 
     /// Whether to accept messages from `id`. Known peers are always accepted. If membership changes are enabled, a
     /// limited number of unknown senders are accepted too, because they may have just joined.
-    pub(super) fn listens_to(&self, id: Id) -> bool {
-        let may_be_member = || id != self.own() && !id.is_unknown() && !self.log.has_removed(id);
+    pub(super) fn accepts_from(&self, id: Id) -> bool {
+        let may_be_member = || id != self.own_id() && !id.is_unknown() && !self.log.has_removed(id);
         let has_room = || self.peers.contains_key(&id) || self.peers.len() < 4 * MAX_MEMBERS;
         self.members.is_peer(id) || self.options.members_change && may_be_member() && has_room()
     }
 
     /// Whether this replica may become a candidate. It must be a voter. If its log is empty, it must also be allowed to
     /// bootstrap a new cluster.
-    pub(super) fn may_stand(&self) -> bool {
-        self.members.is_voter(self.own()) && (self.may_found || self.log.last() != LogId::default())
+    pub(super) fn may_campaign(&self) -> bool {
+        self.members.is_voter(self.own_id())
+            && (self.may_bootstrap || self.log.last() != LogId::default())
     }
 
-    pub(super) fn own(&self) -> Id {
-        self.members.own()
+    pub(super) fn own_id(&self) -> Id {
+        self.members.own_id()
     }
 
-    pub(super) fn leads(&self) -> bool {
-        self.leader == Some(self.own())
+    pub(super) fn is_leader(&self) -> bool {
+        self.leader == Some(self.own_id())
     }
 
     pub(super) fn incarnation(&self) -> Incarnation {
@@ -263,8 +266,8 @@ impl<C: Command> Core<C> {
 
     /// Adds the duration of two disk syncs to a timeout. An election needs two in a row: the candidate syncs its vote,
     /// and then the voters sync theirs. All disks are assumed to be as fast as the local one.
-    pub(super) fn election_patience(&self, time: Duration) -> Duration {
-        time + 2 * self.port.sync_time()
+    pub(super) fn plus_two_syncs(&self, time: Duration) -> Duration {
+        time + 2 * self.write_tracker.sync_time()
     }
 
     /// Records the commit index from a leader's message, unless a newer message has already arrived. `sent_at` is the
@@ -277,13 +280,13 @@ impl<C: Command> Core<C> {
 
     /// Whether this replica is the leader, or has received the leader's commit index in the current term.
     pub(super) fn knows_leader_commit(&self) -> bool {
-        self.leads() || self.leader_commit.0 > Time::ZERO
+        self.is_leader() || self.leader_commit.0 > Time::ZERO
     }
 
     /// Whether this replica's commit index has caught up with the last one received from a leader. Always true on the
     /// leader.
-    pub(super) fn is_current(&self) -> bool {
-        self.leads() || self.log.commit() >= self.leader_commit.1
+    pub(super) fn has_reached_leader_commit(&self) -> bool {
+        self.is_leader() || self.log.commit_index() >= self.leader_commit.1
     }
 
     /// Appends an entry of the current term to the log.
@@ -294,7 +297,7 @@ impl<C: Command> Core<C> {
 
     /// Raises the commit index to `index`, unless it is higher already.
     pub(super) fn commit_at_least(&mut self, index: Index) {
-        if index > self.log.commit() {
+        if index > self.log.commit_index() {
             self.log.commit_through(index);
         }
     }
@@ -312,15 +315,16 @@ impl<C: Command> Core<C> {
         };
         let envelope = Envelope { to, message };
         // Vote requests and vote responses must wait until this replica's term and vote are durable.
-        let is_promise = matches!(envelope.message.body, Body::Vote(_) | Body::VoteResponse(_))
-            && !self.options.makes(Mistake::VoteBeforeSync);
-        let awaited = match is_promise || !self.port.has_identity() {
+        let is_vote_message =
+            matches!(envelope.message.body, Body::Vote(_) | Body::VoteResponse(_))
+                && !self.options.makes(Mistake::VoteBeforeSync);
+        let awaited = match is_vote_message || !self.write_tracker.is_incarnation_durable() {
             true => self.awaited_write(),
             false => None,
         };
         match awaited {
             None => self.outbox.push(envelope),
-            Some(number) if is_promise => self.waiting.push_back((number, envelope)),
+            Some(number) if is_vote_message => self.held_messages.push_back((number, envelope)),
             // This replica is new, and its random storage ID is not durable yet. Peers must not see an ID that a crash
             // could still change, so drop the message. Raft tolerates message loss.
             Some(_) => {}
@@ -332,8 +336,9 @@ impl<C: Command> Core<C> {
         match self.options.storage {
             Storage::Memory => None,
             Storage::Stable => {
-                let is_news = self.port.is_news(self.changeable());
-                self.port.last_write(is_news || self.log.is_unwritten())
+                let is_changed = self.write_tracker.has_changed(self.hard_state_summary());
+                self.write_tracker
+                    .awaited_write(is_changed || self.log.has_unwritten())
             }
         }
     }
@@ -341,15 +346,18 @@ impl<C: Command> Core<C> {
     /// Collects all unwritten changes to the persistent state into one disk write. Returns `None` if there is nothing
     /// to write.
     pub(super) fn take_write(&mut self) -> Option<Write<C>> {
-        let present = self.changeable();
-        let is_news = self.port.is_news(present);
-        if self.options.storage == Storage::Memory || !is_news && !self.log.is_unwritten() {
+        let summary = self.hard_state_summary();
+        let is_changed = self.write_tracker.has_changed(summary);
+        if self.options.storage == Storage::Memory || !is_changed && !self.log.has_unwritten() {
             return None;
         }
-        let number = self.port.begin_write(self.now, present);
+        let number = self.write_tracker.begin_write(self.now, summary);
         let last = self.log.last_index();
-        let extent = self.log.extent_mut().expect("it is kept on stable storage");
-        let News {
+        let extent = self
+            .log
+            .write_tracker_mut()
+            .expect("it is kept on stable storage");
+        let LogChanges {
             is_replaced,
             truncate_after,
             first,
@@ -359,27 +367,35 @@ impl<C: Command> Core<C> {
             snapshot: self.snapshot.clone().filter(|_| is_replaced),
             truncate_after,
             first,
-            entries: self.log.from(first).cloned().collect(),
-            hard_state: is_news.then(|| self.hard_state()),
+            entries: self.log.entries_from(first).cloned().collect(),
+            hard_state: is_changed.then(|| self.hard_state()),
         })
     }
 
     /// Records that the disk writes with sequence numbers up to `number` are durable, and sends the messages that
     /// waited for them. Returns `true` if this replica's vote has just become durable.
     pub(super) fn note_durable(&mut self, number: u64) -> bool {
-        self.port.note_durable(self.now, number);
-        if let Some(extent) = self.log.extent_mut() {
+        self.write_tracker.note_durable(self.now, number);
+        if let Some(extent) = self.log.write_tracker_mut() {
             extent.note_durable(number);
         }
-        while let Some((_, envelope)) = self.waiting.pop_front_if(|(write, _)| *write <= number) {
+        while let Some((_, envelope)) = self
+            .held_messages
+            .pop_front_if(|(write, _)| *write <= number)
+        {
             self.outbox.push(envelope);
         }
         let vote_write = self.vote_write.take_if(|write| *write <= number);
         vote_write.is_some()
     }
 
-    fn changeable(&self) -> Changeable {
-        (self.term, self.voted_for, self.is_newcomer, self.identified)
+    fn hard_state_summary(&self) -> HardStateSummary {
+        (
+            self.term,
+            self.voted_for,
+            self.is_newcomer,
+            self.known_incarnations,
+        )
     }
 
     fn hard_state(&self) -> HardState {
@@ -389,7 +405,7 @@ impl<C: Command> Core<C> {
             voted_for: self.voted_for,
             incarnation: self.incarnation,
             is_newcomer: self.is_newcomer,
-            known: peers
+            peer_incarnations: peers
                 .filter_map(|(&id, peer)| Some((id, peer.incarnation?)))
                 .collect(),
         }
@@ -404,12 +420,12 @@ impl<C: Command> Core<C> {
 
     /// Checks that `peer` has not lost its data. A peer picks a new random `incarnation` whenever it starts with empty
     /// storage. The first call records this value, and later calls return `false` if it differs.
-    pub(super) fn knows(&mut self, peer: Id, incarnation: Incarnation) -> bool {
-        if !self.listens_to(peer) {
+    pub(super) fn check_incarnation(&mut self, peer: Id, incarnation: Incarnation) -> bool {
+        if !self.accepts_from(peer) {
             return false;
         }
         let known = &mut self.peers.entry(peer).or_default().incarnation;
-        self.identified += usize::from(known.is_none());
+        self.known_incarnations += usize::from(known.is_none());
         let known = *known.get_or_insert(incarnation);
         if known != incarnation {
             error!(
@@ -434,21 +450,21 @@ impl<C: Command> Core<C> {
     /// A random duration from `low` to `high`, both included.
     pub(super) fn random_duration(&mut self, low: Duration, high: Duration) -> Duration {
         let nanos = self
-            .chance
+            .rng
             .random_range(low.as_nanos() as u64..=high.as_nanos() as u64);
         Duration::from_nanos(nanos)
     }
 
     /// Hashes the role-independent state for the model checker.
-    pub(super) fn fingerprint(&self, measure: Measure, hasher: &mut impl Hasher) {
+    pub(super) fn fingerprint(&self, scale: TimeScale, hasher: &mut impl Hasher) {
         let Core {
             // The model checker can ignore the members, because they are derived from the log.
             members: _,
             // The model checker can ignore the initial members, because they never change.
-            founders: _,
+            initial_members: _,
             options,
             // The model checker can ignore the random number generator, which it reseeds before each step.
-            chance: _,
+            rng: _,
             now: _,
             timers,
             term,
@@ -459,34 +475,43 @@ impl<C: Command> Core<C> {
             leader_commit,
             incarnation,
             peers,
-            identified,
+            known_incarnations,
             is_newcomer,
-            may_found,
+            may_bootstrap,
             snapshot,
             is_snapshot_new,
-            released,
+            transfer_term,
             incoming,
             outbox,
-            port,
-            waiting,
+            write_tracker,
+            held_messages,
             vote_write,
         } = self;
         // The model checker needs to know only whether this replica has suspected the leader, not how many times.
         (term, voted_for, leader, suspicions.min(&1)).hash(hasher);
-        (incarnation, identified, is_newcomer, may_found, outbox).hash(hasher);
-        timers.fingerprint(measure, hasher);
-        port.fingerprint(measure, hasher);
-        for (number, envelope) in waiting {
-            (port.distance(*number), envelope).hash(hasher);
+        (
+            incarnation,
+            known_incarnations,
+            is_newcomer,
+            may_bootstrap,
+            outbox,
+        )
+            .hash(hasher);
+        timers.fingerprint(scale, hasher);
+        write_tracker.fingerprint(scale, hasher);
+        for (number, envelope) in held_messages {
+            (write_tracker.distance(*number), envelope).hash(hasher);
         }
-        vote_write.map(|write| port.distance(write)).hash(hasher);
+        vote_write
+            .map(|write| write_tracker.distance(write))
+            .hash(hasher);
         (snapshot, is_snapshot_new, incoming).hash(hasher);
-        (*released == Some(log.last().term)).hash(hasher);
+        (*transfer_term == Some(log.last().term)).hash(hasher);
         // The leader's commit index has no effect once this replica has caught up with it, so the model checker then
         // ignores it.
-        let news = Some(leader_commit).filter(|(_, index)| *index > log.commit());
+        let news = Some(leader_commit).filter(|(_, index)| *index > log.commit_index());
         news.hash(hasher);
-        log.fingerprint(measure, options, hasher);
+        log.fingerprint(scale, options, hasher);
         for (
             id,
             Peer {
@@ -498,7 +523,7 @@ impl<C: Command> Core<C> {
             // All peers that have been silent for longer than `campaign_timeout` are treated alike. Cap the age there,
             // so that the model checker has fewer states to explore.
             let lately = options.timing.campaign_timeout;
-            let age = heard_at.map(|at| measure.age(at, lately));
+            let age = heard_at.map(|at| scale.age(at, lately));
             (id, age, incarnation).hash(hasher);
         }
         // A new leader that uses routes prefers the followers that it has heard from most recently. So the order of
@@ -509,6 +534,6 @@ impl<C: Command> Core<C> {
     /// Reseeds the random number generator, so that a step of the model checker does not depend on earlier random
     /// draws.
     pub(super) fn reseed(&mut self, seed: u64) {
-        self.chance = Xoshiro256PlusPlus::seed_from_u64(seed);
+        self.rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     }
 }

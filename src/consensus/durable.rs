@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::entry::{Command, Entry, Payload};
-use super::fingerprint::Measure;
+use super::fingerprint::TimeScale;
 use super::members::Members;
 use super::message::Receipt;
 use super::snapshot::Snapshot;
@@ -39,7 +39,7 @@ pub struct HardState {
     pub is_newcomer: bool,
     /// Each peer's incarnation: a random ID that lasts as long as the peer's data. A peer that shows up with a
     /// different incarnation has forgotten its votes, so its messages are ignored.
-    pub known: Vec<(Id, Incarnation)>,
+    pub peer_incarnations: Vec<(Id, Incarnation)>,
 }
 
 /// A set of changes to stable storage. They must be stored in this order:
@@ -101,12 +101,17 @@ impl<C: Command> Restored<C> {
     /// A description of the first problem found.
     pub fn check_fixed(&self, members: &Members) -> Result<(), String> {
         let HardState {
-            voted_for, known, ..
+            voted_for,
+            peer_incarnations,
+            ..
         } = &self.hard_state;
         if let Some(id) = voted_for.filter(|&id| !members.contains(id)) {
             return Err(format!("the stored vote is for {id}, which is no member"));
         }
-        if let Some((id, _)) = known.iter().find(|(id, _)| !members.is_peer(*id)) {
+        if let Some((id, _)) = peer_incarnations
+            .iter()
+            .find(|(id, _)| !members.is_peer(*id))
+        {
             return Err(format!("the stored peer {id} is no other member"));
         }
         let is_configured = self.snapshot.iter().any(|it| it.configuration.is_some())
@@ -145,26 +150,26 @@ impl<C: Command> Restored<C> {
 
 /// Tracks how much of the log has been submitted to storage, and how much is already durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Extent {
+pub(super) struct LogWriteTracker {
     /// The index up to which the log has been submitted to storage. Truncating the log can lower it.
-    handed: Index,
+    submitted: Index,
     /// A pending truncation: the next write must remove the stored entries after this index.
-    cut_after: Option<Index>,
+    pending_truncation: Option<Index>,
     /// Whether a received snapshot has replaced the log since the last write.
     is_replaced: bool,
     /// The writes in flight, as (write number, last log index covered).
-    under_way: VecDeque<(u64, Index)>,
+    in_flight: VecDeque<(u64, Index)>,
     /// The last durable index.
     durable: Index,
 }
 
-impl Extent {
+impl LogWriteTracker {
     /// The initial state after a restart. The log was read from storage, so all entries through `last` are durable.
-    pub(super) fn restored(last: Index) -> Extent {
-        Extent {
-            handed: last,
+    pub(super) fn restored(last: Index) -> LogWriteTracker {
+        LogWriteTracker {
+            submitted: last,
             durable: last,
-            ..Extent::default()
+            ..LogWriteTracker::default()
         }
     }
 
@@ -175,15 +180,22 @@ impl Extent {
     /// Hashes this state for the model checker. States that differ only in their writes' sequence numbers hash alike.
     pub(super) fn fingerprint(&self, hasher: &mut impl std::hash::Hasher) {
         use std::hash::Hash;
-        let Extent {
-            handed,
-            cut_after,
+        let LogWriteTracker {
+            submitted,
+            pending_truncation,
             is_replaced,
-            under_way,
+            in_flight,
             durable,
         } = self;
-        (handed, cut_after, is_replaced, durable, under_way.len()).hash(hasher);
-        for (_, through) in under_way {
+        (
+            submitted,
+            pending_truncation,
+            is_replaced,
+            durable,
+            in_flight.len(),
+        )
+            .hash(hasher);
+        for (_, through) in in_flight {
             through.hash(hasher);
         }
     }
@@ -191,46 +203,46 @@ impl Extent {
     /// Records that the whole log was replaced by a snapshot that ends at index `base`. Nothing counts as durable until
     /// that snapshot is stored.
     pub(super) fn replace(&mut self, base: Index) {
-        *self = Extent {
-            handed: base,
+        *self = LogWriteTracker {
+            submitted: base,
             is_replaced: true,
-            ..Extent::default()
+            ..LogWriteTracker::default()
         };
     }
 
     /// Records that all entries after `index` were removed from the log.
     pub(super) fn truncate_after(&mut self, index: Index) {
-        if index < self.handed {
-            let before = self.cut_after.unwrap_or(index);
-            self.cut_after = Some(before.min(index));
-            self.handed = index;
+        if index < self.submitted {
+            let before = self.pending_truncation.unwrap_or(index);
+            self.pending_truncation = Some(before.min(index));
+            self.submitted = index;
         }
         self.durable = self.durable.min(index);
-        for (_, through) in &mut self.under_way {
+        for (_, through) in &mut self.in_flight {
             *through = index.min(*through);
         }
     }
 
     /// Whether a log that ends at `last` has changes that were not yet submitted to storage.
-    pub(super) fn is_behind(&self, last: Index) -> bool {
-        self.is_replaced || self.cut_after.is_some() || self.handed < last
+    pub(super) fn has_unwritten(&self, last: Index) -> bool {
+        self.is_replaced || self.pending_truncation.is_some() || self.submitted < last
     }
 
     /// Records the start of a disk write that stores the log up to index `last`. Returns the changes to write.
-    pub(super) fn begin_write(&mut self, number: u64, last: Index) -> News {
-        let first = self.handed.next();
-        self.handed = last;
-        self.under_way.push_back((number, last));
-        News {
+    pub(super) fn begin_write(&mut self, number: u64, last: Index) -> LogChanges {
+        let first = self.submitted.next();
+        self.submitted = last;
+        self.in_flight.push_back((number, last));
+        LogChanges {
             is_replaced: std::mem::take(&mut self.is_replaced),
-            truncate_after: self.cut_after.take(),
+            truncate_after: self.pending_truncation.take(),
             first,
         }
     }
 
     /// Records that all writes through `number` are durable.
     pub(super) fn note_durable(&mut self, number: u64) {
-        while let Some((_, through)) = self.under_way.pop_front_if(|(write, _)| *write <= number) {
+        while let Some((_, through)) = self.in_flight.pop_front_if(|(write, _)| *write <= number) {
             self.durable = self.durable.max(through);
         }
     }
@@ -238,7 +250,7 @@ impl Extent {
 
 /// Changes to a log since the last write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct News {
+pub(super) struct LogChanges {
     /// Whether a received snapshot has replaced the whole log.
     pub is_replaced: bool,
     /// The index after which stored entries must be removed; `None` if there are none to remove.
@@ -249,7 +261,7 @@ pub(super) struct News {
 
 /// An acknowledgement of an append or a snapshot. It may be sent only when the data is durable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct OwedReceipt {
+pub(super) struct PendingReceipt {
     /// The only term in which this acknowledgement may be sent.
     pub term: Term,
     /// The leader that gets the acknowledgement.
@@ -261,22 +273,22 @@ pub(super) struct OwedReceipt {
     pub receipts: Vec<Receipt>,
     /// Whether this follower may commit the entries on its own, if `receipts` shows that a quorum has them. It must not
     /// while an old leader may still hold a lease.
-    pub counts: bool,
+    pub may_commit: bool,
     /// Whether the leader requires a response even if the append succeeded.
     pub response_wanted: bool,
     /// When the leader sent the message that is being acknowledged, by the leader's clock.
     pub sent_at: Time,
 }
 
-impl OwedReceipt {
+impl PendingReceipt {
     /// Creates an acknowledgement of all entries through index `matched`.
-    pub(super) fn new(term: Term, leader: Id, matched: Index, sent_at: Time) -> OwedReceipt {
-        OwedReceipt {
+    pub(super) fn new(term: Term, leader: Id, matched: Index, sent_at: Time) -> PendingReceipt {
+        PendingReceipt {
             term,
             leader,
             matched,
             receipts: Vec::new(),
-            counts: false,
+            may_commit: false,
             response_wanted: true,
             sent_at,
         }
@@ -285,38 +297,38 @@ impl OwedReceipt {
 
 /// The maximum number of acknowledgements that wait for a sync. Further ones are dropped; consensus tolerates lost
 /// messages.
-const MAX_OWED: usize = 16_384;
+const MAX_PENDING_RECEIPTS: usize = 16_384;
 
 /// Tracks the replica's writes to stable storage, and holds back acknowledgements until their data is durable.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Port {
+pub(super) struct WriteTracker {
     /// Whether this replica was restored from stable storage.
-    was_here: bool,
+    is_restored: bool,
     /// The sequence number of the latest write submitted to storage.
-    handed: u64,
+    submitted: u64,
     /// The sequence number of the latest durable write. All earlier writes are durable too.
     durable: u64,
     /// The hard state as last written, used to detect changes.
-    written: Option<Changeable>,
+    written: Option<HardStateSummary>,
     /// The write that is being timed to measure the disk's latency, as (write number, submission time).
     timed: Option<(u64, Time)>,
     /// The latest measurement of how long a write takes to become durable.
     sync_time: Duration,
     /// The postponed acknowledgements in order, each with the number of the disk write that it waits for.
-    owed: VecDeque<(u64, OwedReceipt)>,
+    pending_receipts: VecDeque<(u64, PendingReceipt)>,
 }
 
 /// A summary of the hard state, used to detect changes cheaply: (term, vote, whether the replica has yet to catch up
 /// after starting empty, number of known peers).
-pub(super) type Changeable = (Term, Option<Id>, bool, usize);
+pub(super) type HardStateSummary = (Term, Option<Id>, bool, usize);
 
-impl Port {
+impl WriteTracker {
     /// The initial state after a restart from stable storage. `written` describes the hard state found there.
-    pub(super) fn restored(written: Changeable) -> Port {
-        Port {
-            was_here: true,
+    pub(super) fn restored(written: HardStateSummary) -> WriteTracker {
+        WriteTracker {
+            is_restored: true,
             written: Some(written),
-            ..Port::default()
+            ..WriteTracker::default()
         }
     }
 
@@ -324,31 +336,31 @@ impl Port {
     ///
     /// No message may be sent until the ID is stored. Otherwise the replica could crash and return with a new ID. Its
     /// peers would conclude that it had lost its data, and would ignore it.
-    pub(super) fn has_identity(&self) -> bool {
-        self.was_here || self.durable > 0
+    pub(super) fn is_incarnation_durable(&self) -> bool {
+        self.is_restored || self.durable > 0
     }
 
     /// Whether the hard state has changed since it was last written.
-    pub(super) fn is_news(&self, present: Changeable) -> bool {
-        self.written != Some(present)
+    pub(super) fn has_changed(&self, summary: HardStateSummary) -> bool {
+        self.written != Some(summary)
     }
 
     /// The sequence number of the write that will make the current state durable; `None` if the state is durable
-    /// already. `is_behind` says whether there are changes that have not been submitted to storage yet.
-    pub(super) fn last_write(&self, is_behind: bool) -> Option<u64> {
-        match is_behind {
-            true => Some(self.handed + 1),
-            false => Some(self.handed).filter(|_| self.durable < self.handed),
+    /// already. `has_unwritten` says whether there are changes that have not been submitted to storage yet.
+    pub(super) fn awaited_write(&self, has_unwritten: bool) -> Option<u64> {
+        match has_unwritten {
+            true => Some(self.submitted + 1),
+            false => Some(self.submitted).filter(|_| self.durable < self.submitted),
         }
     }
 
-    /// Records that a new write is being submitted, and returns its sequence number. `present` summarises the current
+    /// Records that a new write is being submitted, and returns its sequence number. `summary` summarises the current
     /// hard state.
-    pub(super) fn begin_write(&mut self, now: Time, present: Changeable) -> u64 {
-        self.written = Some(present);
-        self.handed += 1;
-        self.timed.get_or_insert((self.handed, now));
-        self.handed
+    pub(super) fn begin_write(&mut self, now: Time, summary: HardStateSummary) -> u64 {
+        self.written = Some(summary);
+        self.submitted += 1;
+        self.timed.get_or_insert((self.submitted, now));
+        self.submitted
     }
 
     /// How long the last measured write took to become durable.
@@ -363,13 +375,13 @@ impl Port {
     /// If write `number` has not been submitted yet. Without this check, a vote could be sent before it is on disk.
     pub(super) fn note_durable(&mut self, now: Time, number: u64) {
         assert!(
-            number <= self.handed,
+            number <= self.submitted,
             "write {number} cannot be durable: the last one was {}",
-            self.handed
+            self.submitted
         );
         self.durable = self.durable.max(number);
-        if let Some((_, handed_at)) = self.timed.take_if(|(write, _)| *write <= number) {
-            self.sync_time = now.since(handed_at);
+        if let Some((_, submitted_at)) = self.timed.take_if(|(write, _)| *write <= number) {
+            self.sync_time = now.since(submitted_at);
         }
     }
 
@@ -378,48 +390,56 @@ impl Port {
         number.saturating_sub(self.durable)
     }
 
-    pub(super) fn owe(&mut self, write: u64, receipt: OwedReceipt) {
-        if self.owed.len() < MAX_OWED {
-            self.owed.push_back((write, receipt));
+    pub(super) fn hold_receipt(&mut self, write: u64, receipt: PendingReceipt) {
+        if self.pending_receipts.len() < MAX_PENDING_RECEIPTS {
+            self.pending_receipts.push_back((write, receipt));
         }
     }
 
     /// Removes and returns the next postponed acknowledgement whose data is now durable.
-    pub(super) fn take_sendable(&mut self) -> Option<OwedReceipt> {
+    pub(super) fn take_sendable(&mut self) -> Option<PendingReceipt> {
         let durable = self.durable;
-        let (_, owed) = self.owed.pop_front_if(|(write, _)| *write <= durable)?;
+        let (_, owed) = self
+            .pending_receipts
+            .pop_front_if(|(write, _)| *write <= durable)?;
         Some(owed)
     }
 
     /// Hashes this state for the model checker. Sequence numbers are hashed as offsets from the last durable write, so
     /// that equivalent states hash alike.
-    pub(super) fn fingerprint(&self, measure: Measure, hasher: &mut impl std::hash::Hasher) {
+    pub(super) fn fingerprint(&self, scale: TimeScale, hasher: &mut impl std::hash::Hasher) {
         use std::hash::Hash;
-        let Port {
-            was_here,
-            handed,
+        let WriteTracker {
+            is_restored,
+            submitted,
             durable,
             written,
             timed,
             sync_time,
-            owed,
+            pending_receipts,
         } = self;
-        let timed = timed.map(|(write, at)| (self.distance(write), measure.age(at, Duration::MAX)));
+        let timed = timed.map(|(write, at)| (self.distance(write), scale.age(at, Duration::MAX)));
         (timed, sync_time).hash(hasher);
-        let has_identity = *was_here || *durable > 0;
-        (handed - durable, has_identity, written, owed.len()).hash(hasher);
-        for (after, owed) in owed {
-            let OwedReceipt {
+        let has_identity = *is_restored || *durable > 0;
+        (
+            submitted - durable,
+            has_identity,
+            written,
+            pending_receipts.len(),
+        )
+            .hash(hasher);
+        for (after, owed) in pending_receipts {
+            let PendingReceipt {
                 term,
                 leader,
                 matched,
                 receipts,
-                counts,
+                may_commit,
                 response_wanted,
                 sent_at,
             } = owed;
             (self.distance(*after), term, leader, matched, receipts).hash(hasher);
-            (counts, response_wanted, sent_at).hash(hasher);
+            (may_commit, response_wanted, sent_at).hash(hasher);
         }
     }
 }
@@ -428,8 +448,8 @@ impl Port {
 mod tests {
     use super::*;
 
-    fn news(cut: Option<u64>, first: u64) -> News {
-        News {
+    fn changes(cut: Option<u64>, first: u64) -> LogChanges {
+        LogChanges {
             is_replaced: false,
             truncate_after: cut.map(Index),
             first: Index(first),
@@ -438,12 +458,12 @@ mod tests {
 
     #[test]
     fn what_is_cut_is_not_durable_any_more_though_its_write_ends_later() {
-        let mut extent = Extent::default();
-        assert_eq!(extent.begin_write(1, Index(5)), news(None, 1));
+        let mut extent = LogWriteTracker::default();
+        assert_eq!(extent.begin_write(1, Index(5)), changes(None, 1));
         extent.truncate_after(Index(3));
-        assert!(extent.is_behind(Index(3)));
+        assert!(extent.has_unwritten(Index(3)));
         // Write 1 contains the old entry 4, which was truncated. The new entry 4 is durable only after write 2.
-        assert_eq!(extent.begin_write(2, Index(4)), news(Some(3), 4));
+        assert_eq!(extent.begin_write(2, Index(4)), changes(Some(3), 4));
         extent.note_durable(1);
         assert_eq!(extent.durable(), Index(3));
         extent.note_durable(2);
@@ -454,25 +474,25 @@ mod tests {
 
     #[test]
     fn what_was_never_handed_over_need_not_be_cut_on_the_disk() {
-        let mut extent = Extent::restored(Index(2));
+        let mut extent = LogWriteTracker::restored(Index(2));
         extent.truncate_after(Index(2));
-        assert!(!extent.is_behind(Index(2)));
-        assert_eq!(extent.begin_write(1, Index(3)), news(None, 3));
+        assert!(!extent.has_unwritten(Index(2)));
+        assert_eq!(extent.begin_write(1, Index(3)), changes(None, 3));
     }
 
     #[test]
     fn a_snapshot_in_the_place_of_the_log_is_durable_with_its_own_write() {
-        let mut extent = Extent::default();
+        let mut extent = LogWriteTracker::default();
         extent.begin_write(1, Index(5));
         extent.replace(Index(9));
-        assert!(extent.is_behind(Index(9)));
-        let news = extent.begin_write(2, Index(9));
-        assert!(news.is_replaced);
-        assert_eq!(news.first, Index(10));
+        assert!(extent.has_unwritten(Index(9)));
+        let changes = extent.begin_write(2, Index(9));
+        assert!(changes.is_replaced);
+        assert_eq!(changes.first, Index(10));
         extent.note_durable(1);
         assert_eq!(extent.durable(), Index::ZERO);
         extent.note_durable(2);
         assert_eq!(extent.durable(), Index(9));
-        assert!(!extent.is_behind(Index(9)));
+        assert!(!extent.has_unwritten(Index(9)));
     }
 }

@@ -13,18 +13,18 @@ use super::time::Time;
 /// Makes timestamps relative before they are hashed: each becomes a number of clock ticks before or after `now`. So two
 /// states get the same fingerprint if one is just the other shifted in time.
 #[derive(Clone, Copy, Debug)]
-pub struct Measure {
+pub struct TimeScale {
     now: Time,
     step_ns: u64,
     horizon: Duration,
 }
 
-impl Measure {
+impl TimeScale {
     /// Creates a scale that counts time from `now` in ticks of length `step`. `horizon` is the longest timeout of the
     /// code on top of Raft: that code must behave the same for all timestamps that are at least so old.
-    pub fn new(now: Time, step: Duration, horizon: Duration) -> Measure {
+    pub fn new(now: Time, step: Duration, horizon: Duration) -> TimeScale {
         let step_ns = u64::try_from(step.as_nanos()).unwrap_or(u64::MAX).max(1);
-        Measure {
+        TimeScale {
             now,
             step_ns,
             horizon,
@@ -61,7 +61,7 @@ pub(crate) fn hash_order<T: Copy + Ord>(
     let mut order: Vec<_> = times.collect();
     order.sort_unstable();
     let mut before = None;
-    for (time, whose) in order {
-        (whose, before.replace(time) == Some(time)).hash(hasher);
+    for (time, peer) in order {
+        (peer, before.replace(time) == Some(time)).hash(hasher);
     }
 }

@@ -9,16 +9,16 @@ use super::types::{Index, LogId};
 
 /// The stored state of one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Image<C> {
+pub struct StorageImage<C> {
     hard_state: Option<HardState>,
     snapshot: Option<Snapshot>,
     /// The entries after the snapshot.
     entries: Vec<Entry<C>>,
 }
 
-impl<C> Default for Image<C> {
+impl<C> Default for StorageImage<C> {
     fn default() -> Self {
-        Image {
+        StorageImage {
             hard_state: None,
             snapshot: None,
             entries: Vec::new(),
@@ -26,10 +26,10 @@ impl<C> Default for Image<C> {
     }
 }
 
-impl<C: Clone> Image<C> {
+impl<C: Clone> StorageImage<C> {
     /// Counts the atomic parts of `write`: the snapshot, the truncation, each entry, and the hard state. A simulated
     /// crash can happen between any two parts.
-    pub fn parts(write: &Write<C>) -> usize {
+    pub fn count_parts(write: &Write<C>) -> usize {
         usize::from(write.snapshot.is_some())
             + usize::from(write.truncate_after.is_some())
             + write.entries.len()
@@ -112,7 +112,7 @@ impl<C: Clone> Image<C> {
     }
 }
 
-impl<C> Image<C> {
+impl<C> StorageImage<C> {
     /// The hard state, if one was stored.
     pub fn hard_state(&self) -> Option<&HardState> {
         self.hard_state.as_ref()
@@ -135,21 +135,21 @@ impl<C> Image<C> {
             return Some(LogId::default());
         }
         let term = match index.0.checked_sub(self.base().0 + 1) {
-            Some(place) => self.entries.get(place as usize)?.term,
-            None => self.snapshot.as_ref()?.spans.term_at(index)?,
+            Some(position) => self.entries.get(position as usize)?.term,
+            None => self.snapshot.as_ref()?.term_starts.term_at(index)?,
         };
         Some(LogId { term, index })
     }
 }
 
-impl<C> From<Restored<C>> for Image<C> {
+impl<C> From<Restored<C>> for StorageImage<C> {
     fn from(restored: Restored<C>) -> Self {
         let Restored {
             hard_state,
             snapshot,
             entries,
         } = restored;
-        Image {
+        StorageImage {
             hard_state: Some(hard_state),
             snapshot,
             entries,

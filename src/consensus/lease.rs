@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use super::core::Core;
 use super::entry::Command;
-use super::fingerprint::Measure;
+use super::fingerprint::TimeScale;
 use super::mistakes::Mistake;
 use super::time::Time;
 use super::types::Index;
@@ -38,7 +38,7 @@ use super::types::Index;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lease {
     /// The start of the lease: the time at which this leader created its latest committed entry.
-    from: Option<Time>,
+    start: Option<Time>,
     /// Whether the leader has given up its lease for a leadership transfer. Later commits do not bring the lease back.
     is_given_up: bool,
 }
@@ -47,12 +47,12 @@ impl Lease {
     /// Renews the lease after the leader has committed one of its own entries. `created_at` is that entry's creation
     /// time.
     pub(super) fn renew(&mut self, created_at: Time) {
-        self.from = Some(created_at);
+        self.start = Some(created_at);
     }
 
     /// Whether any entry of the leader's term has been committed.
     pub(super) fn was_held(&self) -> bool {
-        self.from.is_some()
+        self.start.is_some()
     }
 
     /// Gives up the lease for good.
@@ -61,28 +61,28 @@ impl Lease {
     }
 
     /// The remaining duration of the lease; `None` if the leader has no lease.
-    pub(super) fn left<C: Command>(&self, core: &Core<C>) -> Option<Duration> {
-        let (now, until) = (core.now, self.from? + duration(core));
+    pub(super) fn remaining<C: Command>(&self, core: &Core<C>) -> Option<Duration> {
+        let (now, until) = (core.now, self.start? + duration(core));
         (now < until && !self.is_given_up).then(|| until.since(now))
     }
 
     /// Hashes the lease for the model checker.
     pub(super) fn fingerprint<C: Command>(
         &self,
-        measure: Measure,
+        scale: TimeScale,
         core: &Core<C>,
         hasher: &mut impl Hasher,
     ) {
-        let Lease { from, is_given_up } = self;
-        let until = from.map(|from| measure.until(from + duration(core)));
-        (from.is_some(), is_given_up, until.unwrap_or(0)).hash(hasher);
+        let Lease { start, is_given_up } = self;
+        let until = start.map(|from| scale.until(from + duration(core)));
+        (start.is_some(), is_given_up, until.unwrap_or(0)).hash(hasher);
     }
 }
 
 /// The lease duration that a leader may use now. The duration is part of the cluster configuration. While a
 /// configuration change is uncommitted, the shorter of the old and new durations applies.
 pub(super) fn duration<C: Command>(core: &Core<C>) -> Duration {
-    let committed = duration_at(core, core.log.commit());
+    let committed = duration_at(core, core.log.commit_index());
     let latest = duration_at(core, core.log.last_index());
     if core.options.makes(Mistake::LongerLeaseTooEarly) {
         latest
@@ -112,9 +112,9 @@ fn duration_at<C: Command>(core: &Core<C>, index: Index) -> Duration {
 /// # Panics
 ///
 /// If the log does not record when this replica received its last entry.
-pub(super) fn commits_from<C: Command>(core: &Core<C>) -> Time {
+pub(super) fn earliest_commit_time<C: Command>(core: &Core<C>) -> Time {
     let (log, now) = (&core.log, core.now);
-    if log.last_index() == Index::ZERO || core.released == Some(log.last().term) {
+    if log.last_index() == Index::ZERO || core.transfer_term == Some(log.last().term) {
         return now;
     }
     let held_since = log

@@ -10,13 +10,13 @@
 use std::hash::{Hash, Hasher};
 
 use super::configuration::Configuration;
-use super::durable::Extent;
+use super::durable::LogWriteTracker;
 use super::entry::{Command, Entry, Payload};
-use super::fingerprint::Measure;
+use super::fingerprint::TimeScale;
 use super::options::{Limits, Options};
 use super::queue::Queue;
 use super::snapshot::Snapshot;
-use super::spans::Spans;
+use super::term_starts::TermStarts;
 use super::time::Time;
 use super::types::{Index, LogId};
 use crate::id::Id;
@@ -26,11 +26,11 @@ use crate::id::Id;
 pub struct Log<C> {
     base: Base,
     /// The entries that have not been compacted yet.
-    entries: Queue<Held<C>>,
+    entries: Queue<TimedEntry<C>>,
     /// An upper bound for the total encoded size of the entries, in bytes.
     bytes: usize,
     /// Entries that a received snapshot has replaced. They are freed a few at a time.
-    replaced: Vec<Queue<Held<C>>>,
+    replaced: Vec<Queue<TimedEntry<C>>>,
     commit: Index,
     /// The cluster configurations with their log indices: first the latest compacted one, if any, then those in
     /// `entries`.
@@ -38,12 +38,12 @@ pub struct Log<C> {
     /// The lowest index after which the log was truncated, if any. [`Log::take_truncation`] resets it.
     truncated_after: Option<Index>,
     /// The part of the log that is on stable storage; `None` if the log is only kept in memory.
-    extent: Option<Extent>,
+    write_tracker: Option<LogWriteTracker>,
 }
 
 /// An entry, and the time at which this replica created or received it.
 #[derive(Clone, Debug)]
-struct Held<C> {
+struct TimedEntry<C> {
     entry: Entry<C>,
     held_since: Time,
     /// An upper bound for the entry's encoded size, in bytes.
@@ -59,7 +59,7 @@ struct Base {
     /// leader uses the age of its last entry to tell when the old leader's lease expires.
     held_since: Time,
     /// The terms of the compacted entries.
-    spans: Spans,
+    term_starts: TermStarts,
 }
 
 impl<C> Default for Log<C> {
@@ -72,7 +72,7 @@ impl<C> Default for Log<C> {
             commit: Index::ZERO,
             configurations: Vec::new(),
             truncated_after: None,
-            extent: None,
+            write_tracker: None,
         }
     }
 }
@@ -80,24 +80,24 @@ impl<C> Default for Log<C> {
 impl<C> Log<C> {
     /// Whether the log is kept on stable storage.
     pub fn is_stored(&self) -> bool {
-        self.extent.is_some()
+        self.write_tracker.is_some()
     }
 
     /// The index of the last entry that is safely on disk. For a memory-only log, this is simply the last index.
-    pub fn durable(&self) -> Index {
-        let extent = self.extent.as_ref();
-        extent.map_or(self.last_index(), Extent::durable)
+    pub fn durable_index(&self) -> Index {
+        let write_tracker = self.write_tracker.as_ref();
+        write_tracker.map_or(self.last_index(), LogWriteTracker::durable)
     }
 
     /// The part of the log that is on stable storage; `None` if the log is only kept in memory.
-    pub(super) fn extent_mut(&mut self) -> Option<&mut Extent> {
-        self.extent.as_mut()
+    pub(super) fn write_tracker_mut(&mut self) -> Option<&mut LogWriteTracker> {
+        self.write_tracker.as_mut()
     }
 
     /// Whether the log has changes that were not yet submitted to storage.
-    pub(super) fn is_unwritten(&self) -> bool {
-        let extent = self.extent.as_ref();
-        extent.is_some_and(|it| it.is_behind(self.last_index()))
+    pub(super) fn has_unwritten(&self) -> bool {
+        let write_tracker = self.write_tracker.as_ref();
+        write_tracker.is_some_and(|it| it.has_unwritten(self.last_index()))
     }
 
     /// The term and index of the last entry. Both are 0 if there is no entry yet.
@@ -126,23 +126,23 @@ impl<C> Log<C> {
 
     /// Returns the index at which each term begins, for the log up to `last`. If there are too many terms, the oldest
     /// are left out.
-    pub(super) fn spans_through(&self, last: Index) -> Spans {
-        let mut spans = self.base.spans.clone();
-        let mut place = 0;
-        while let Some(held) = self.entries.at(place) {
-            let index = Index(self.base.id.index.0 + 1 + place as u64);
+    pub(super) fn term_starts_through(&self, last: Index) -> TermStarts {
+        let mut term_starts = self.base.term_starts.clone();
+        let mut position = 0;
+        while let Some(held) = self.entries.get(position) {
+            let index = Index(self.base.id.index.0 + 1 + position as u64);
             if index > last {
                 break;
             }
             let term = held.entry.term;
-            spans.note(LogId { term, index });
-            place = self.entries.partition_point(|held| held.entry.term <= term);
+            term_starts.note(LogId { term, index });
+            position = self.entries.partition_point(|held| held.entry.term <= term);
         }
-        spans
+        term_starts
     }
 
     /// The index of the last entry known to be committed.
-    pub fn commit(&self) -> Index {
+    pub fn commit_index(&self) -> Index {
         self.commit
     }
 
@@ -159,7 +159,7 @@ impl<C> Log<C> {
 
     /// The log index of the latest configuration; 0 if there is none. If the configuration came from a snapshot, this
     /// is the snapshot's last index.
-    pub fn configured_at(&self) -> Index {
+    pub fn configuration_index(&self) -> Index {
         self.configurations
             .last()
             .map_or(Index::ZERO, |(at, _)| *at)
@@ -180,9 +180,9 @@ impl<C> Log<C> {
         self.held_from(start)
             .take(limits.max_append_entries)
             .enumerate()
-            .take_while(|(place, held)| {
+            .take_while(|(position, held)| {
                 bytes += held.bytes;
-                *place == 0 || bytes <= limits.max_append_bytes
+                *position == 0 || bytes <= limits.max_append_bytes
             })
             .map(|(_, held)| held.entry.clone())
             .collect()
@@ -200,7 +200,7 @@ impl<C> Log<C> {
             return Some(LogId::default());
         }
         let term = match index <= self.base.id.index {
-            true => self.base.spans.term_at(index)?,
+            true => self.base.term_starts.term_at(index)?,
             false => self.entry(index)?.term,
         };
         Some(LogId { term, index })
@@ -230,25 +230,25 @@ impl<C> Log<C> {
     /// # Panics
     ///
     /// If the entry at `start` has been removed.
-    pub fn from(&self, start: Index) -> impl Iterator<Item = &Entry<C>> {
+    pub fn entries_from(&self, start: Index) -> impl Iterator<Item = &Entry<C>> {
         self.held_from(start).map(|held| &held.entry)
     }
 
-    fn held_from(&self, start: Index) -> impl Iterator<Item = &Held<C>> {
-        let behind = self.base.id.index.next();
+    fn held_from(&self, start: Index) -> impl Iterator<Item = &TimedEntry<C>> {
+        let first = self.base.id.index.next();
         assert!(
-            start >= behind,
-            "entries from {start} on are wanted, but the log begins at {behind}"
+            start >= first,
+            "entries from {start} on are wanted, but the log begins at {first}"
         );
-        let skipped = (start.0 - behind.0).min(self.entries.len() as u64) as usize;
-        self.entries.from(skipped)
+        let skipped = (start.0 - first.0).min(self.entries.len() as u64) as usize;
+        self.entries.iter_from(skipped)
     }
 
     /// The entries in memory, each with its index.
     pub fn entries(&self) -> impl DoubleEndedIterator<Item = (Index, &Entry<C>)> {
         let first = self.base.id.index.next().0;
-        let entries = self.entries.from(0).enumerate();
-        entries.map(move |(place, held)| (Index(first + place as u64), &held.entry))
+        let entries = self.entries.iter_from(0).enumerate();
+        entries.map(move |(position, held)| (Index(first + position as u64), &held.entry))
     }
 
     /// Finds the entry from which the leader should retry after this follower has rejected an append (Raft §5.3).
@@ -270,7 +270,7 @@ impl<C: Command> Log<C> {
     /// An empty log that is kept on stable storage.
     pub(super) fn stored() -> Log<C> {
         Log {
-            extent: Some(Extent::default()),
+            write_tracker: Some(LogWriteTracker::default()),
             ..Log::default()
         }
     }
@@ -288,12 +288,12 @@ impl<C: Command> Log<C> {
     ) -> Log<C> {
         let mut log = Log::default();
         if let Some(snapshot) = snapshot {
-            log.begin_behind(now, snapshot);
+            log.begin_after(now, snapshot);
         }
         for entry in entries {
             log.append(now, entry);
         }
-        log.extent = Some(Extent::restored(log.last_index()));
+        log.write_tracker = Some(LogWriteTracker::restored(log.last_index()));
         log
     }
 
@@ -315,7 +315,7 @@ impl<C: Command> Log<C> {
         }
         let bytes = entry.size_bound();
         self.bytes += bytes;
-        self.entries.push_back(Held {
+        self.entries.push_back(TimedEntry {
             entry,
             held_since: now,
             bytes,
@@ -344,8 +344,8 @@ impl<C: Command> Log<C> {
             .truncated_after
             .map_or(index, |before| before.min(index));
         self.truncated_after = Some(lowest);
-        if let Some(extent) = &mut self.extent {
-            extent.truncate_after(index);
+        if let Some(write_tracker) = &mut self.write_tracker {
+            write_tracker.truncate_after(index);
         }
     }
 
@@ -368,7 +368,7 @@ impl<C: Command> Log<C> {
             term: held.entry.term,
             index: first,
         };
-        self.base.spans.note(self.base.id);
+        self.base.term_starts.note(self.base.id);
         if self
             .configurations
             .get(1)
@@ -386,43 +386,43 @@ impl<C: Command> Log<C> {
     /// # Panics
     ///
     /// If the log already contains the snapshot's last entry, or is committed through that entry's index.
-    pub fn restart_behind(&mut self, now: Time, snapshot: &Snapshot) {
+    pub fn reset_to_snapshot(&mut self, now: Time, snapshot: &Snapshot) {
         let base = snapshot.last;
         assert!(
             base.index > self.commit && !self.holds(base),
             "a snapshot through {base} must not replace a newer log, committed through {}",
             self.commit
         );
-        self.restart(now, snapshot);
+        self.reset_unchecked(now, snapshot);
     }
 
     /// Replaces the log with an empty one that starts right after the snapshot's last entry. Does not check that the
     /// snapshot is newer than the log.
     ///
     /// If the log is on disk, the next disk write must store the snapshot first.
-    pub(super) fn restart(&mut self, now: Time, snapshot: &Snapshot) {
+    pub(super) fn reset_unchecked(&mut self, now: Time, snapshot: &Snapshot) {
         let base = snapshot.last;
         let mut replaced = std::mem::take(&mut self.replaced);
         replaced.push(std::mem::take(&mut self.entries));
-        let mut extent = self.extent.take();
-        if let Some(extent) = &mut extent {
-            extent.replace(base.index);
+        let mut write_tracker = self.write_tracker.take();
+        if let Some(write_tracker) = &mut write_tracker {
+            write_tracker.replace(base.index);
         }
         *self = Log {
             replaced,
-            extent,
+            write_tracker,
             ..Log::default()
         };
-        self.begin_behind(now, snapshot);
+        self.begin_after(now, snapshot);
     }
 
     /// Makes an empty log start right after the snapshot's last entry.
-    fn begin_behind(&mut self, now: Time, snapshot: &Snapshot) {
+    fn begin_after(&mut self, now: Time, snapshot: &Snapshot) {
         let base = snapshot.last;
         self.base = Base {
             id: base,
             held_since: now,
-            spans: snapshot.spans.clone(),
+            term_starts: snapshot.term_starts.clone(),
         };
         self.configurations
             .extend(snapshot.configuration.clone().map(|it| (base.index, it)));
@@ -471,9 +471,9 @@ impl<C> Log<C> {
         self.commit = index;
     }
 
-    fn held(&self, index: Index) -> Option<&Held<C>> {
-        let place = index.0.checked_sub(self.base.id.index.0 + 1)?;
-        self.entries.at(usize::try_from(place).ok()?)
+    fn held(&self, index: Index) -> Option<&TimedEntry<C>> {
+        let position = index.0.checked_sub(self.base.id.index.0 + 1)?;
+        self.entries.get(usize::try_from(position).ok()?)
     }
 }
 
@@ -481,7 +481,7 @@ impl<C: Hash> Log<C> {
     /// Hashes the log for the model checker.
     pub(super) fn fingerprint(
         &self,
-        measure: Measure,
+        scale: TimeScale,
         options: &Options,
         hasher: &mut impl Hasher,
     ) {
@@ -495,10 +495,10 @@ impl<C: Hash> Log<C> {
             commit,
             configurations,
             truncated_after,
-            extent,
+            write_tracker,
         } = self;
         (commit, truncated_after, entries.len()).hash(hasher);
-        if let Some(extent) = extent {
+        if let Some(extent) = write_tracker {
             extent.fingerprint(hasher);
         }
         let timing = &options.timing;
@@ -509,19 +509,19 @@ impl<C: Hash> Log<C> {
             .map(|(_, it)| it.lease)
             .fold(timing.lease, Ord::max);
         let limit = options.commit_deferral(lease).max(timing.quorum_doubt);
-        let limit = limit.max(timing.overdue());
-        (base.id, &base.spans, configurations).hash(hasher);
-        measure.age(base.held_since, limit).hash(hasher);
+        let limit = limit.max(timing.max_response_timeout());
+        (base.id, &base.term_starts, configurations).hash(hasher);
+        scale.age(base.held_since, limit).hash(hasher);
         let indices = (base.id.index.0 + 1..).map(Index);
-        for (index, held) in indices.zip(entries.from(0)) {
-            let Held {
+        for (index, held) in indices.zip(entries.iter_from(0)) {
+            let TimedEntry {
                 entry,
                 held_since,
                 bytes: _,
             } = held;
             // Do not hash the arrival times of entries before the commit index: consensus no longer needs them.
             let counts = index >= *commit;
-            (entry, counts.then(|| measure.age(*held_since, limit))).hash(hasher);
+            (entry, counts.then(|| scale.age(*held_since, limit))).hash(hasher);
         }
     }
 }

@@ -14,11 +14,11 @@ pub struct Members {
 }
 
 impl Members {
-    /// A cluster of the replica `own` and its peers, which may be in any order. All of them vote.
+    /// A cluster of the replica `own_id` and its peers, which may be in any order. All of them vote.
     ///
     /// # Panics
     ///
-    /// If `peers` contains `own` or a duplicate, or the cluster would have more than [`MAX_MEMBERS`] members.
+    /// If `peers` contains `own_id` or a duplicate, or the cluster would have more than [`MAX_MEMBERS`] members.
     pub fn new(own: Id, peers: &[Id]) -> Members {
         let mut sorted = peers.to_vec();
         sorted.sort_unstable();
@@ -75,7 +75,7 @@ impl Members {
     }
 
     /// Whether this replica is the only voter, so that no other one can lead.
-    pub fn votes_alone(&self) -> bool {
+    pub fn is_sole_voter(&self) -> bool {
         self.voters == [self.own]
     }
 
@@ -84,7 +84,7 @@ impl Members {
         self.voters.iter().filter(|id| counts(**id)).count() >= self.quorum()
     }
 
-    pub fn own(&self) -> Id {
+    pub fn own_id(&self) -> Id {
         self.own
     }
 
@@ -111,7 +111,7 @@ impl Members {
 
 /// Returns the nth largest of `values`, where n is `needed`. For example, `[5, 3, 9]` with `needed = 2` gives 5.
 /// Returns zero if there are too few values.
-pub(super) fn reached_by<T: Copy + Ord + Default>(
+pub(super) fn nth_largest<T: Copy + Ord + Default>(
     needed: usize,
     values: impl Iterator<Item = T> + Clone,
 ) -> T {
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn what_a_quorum_holds_is_what_that_many_reach() {
         let logs = [5, 3, 9, 3, 0].map(Index);
-        let reached = |needed| reached_by(needed, logs.into_iter()).0;
+        let reached = |needed| nth_largest(needed, logs.into_iter()).0;
         assert_eq!([1, 2, 3, 4, 5, 6].map(reached), [9, 5, 3, 3, 0, 0]);
     }
 }

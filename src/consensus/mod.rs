@@ -17,7 +17,7 @@
 //! | [`image`] | a model of the stored state, for simulations and checks |
 //! | `role` | follower, candidates and leader: the state and behaviour of each role (Raft §5.2 to §5.4) |
 //! | `replication` | sending entries to all followers, and handling their acknowledgements (§5.3) |
-//! | [`log`], [`spans`], `queue` | the entries, when each one was added to this log, and the commit index |
+//! | [`log`], [`term_starts`], `queue` | the entries, when each one was added to this log, and the commit index |
 //! | [`snapshot`], `compaction` | snapshots, and removing the entries that they cover |
 //! | `timers` | the times at which a replica acts without any input |
 //! | `lease` | the leader's lease, which committing an entry renews |
@@ -48,7 +48,7 @@ mod queue;
 mod replication;
 mod role;
 pub mod snapshot;
-pub mod spans;
+pub mod term_starts;
 pub mod time;
 mod timers;
 pub mod types;
@@ -61,7 +61,7 @@ pub use durable::{HardState, Restored, Write};
 pub use entry::{Command, Entry, Payload};
 pub use members::Members;
 pub use message::{Body, Message};
-pub use node::{Consensus, NotLeading};
+pub use node::{Consensus, NotLeader};
 pub use options::{Options, Storage};
 pub(crate) use replication::progress::{Progress, State};
 pub use time::Time;

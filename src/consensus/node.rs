@@ -8,7 +8,7 @@ use super::configuration::Configuration;
 use super::core::{Core, Envelope};
 use super::durable::{Restored, Write};
 use super::entry::{Command, Payload};
-use super::fingerprint::Measure;
+use super::fingerprint::TimeScale;
 use super::members::Members;
 use super::message::{Append, AppendResponse, Body, Message, SnapshotPart, VoteRequest};
 use super::mistakes::Mistake;
@@ -29,13 +29,13 @@ use crate::id::Id;
 /// The caller's event loop repeats these steps whenever an input has arrived or the [`deadline`](Self::deadline) is
 /// reached. This file has the functions in the same order.
 ///
-/// 1. Pass all inputs: [`receive`](Self::receive) for messages, [`durable`](Self::durable) for finished writes.
+/// 1. Pass all inputs: [`receive`](Self::receive) for messages, [`on_durable`](Self::on_durable) for finished writes.
 /// 2. Call [`advance`](Self::advance) once, and apply the committed entries of the [`log`](Self::log).
-/// 3. If the replica leads, [`propose`](Self::propose) commands, [`configure`](Self::configure) the members or
-///    [`hand_over`](Self::hand_over) the leadership.
+/// 3. If the replica leads, [`propose`](Self::propose) commands, [`propose_configuration`](Self::propose_configuration)
+///    the members or [`transfer_leadership`](Self::transfer_leadership) the leadership.
 /// 4. Call [`flush`](Self::flush), which sends new entries to every follower. (A caller that uses
 ///    [`routes`](crate::routes) to save messages calls `Routes::flush` instead.)
-/// 5. Send the messages in the [`outbox`](Self::outbox), and store the [`writes`](Self::writes).
+/// 5. Send the messages in the [`drain_outbox`](Self::drain_outbox), and store the [`take_write`](Self::take_write).
 #[derive(Clone, Debug)]
 pub struct Consensus<C> {
     pub(super) core: Core<C>,
@@ -44,7 +44,7 @@ pub struct Consensus<C> {
 
 /// The error for a command that was proposed to a replica which does not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NotLeading;
+pub struct NotLeader;
 
 impl<C: Command> Consensus<C> {
     /// A new replica: a follower in term 0 with an empty log.
@@ -57,20 +57,25 @@ impl<C: Command> Consensus<C> {
     /// If the options are inconsistent ([`Options::check`]), `peers` contains `id` or a duplicate, or there are too
     /// many peers.
     pub fn new(id: Id, peers: &[Id], options: Options, seed: u64, now: Time) -> Consensus<C> {
-        Consensus::among(Members::new(id, peers), options, seed, now)
+        Consensus::with_members(Members::new(id, peers), options, seed, now)
     }
 
-    /// Like [`new`](Self::new), but takes the initial membership as `founders`. That membership applies until the log
-    /// contains a configuration entry. To join an existing cluster, pass [`Members::unknown`].
+    /// Like [`new`](Self::new), but takes the initial membership as `initial_members`. That membership applies until
+    /// the log contains a configuration entry. To join an existing cluster, pass [`Members::unknown`].
     ///
     /// # Panics
     ///
     /// If the options are inconsistent.
-    pub fn among(founders: Members, options: Options, seed: u64, now: Time) -> Consensus<C> {
-        if let Err(relation) = options.check() {
-            panic!("the options do not fit together: {relation}");
+    pub fn with_members(
+        initial_members: Members,
+        options: Options,
+        seed: u64,
+        now: Time,
+    ) -> Consensus<C> {
+        if let Err(constraint) = options.check() {
+            panic!("the options do not fit together: {constraint}");
         }
-        let mut core = Core::new(founders, options, seed, now);
+        let mut core = Core::new(initial_members, options, seed, now);
         let role = Role::Follower(Follower::at_start(&mut core));
         Consensus { core, role }
     }
@@ -89,28 +94,28 @@ impl<C: Command> Consensus<C> {
     ///
     /// # Panics
     ///
-    /// For the same reasons as [`among`](Self::among).
+    /// For the same reasons as [`with_members`](Self::with_members).
     pub fn restore(
-        founders: Members,
+        initial_members: Members,
         options: Options,
         restored: Restored<C>,
         seed: u64,
         now: Time,
     ) -> Result<Consensus<C>, String> {
-        if let Err(relation) = options.check() {
-            panic!("the options do not fit together: {relation}");
+        if let Err(constraint) = options.check() {
+            panic!("the options do not fit together: {constraint}");
         }
-        restored.check(&founders)?;
+        restored.check(&initial_members)?;
         if !options.members_change {
-            restored.check_fixed(&founders)?;
+            restored.check_fixed(&initial_members)?;
         }
-        let mut core = Core::restored(founders, options, restored, seed, now);
+        let mut core = Core::restored(initial_members, options, restored, seed, now);
         info!(
             "starting again in term {} with a log through {}",
             core.term,
             core.log.last()
         );
-        let led = core.voted_for == Some(core.own()) && core.log.last().term == core.term;
+        let led = core.voted_for == Some(core.own_id()) && core.log.last().term == core.term;
         let role = match led && core.options.makes(Mistake::LeaseSurvivesRestart) {
             true => Role::Leader(Box::new(Leader::resume(&mut core))),
             false => Role::Follower(Follower::at_restart(&mut core)),
@@ -125,12 +130,12 @@ impl<C: Command> Consensus<C> {
     /// have lost its data, or the term is implausibly high.
     pub fn receive(&mut self, now: Time, from: Id, message: Message<C>) -> bool {
         self.core.set_clock(now);
-        let is_welcome = self.welcomes(from, &message);
-        if is_welcome {
+        let is_accepted = self.accepts(from, &message);
+        if is_accepted {
             self.on_message(from, message);
             self.assert_invariants();
         }
-        is_welcome
+        is_accepted
     }
 
     /// Tells the replica that write `number` and all earlier writes are durable. Call [`advance`](Self::advance) and
@@ -139,7 +144,7 @@ impl<C: Command> Consensus<C> {
     /// # Panics
     ///
     /// If no write with this number exists.
-    pub fn durable(&mut self, now: Time, number: u64) {
+    pub fn on_durable(&mut self, now: Time, number: u64) {
         self.core.set_clock(now);
         let has_stored_vote = self.core.note_durable(number);
         receipts::on_durable(&mut self.core);
@@ -168,11 +173,11 @@ impl<C: Command> Consensus<C> {
     ///
     /// Pass `false` until you know that no other member [has a log](Self::has_log). Otherwise, replicas that have lost
     /// their disks could elect one of themselves, as if the cluster were new.
-    pub fn allow_founding(&mut self, is_allowed: bool) {
+    pub fn allow_bootstrap(&mut self, is_allowed: bool) {
         let core = &mut self.core;
-        let is_news = core.may_found != is_allowed;
-        core.may_found = is_allowed;
-        if is_news && core.leader.is_none() && core.log.last() == LogId::default() {
+        let is_changed = core.may_bootstrap != is_allowed;
+        core.may_bootstrap = is_allowed;
+        if is_changed && core.leader.is_none() && core.log.last() == LogId::default() {
             self.role = Role::Follower(Follower::at_start(core));
         }
     }
@@ -198,7 +203,7 @@ impl<C: Command> Consensus<C> {
                 None
             }
         };
-        self.change(transition);
+        self.change_role(transition);
         self.assert_invariants();
     }
 
@@ -207,10 +212,10 @@ impl<C: Command> Consensus<C> {
     /// # Errors
     ///
     /// If this replica does not lead.
-    pub fn propose(&mut self, command: C) -> Result<LogId, NotLeading> {
-        match self.leads() {
+    pub fn propose(&mut self, command: C) -> Result<LogId, NotLeader> {
+        match self.is_leader() {
             true => Ok(self.core.append(Payload::Command(command))),
-            false => Err(NotLeading),
+            false => Err(NotLeader),
         }
     }
 
@@ -220,11 +225,11 @@ impl<C: Command> Consensus<C> {
     /// # Errors
     ///
     /// If this replica does not lead.
-    pub fn seek_lease(&mut self) -> Result<(), NotLeading> {
-        if !self.leads() {
-            return Err(NotLeading);
+    pub fn renew_lease(&mut self) -> Result<(), NotLeader> {
+        if !self.is_leader() {
+            return Err(NotLeader);
         }
-        if self.core.log.commit() == self.core.log.last_index() {
+        if self.core.log.commit_index() == self.core.log.last_index() {
             info!("the lease is over: renewing it");
             self.core.append(Payload::Noop);
         }
@@ -237,9 +242,9 @@ impl<C: Command> Consensus<C> {
     ///
     /// If [`may_configure`](Self::may_configure) is `false`, the configuration is invalid, it differs from the present
     /// one in more than one voter, or this replica is not one of its voters.
-    pub fn configure(&mut self, next: Configuration) -> LogId {
+    pub fn propose_configuration(&mut self, next: Configuration) -> LogId {
         match &mut self.role {
-            Role::Leader(leader) => leader.configure(&mut self.core, next),
+            Role::Leader(leader) => leader.propose_configuration(&mut self.core, next),
             _ => panic!("only a leader changes the configuration"),
         }
     }
@@ -248,9 +253,9 @@ impl<C: Command> Consensus<C> {
     /// unless this replica leads, has held a lease in this term, and has committed all its entries.
     ///
     /// Returns whether a voter was asked. That voter may still lose the election.
-    pub fn hand_over(&mut self) -> bool {
+    pub fn transfer_leadership(&mut self) -> bool {
         match &mut self.role {
-            Role::Leader(leader) => leader.hand_over(&mut self.core),
+            Role::Leader(leader) => leader.transfer_leadership(&mut self.core),
             _ => false,
         }
     }
@@ -259,9 +264,9 @@ impl<C: Command> Consensus<C> {
     ///
     /// Call this after a failed leadership transfer, which leaves the leader without a lease for the rest of its term.
     pub fn step_down(&mut self) {
-        if self.leads() {
+        if self.is_leader() {
             self.core.leader = None;
-            self.change(Some(Transition::StepBack));
+            self.change_role(Some(Transition::BecomeFollower));
         }
     }
 
@@ -294,13 +299,13 @@ impl<C: Command> Consensus<C> {
     }
 
     /// Takes the messages to send, in order. Any of them may be lost.
-    pub fn outbox(&mut self) -> std::vec::Drain<'_, Envelope<C>> {
+    pub fn drain_outbox(&mut self) -> std::vec::Drain<'_, Envelope<C>> {
         self.core.outbox.drain(..)
     }
 
     /// Takes the state changes that must be written to disk, if there are any. Call it after each
     /// [`flush`](Self::flush). Writes must be stored in order; several may be made durable together.
-    pub fn writes(&mut self) -> Option<Write<C>> {
+    pub fn take_write(&mut self) -> Option<Write<C>> {
         self.core.take_write()
     }
 
@@ -331,9 +336,9 @@ impl<C: Command> Consensus<C> {
 
     /// Whether to accept a message. Returns `false` if the sender is not a member, the sender is known to have lost its
     /// data, or the term is implausibly high.
-    fn welcomes(&mut self, from: Id, message: &Message<C>) -> bool {
+    fn accepts(&mut self, from: Id, message: &Message<C>) -> bool {
         let core = &mut self.core;
-        if !core.listens_to(from) {
+        if !core.accepts_from(from) {
             warn!("ignoring a message from {from}, which is no member: {message}");
             return false;
         }
@@ -346,11 +351,11 @@ impl<C: Command> Consensus<C> {
             return false;
         }
         let origin = origin(from, message);
-        if !core.listens_to(origin) {
+        if !core.accepts_from(origin) {
             warn!("ignoring a message on behalf of {origin}, which is no other member: {message}");
             return false;
         }
-        core.knows(from, message.incarnation)
+        core.check_incarnation(from, message.incarnation)
     }
 
     fn on_message(&mut self, from: Id, message: Message<C>) {
@@ -361,7 +366,7 @@ impl<C: Command> Consensus<C> {
             self.enter_term(message.term);
         }
         if message.term < self.core.term {
-            return self.answer_outdated(origin, &message.body);
+            return self.reject_stale_term(origin, &message.body);
         }
         match message.body {
             Body::Append(append) => self.on_append(origin, append),
@@ -371,8 +376,8 @@ impl<C: Command> Consensus<C> {
                 }
             }
             Body::Snapshot(part) => {
-                if self.hears_leader(from, part.in_doubt) {
-                    installing::take_part(&mut self.core, from, &part);
+                if self.accept_leader(from, part.in_doubt) {
+                    installing::receive_part(&mut self.core, from, &part);
                 }
             }
             Body::SnapshotResponse(response) => {
@@ -386,19 +391,23 @@ impl<C: Command> Consensus<C> {
             Body::Vote(request) => self.on_vote(from, request),
             Body::PreVoteResponse(response) => {
                 let transition = match &mut self.role {
-                    Role::PreCandidate(own) => own.on_response(&self.core, from, response),
-                    Role::Candidate(own) => {
-                        own.on_pre_vote_response(from, response);
+                    Role::PreCandidate(candidate) => {
+                        candidate.on_response(&self.core, from, response)
+                    }
+                    Role::Candidate(candidate) => {
+                        candidate.on_pre_vote_response(from, response);
                         None
                     }
                     Role::Follower(_) | Role::Leader(_) => None,
                 };
-                self.change(transition);
+                self.change_role(transition);
             }
             Body::VoteResponse(response) => {
                 let transition = match &mut self.role {
-                    Role::Candidate(own) => own.on_response(&self.core, from, response),
-                    Role::PreCandidate(own) => own.on_late_vote(&self.core, from, response),
+                    Role::Candidate(candidate) => candidate.on_response(&self.core, from, response),
+                    Role::PreCandidate(candidate) => {
+                        candidate.on_late_vote(&self.core, from, response)
+                    }
                     Role::Leader(leader) => {
                         // The vote is no longer needed, but it shows that the follower is alive.
                         leader.replicator.note_present(from);
@@ -406,20 +415,20 @@ impl<C: Command> Consensus<C> {
                     }
                     Role::Follower(_) => None,
                 };
-                self.change(transition);
+                self.change_role(transition);
             }
             Body::TimeoutNow => self.on_timeout_now(from),
         }
     }
 
     /// Rejects a message from an old term (Raft §5.1).
-    fn answer_outdated(&mut self, from: Id, body: &Body<C>) {
+    fn reject_stale_term(&mut self, from: Id, body: &Body<C>) {
         let core = &mut self.core;
-        let is_question = matches!(
+        let is_request = matches!(
             body,
             Body::Append(_) | Body::Snapshot(_) | Body::PreVote(_) | Body::Vote(_)
         );
-        if is_question && let Role::Leader(leader) = &mut self.role {
+        if is_request && let Role::Leader(leader) = &mut self.role {
             return leader.replicator.note_seeks_leader(from);
         }
         if core.is_storing_vote() {
@@ -432,7 +441,7 @@ impl<C: Command> Consensus<C> {
             Body::Append(Append { sent_at, .. }) | Body::Snapshot(SnapshotPart { sent_at, .. }) => {
                 let outdated = AppendResponse {
                     receipts: Vec::new(),
-                    commit: core.log.commit(),
+                    commit: core.log.commit_index(),
                     sent_at: *sent_at,
                 };
                 core.send(from, Body::AppendResponse(outdated));
@@ -451,18 +460,18 @@ impl<C: Command> Consensus<C> {
     fn on_append(&mut self, leader: Id, append: Append<C>) {
         // Normally an append cancels this replica's attempt to elect a new leader. But if the leader itself doubts that
         // it still has a quorum, only store the entries, and let the attempt continue.
-        if self.core.leader.is_none() && append.in_doubt && self.seeks_leader() {
+        if self.core.leader.is_none() && append.in_doubt && self.wants_election() {
             self.core.leader = Some(leader);
-            storing::take_append(&mut self.core, leader, append);
+            storing::receive_append(&mut self.core, leader, append);
             self.core.leader = None;
-        } else if self.hears_leader(leader, append.in_doubt) {
-            storing::take_append(&mut self.core, leader, append);
+        } else if self.accept_leader(leader, append.in_doubt) {
+            storing::receive_append(&mut self.core, leader, append);
         }
     }
 
     /// Handles a sign of life from `leader`, which claims to lead the current term. Returns `false` if another
     /// replica leads this term.
-    fn hears_leader(&mut self, leader: Id, in_doubt: bool) -> bool {
+    fn accept_leader(&mut self, leader: Id, in_doubt: bool) -> bool {
         let term = self.core.term;
         match self.core.leader {
             Some(other) if other != leader => {
@@ -473,7 +482,7 @@ impl<C: Command> Consensus<C> {
             None => {
                 info!("following {leader} in term {term}");
                 if !matches!(self.role, Role::Follower(_)) {
-                    self.step_back();
+                    self.become_follower();
                 }
                 self.core.leader = Some(leader);
             }
@@ -481,13 +490,13 @@ impl<C: Command> Consensus<C> {
         if let Role::Follower(follower) = &mut self.role
             && !in_doubt
         {
-            follower.hear_leader(&mut self.core);
+            follower.on_leader_message(&mut self.core);
         }
         true
     }
 
     /// Whether this replica wants a new election: it suspects that the leader has failed, or is asking for pre-votes.
-    fn seeks_leader(&self) -> bool {
+    fn wants_election(&self) -> bool {
         match &self.role {
             Role::Follower(follower) => follower.suspects_leader(),
             Role::PreCandidate(_) => true,
@@ -500,15 +509,15 @@ impl<C: Command> Consensus<C> {
         if core.is_storing_vote() {
             return;
         }
-        if let Role::PreCandidate(own) = &self.role
-            && own.yields_to(core, from, request)
+        if let Role::PreCandidate(candidate) = &self.role
+            && candidate.yields_to(core, from, request)
         {
-            self.role = Role::Follower(Follower::yielding(core, own.suspects_leader()));
+            self.role = Role::Follower(Follower::yielding(core, candidate.suspects_leader()));
         }
         match &mut self.role {
             Role::Follower(follower) => follower.on_pre_vote(core, from, request),
             Role::PreCandidate(_) | Role::Candidate(_) => {
-                let granted = voter::suffices(core, request.last);
+                let granted = voter::may_vote_for(core, request.last);
                 core.send(from, Body::PreVoteResponse(core.vote_response(granted)));
             }
             Role::Leader(leader) => leader.replicator.note_seeks_leader(from),
@@ -527,17 +536,17 @@ impl<C: Command> Consensus<C> {
                 matches!(self.role, Role::PreCandidate(_)),
                 "a candidate has voted for itself"
             );
-            self.step_back();
+            self.become_follower();
         }
     }
 
     fn on_vote_stored(&mut self) {
         match &mut self.role {
-            Role::Candidate(own) => {
-                let transition = own.ask_others(&mut self.core);
-                self.change(transition);
+            Role::Candidate(candidate) => {
+                let transition = candidate.request_votes(&mut self.core);
+                self.change_role(transition);
             }
-            Role::Follower(own) => own.on_vote_stored(&mut self.core),
+            Role::Follower(follower) => follower.on_vote_stored(&mut self.core),
             Role::PreCandidate(_) | Role::Leader(_) => {}
         }
     }
@@ -549,12 +558,12 @@ impl<C: Command> Consensus<C> {
         if core.leader != Some(from) || !matches!(self.role, Role::Follower(_)) {
             return;
         }
-        core.released = Some(core.term);
+        core.transfer_term = Some(core.term);
         let voters = core.members.other_voters();
-        self.change(Some(Transition::Stand {
+        self.change_role(Some(Transition::BecomeCandidate {
             leader_suspected: true,
             voters,
-            known: Default::default(),
+            last_log_ids: Default::default(),
         }));
     }
 
@@ -563,16 +572,16 @@ impl<C: Command> Consensus<C> {
         self.core.enter_term(term);
         match &mut self.role {
             Role::Follower(follower) => follower.forget_leader(),
-            Role::PreCandidate(_) | Role::Candidate(_) | Role::Leader(_) => self.step_back(),
+            Role::PreCandidate(_) | Role::Candidate(_) | Role::Leader(_) => self.become_follower(),
         }
     }
 
-    fn step_back(&mut self) {
-        self.change(Some(Transition::StepBack));
+    fn become_follower(&mut self) {
+        self.change_role(Some(Transition::BecomeFollower));
     }
 
     /// Changes the role. One change can trigger the next: a sole voter, for example, wins its election at once.
-    fn change(&mut self, transition: Option<Transition>) {
+    fn change_role(&mut self, transition: Option<Transition>) {
         let mut next = transition;
         while let Some(transition) = next {
             next = self.enter_role(transition);
@@ -582,12 +591,14 @@ impl<C: Command> Consensus<C> {
     fn enter_role(&mut self, transition: Transition) -> Option<Transition> {
         let core = &mut self.core;
         match transition {
-            Transition::AskForPreVotes { .. } | Transition::Stand { .. } if !core.may_stand() => {
+            Transition::BecomePreCandidate { .. } | Transition::BecomeCandidate { .. }
+                if !core.may_campaign() =>
+            {
                 core.leader = None;
                 self.role = Role::Follower(Follower::begin(core));
                 None
             }
-            Transition::StepBack => {
+            Transition::BecomeFollower => {
                 if matches!(self.role, Role::Leader(_)) {
                     info!("stepping down in term {}", core.term);
                 }
@@ -595,43 +606,43 @@ impl<C: Command> Consensus<C> {
                 None
             }
             // Skip the pre-vote in term 0: there is no leader yet that an election could disrupt.
-            Transition::AskForPreVotes {
+            Transition::BecomePreCandidate {
                 leader_suspected, ..
-            } if core.term == Term(0) => Some(Transition::Stand {
+            } if core.term == Term(0) => Some(Transition::BecomeCandidate {
                 leader_suspected,
                 voters: core.members.other_voters(),
-                known: Default::default(),
+                last_log_ids: Default::default(),
             }),
-            Transition::AskForPreVotes {
+            Transition::BecomePreCandidate {
                 leader_suspected,
                 votes,
             } => {
                 core.leader = None;
-                let mut own = PreCandidate::begin(core, leader_suspected, votes);
-                let next = own.stand_if_heard_out(core);
-                self.role = Role::PreCandidate(own);
+                let mut candidate = PreCandidate::begin(core, leader_suspected, votes);
+                let next = candidate.start_election_if_ready(core);
+                self.role = Role::PreCandidate(candidate);
                 next
             }
-            Transition::Stand {
+            Transition::BecomeCandidate {
                 leader_suspected,
                 voters,
-                known,
+                last_log_ids,
             } => {
                 let Some(term) = core.term.0.checked_add(1).map(Term) else {
                     warn!("the terms are used up: no further election is possible");
                     return None;
                 };
                 core.enter_term(term);
-                let mut own = Candidate::begin(core, leader_suspected, voters, known);
+                let mut candidate = Candidate::begin(core, leader_suspected, voters, last_log_ids);
                 let next = match core.is_storing_vote() {
                     true => None,
-                    false => own.ask_others(core),
+                    false => candidate.request_votes(core),
                 };
-                self.role = Role::Candidate(own);
+                self.role = Role::Candidate(candidate);
                 next
             }
-            Transition::Lead { known } => {
-                self.role = Role::Leader(Box::new(Leader::begin(core, &known)));
+            Transition::BecomeLeader { last_log_ids } => {
+                self.role = Role::Leader(Box::new(Leader::begin(core, &last_log_ids)));
                 None
             }
         }
@@ -639,16 +650,16 @@ impl<C: Command> Consensus<C> {
 
     /// Hashes everything that determines this replica's future behaviour, except for its options and its random number
     /// generator (see [`reseed`](Self::reseed)).
-    pub fn fingerprint(&self, measure: Measure, hasher: &mut impl Hasher) {
+    pub fn fingerprint(&self, scale: TimeScale, hasher: &mut impl Hasher) {
         let Consensus { core, role } = self;
-        core.fingerprint(measure, hasher);
+        core.fingerprint(scale, hasher);
         std::mem::discriminant(role).hash(hasher);
         let options = &core.options;
         match role {
-            Role::Follower(follower) => follower.fingerprint(measure, &options.timing, hasher),
+            Role::Follower(follower) => follower.fingerprint(scale, &options.timing, hasher),
             Role::PreCandidate(candidate) => candidate.fingerprint(hasher),
             Role::Candidate(candidate) => candidate.fingerprint(hasher),
-            Role::Leader(leader) => leader.fingerprint(measure, core, hasher),
+            Role::Leader(leader) => leader.fingerprint(scale, core, hasher),
         }
     }
 
@@ -662,19 +673,19 @@ impl<C: Command> Consensus<C> {
     /// bug and must stop instead of responding.
     fn assert_invariants(&self) {
         let core = &self.core;
-        assert!(core.log.commit() <= core.log.last_index());
+        assert!(core.log.commit_index() <= core.log.last_index());
         assert!(
             core.log.last().term <= core.term,
             "an entry from the future"
         );
         match &self.role {
-            Role::Follower(_) => assert!(!core.leads(), "following oneself"),
+            Role::Follower(_) => assert!(!core.is_leader(), "following oneself"),
             Role::PreCandidate(_) => assert_eq!(core.leader, None),
             Role::Candidate(_) => {
-                assert_eq!((core.voted_for, core.leader), (Some(core.own()), None));
+                assert_eq!((core.voted_for, core.leader), (Some(core.own_id()), None));
             }
             Role::Leader(leader) => {
-                assert!(core.leads());
+                assert!(core.is_leader());
                 leader.assert_invariants(core);
             }
         }

@@ -157,7 +157,7 @@ impl Timing {
     ///
     /// With the `routes` module, a new append normally restarts the retry timer. That stops once replication has been
     /// stalled for this long, so that the timer fires even under steady load.
-    pub(crate) fn overdue(&self) -> Duration {
+    pub(crate) fn max_response_timeout(&self) -> Duration {
         self.retry_max / 5
     }
 
@@ -189,7 +189,7 @@ impl Options {
     /// The violated constraint, as a sentence.
     pub fn check(&self) -> Result<(), String> {
         let (timing, limits) = (&self.timing, &self.limits);
-        let relations = [
+        let constraints = [
             (
                 timing.lease > Duration::ZERO && timing.lease <= MAX_LEASE,
                 "lease must be above 0 and at most an hour",
@@ -240,7 +240,7 @@ impl Options {
                 "max_append_entries must be at least 1",
             ),
         ];
-        match relations.into_iter().find(|(holds, _)| !holds) {
+        match constraints.into_iter().find(|(holds, _)| !holds) {
             None => Ok(()),
             Some((_, relation)) => Err(relation.to_owned()),
         }

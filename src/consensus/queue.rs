@@ -3,15 +3,15 @@
 use std::collections::VecDeque;
 
 /// The maximum number of items in a block.
-const MOST: usize = 1_024;
+const BLOCK_LEN: usize = 1_024;
 
 /// A double-ended queue.
 #[derive(Clone, Debug)]
 pub(super) struct Queue<T> {
-    /// The blocks, none of which is empty. All except the first and the last contain [`MOST`] items.
+    /// The blocks, none of which is empty. All except the first and the last contain [`BLOCK_LEN`] items.
     blocks: VecDeque<VecDeque<T>>,
     /// The number of items already removed from the front of the first block.
-    gone: usize,
+    front_offset: usize,
     len: usize,
 }
 
@@ -19,7 +19,7 @@ impl<T> Default for Queue<T> {
     fn default() -> Self {
         Queue {
             blocks: VecDeque::new(),
-            gone: 0,
+            front_offset: 0,
             len: 0,
         }
     }
@@ -31,16 +31,16 @@ impl<T> Queue<T> {
     }
 
     /// The block that contains the item at position `at`, and the item's position in that block.
-    fn place(&self, at: usize) -> (usize, usize) {
-        let place = self.gone + at;
-        match place / MOST {
+    fn locate(&self, at: usize) -> (usize, usize) {
+        let position = self.front_offset + at;
+        match position / BLOCK_LEN {
             0 => (0, at),
-            block => (block, place % MOST),
+            block => (block, position % BLOCK_LEN),
         }
     }
 
-    pub(super) fn at(&self, index: usize) -> Option<&T> {
-        let (block, at) = self.place(index);
+    pub(super) fn get(&self, index: usize) -> Option<&T> {
+        let (block, at) = self.locate(index);
         self.blocks.get(block)?.get(at)
     }
 
@@ -49,12 +49,12 @@ impl<T> Queue<T> {
     }
 
     /// The items from position `start` on.
-    pub(super) fn from(
+    pub(super) fn iter_from(
         &self,
         start: usize,
     ) -> impl ExactSizeIterator<Item = &T> + DoubleEndedIterator {
         (start.min(self.len)..self.len).map(|at| {
-            let (block, at) = self.place(at);
+            let (block, at) = self.locate(at);
             &self.blocks[block][at]
         })
     }
@@ -64,7 +64,7 @@ impl<T> Queue<T> {
         let (mut start, mut end) = (0, self.len);
         while start < end {
             let middle = start.midpoint(end);
-            match self.at(middle).is_some_and(&is_before) {
+            match self.get(middle).is_some_and(&is_before) {
                 true => start = middle + 1,
                 false => end = middle,
             }
@@ -73,7 +73,7 @@ impl<T> Queue<T> {
     }
 
     pub(super) fn push_back(&mut self, item: T) {
-        if (self.gone + self.len).is_multiple_of(MOST) {
+        if (self.front_offset + self.len).is_multiple_of(BLOCK_LEN) {
             self.blocks.push_back(VecDeque::new());
         }
         let block = self.blocks.back_mut().expect("there is one with room");
@@ -88,25 +88,25 @@ impl<T> Queue<T> {
             self.blocks.pop_back();
         }
         self.len -= 1;
-        self.begin_anew_if_empty();
+        self.reset_if_empty();
         item
     }
 
     pub(super) fn pop_front(&mut self) -> Option<T> {
         let block = self.blocks.front_mut()?;
         let item = block.pop_front();
-        self.gone += 1;
+        self.front_offset += 1;
         if block.is_empty() {
             self.blocks.pop_front();
-            self.gone = 0;
+            self.front_offset = 0;
         }
         self.len -= 1;
         item
     }
 
-    fn begin_anew_if_empty(&mut self) {
+    fn reset_if_empty(&mut self) {
         if self.blocks.is_empty() {
-            self.gone = 0;
+            self.front_offset = 0;
         }
     }
 }
@@ -133,11 +133,11 @@ mod tests {
                 }
             }
             assert_eq!(queue.len(), plain.len());
-            assert!(queue.from(0).eq(plain.iter()));
-            assert!(queue.from(0).rev().eq(plain.iter().rev()));
+            assert!(queue.iter_from(0).eq(plain.iter()));
+            assert!(queue.iter_from(0).rev().eq(plain.iter().rev()));
             for at in [0, 1, count, plain.len() / 2, plain.len()] {
-                assert_eq!(queue.at(at), plain.get(at));
-                assert!(queue.from(at).eq(plain.iter().skip(at)));
+                assert_eq!(queue.get(at), plain.get(at));
+                assert!(queue.iter_from(at).eq(plain.iter().skip(at)));
             }
             assert_eq!(queue.last(), plain.back());
             let half = number / 2;
@@ -158,7 +158,22 @@ mod tests {
 
     #[test]
     fn blocks_that_are_just_full_or_just_empty_are_no_exception() {
-        compare(&[(2, MOST), (0, MOST - 1), (2, 1), (0, 1), (0, 1), (2, 3)]);
-        compare(&[(2, 3), (0, 2), (1, 1), (2, MOST), (1, 1), (2, 2), (0, MOST)]);
+        compare(&[
+            (2, BLOCK_LEN),
+            (0, BLOCK_LEN - 1),
+            (2, 1),
+            (0, 1),
+            (0, 1),
+            (2, 3),
+        ]);
+        compare(&[
+            (2, 3),
+            (0, 2),
+            (1, 1),
+            (2, BLOCK_LEN),
+            (1, 1),
+            (2, 2),
+            (0, BLOCK_LEN),
+        ]);
     }
 }

@@ -11,28 +11,28 @@ use std::sync::Arc;
 
 use super::configuration::Configuration;
 use super::message::SnapshotPart;
-use super::spans::Spans;
+use super::term_starts::TermStarts;
 use super::time::Time;
 use super::types::{LogId, Term};
 
 /// An immutable copy of the replicated state.
-pub trait State: Debug + Send + Sync {
+pub trait SnapshotState: Debug + Send + Sync {
     /// The number of items (such as key-value pairs) that make up the state.
-    fn items(&self) -> u64;
+    fn item_count(&self) -> u64;
 
     /// Encodes as many items as fit into `max_bytes`, but at least one if any is left. `start` is the zero-based
     /// position of the first item. Returns the bytes and the position at which to continue.
-    fn part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64);
+    fn encode_part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64);
 
     /// Frees a little of this state's memory, because dropping a large state at once would stall the replica. Returns
     /// whether more is left. After the first call, the state must not be read.
-    fn dismantle(&mut self) -> bool;
+    fn free_some(&mut self) -> bool;
 }
 
 /// A store that can be saved to a snapshot and restored from one.
 pub trait Restorable {
     /// An immutable copy of the store. Copying is cheap for any number of keys.
-    fn state(&self) -> Arc<dyn State>;
+    fn snapshot_state(&self) -> Arc<dyn SnapshotState>;
 
     /// An empty store with the same settings.
     fn empty(&self) -> Self;
@@ -42,7 +42,7 @@ pub trait Restorable {
     /// # Errors
     ///
     /// A description of the first invalid item. The store must not be used after an error.
-    fn take_in(&mut self, items: &[u8]) -> Result<(), String>;
+    fn load_part(&mut self, items: &[u8]) -> Result<(), String>;
 }
 
 /// A copy of the state machine's state, with metadata about the log entries that it replaces.
@@ -51,11 +51,11 @@ pub struct Snapshot {
     /// The last log entry that the snapshot covers.
     pub last: LogId,
     /// The terms of the log entries up to `last`.
-    pub spans: Spans,
+    pub term_starts: TermStarts,
     /// The cluster configuration as of `last`. `None` if the log had no configuration entry up to there.
     pub configuration: Option<Configuration>,
     /// The state machine's state after applying all entries through `last`.
-    pub state: Arc<dyn State>,
+    pub state: Arc<dyn SnapshotState>,
 }
 
 impl PartialEq for Snapshot {
@@ -76,20 +76,20 @@ impl Hash for Snapshot {
 
 /// A snapshot of which a follower has received some parts.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Incoming {
+pub(super) struct IncomingSnapshot {
     /// The term of the leader that sends the snapshot.
     term: Term,
     last: LogId,
     /// The number of items (such as key-value pairs) received so far.
-    have: u64,
+    received_items: u64,
     /// The terms of the entries that the snapshot covers. `None` until the snapshot's last part has arrived.
-    whole: Option<Spans>,
+    term_starts: Option<TermStarts>,
     /// The cluster configuration in the snapshot. The leader sends it with the last part.
     pub configuration: Option<Configuration>,
     /// The time on the leader's clock at which it sent the latest part.
     sent_at: Time,
     /// The snapshot data that has arrived, but has not been handed to the state machine yet.
-    fresh: Vec<Vec<u8>>,
+    unloaded_parts: Vec<Vec<u8>>,
     /// Whether any of this snapshot's data has been handed to the state machine.
     is_begun: bool,
 }
@@ -107,17 +107,17 @@ pub(super) struct Parts {
     pub are_last: bool,
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     /// Starts receiving a snapshot from the leader of `term`. `last` is the last entry that the snapshot covers.
-    pub(super) fn begin(term: Term, last: LogId) -> Incoming {
-        Incoming {
+    pub(super) fn begin(term: Term, last: LogId) -> IncomingSnapshot {
+        IncomingSnapshot {
             term,
             last,
-            have: 0,
-            whole: None,
+            received_items: 0,
+            term_starts: None,
             configuration: None,
             sent_at: Time::ZERO,
-            fresh: Vec::new(),
+            unloaded_parts: Vec::new(),
             is_begun: false,
         }
     }
@@ -126,8 +126,8 @@ impl Incoming {
         self.last
     }
 
-    pub(super) fn have(&self) -> u64 {
-        self.have
+    pub(super) fn received_items(&self) -> u64 {
+        self.received_items
     }
 
     pub(super) fn term(&self) -> Term {
@@ -138,8 +138,8 @@ impl Incoming {
         self.sent_at
     }
 
-    pub(super) fn whole(&self) -> Option<&Spans> {
-        self.whole.as_ref()
+    pub(super) fn term_starts(&self) -> Option<&TermStarts> {
+        self.term_starts.as_ref()
     }
 
     /// Whether to abandon this partly received snapshot for one that ends at `last`, sent by the leader of `term`. A
@@ -153,10 +153,10 @@ impl Incoming {
     /// # Errors
     ///
     /// A description of what is wrong with the part.
-    pub(super) fn take(&mut self, term: Term, part: &SnapshotPart) -> Result<(), String> {
+    pub(super) fn add_part(&mut self, term: Term, part: &SnapshotPart) -> Result<(), String> {
         self.term = term;
         self.sent_at = part.sent_at;
-        if part.start != self.have || self.whole.is_some() {
+        if part.start != self.received_items || self.term_starts.is_some() {
             return Ok(());
         }
         if part.end < part.start || part.end == part.start && part.whole.is_none() {
@@ -166,25 +166,25 @@ impl Incoming {
             .as_deref()
             .map_or(Ok(()), Configuration::check)?;
         self.configuration = part.configuration.as_deref().cloned();
-        self.whole = match &part.whole {
-            Some(firsts) => Some(Spans::new(firsts.clone(), self.last)?),
+        self.term_starts = match &part.whole {
+            Some(firsts) => Some(TermStarts::new(firsts.clone(), self.last)?),
             None => None,
         };
-        self.have = part.end;
-        self.fresh.push(part.items.clone());
+        self.received_items = part.end;
+        self.unloaded_parts.push(part.items.clone());
         Ok(())
     }
 
     /// Removes and returns the snapshot data that has arrived since the last call, if any.
     pub(super) fn take_parts(&mut self) -> Option<Parts> {
-        if self.fresh.is_empty() {
+        if self.unloaded_parts.is_empty() {
             return None;
         }
         Some(Parts {
             last: self.last,
             are_first: !mem::replace(&mut self.is_begun, true),
-            items: mem::take(&mut self.fresh),
-            are_last: self.whole.is_some(),
+            items: mem::take(&mut self.unloaded_parts),
+            are_last: self.term_starts.is_some(),
         })
     }
 }

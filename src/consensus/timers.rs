@@ -2,7 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use super::fingerprint::Measure;
+use super::fingerprint::TimeScale;
 use super::time::Time;
 
 /// The kinds of timers. Each variant says which role uses it, and what that role does when the timer fires. A change of
@@ -57,12 +57,12 @@ impl Timers {
     }
 
     /// Whether the timer has expired or is not running.
-    pub(super) fn is_over(&self, timer: Timer, now: Time) -> bool {
+    pub(super) fn is_expired(&self, timer: Timer, now: Time) -> bool {
         self.0[timer as usize].is_none_or(|end| end <= now)
     }
 
     /// If the timer has expired, clears it and returns `true`.
-    pub(super) fn take_end(&mut self, timer: Timer, now: Time) -> bool {
+    pub(super) fn take_expired(&mut self, timer: Timer, now: Time) -> bool {
         self.0[timer as usize].take_if(|end| *end <= now).is_some()
     }
 
@@ -72,9 +72,9 @@ impl Timers {
     }
 
     /// Hashes the timers for the model checker.
-    pub(super) fn fingerprint(&self, measure: Measure, hasher: &mut impl Hasher) {
+    pub(super) fn fingerprint(&self, scale: TimeScale, hasher: &mut impl Hasher) {
         self.0
-            .map(|end| end.map(|end| measure.until(end)))
+            .map(|end| end.map(|end| scale.until(end)))
             .hash(hasher);
     }
 }

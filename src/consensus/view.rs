@@ -44,13 +44,13 @@ impl<C: Command> Consensus<C> {
         self.core.leader
     }
 
-    pub fn leads(&self) -> bool {
-        self.core.leads()
+    pub fn is_leader(&self) -> bool {
+        self.core.is_leader()
     }
 
     /// Whether this replica leads and may change the configuration now.
     pub fn may_configure(&self) -> bool {
-        self.leads() && Leader::may_configure(&self.core)
+        self.is_leader() && Leader::may_configure(&self.core)
     }
 
     pub fn log(&self) -> &Log<C> {
@@ -71,16 +71,16 @@ impl<C: Command> Consensus<C> {
 
     /// Whether this replica has committed everything that a leader last reported as committed. Always `true` on the
     /// leader.
-    pub fn is_current(&self) -> bool {
-        self.core.is_current()
+    pub fn has_reached_leader_commit(&self) -> bool {
+        self.core.has_reached_leader_commit()
     }
 
     /// Whether this replica has committed everything that the current leader has reported as committed, including an
     /// entry of the current term. Without such an entry, the leader's own commit index could be stale.
     pub fn is_up_to_date(&self) -> bool {
         self.core.knows_leader_commit()
-            && self.core.is_current()
-            && self.core.is_of_this_term(self.core.log.commit())
+            && self.core.has_reached_leader_commit()
+            && self.core.is_of_this_term(self.core.log.commit_index())
     }
 
     /// The replica's Raft settings, such as timeouts and size limits.
@@ -99,25 +99,27 @@ impl<C: Command> Consensus<C> {
 
     /// The duration of a leader's lease. A log entry can change this setting. Until that entry is committed, the
     /// shorter of the old and new durations applies.
-    pub fn lease(&self) -> Duration {
+    pub fn lease_duration(&self) -> Duration {
         super::lease::duration(&self.core)
     }
 
-    /// Whether this leader has been waiting at least `patience` for `follower` to respond. `false` on other replicas.
-    pub fn is_silent(&self, follower: Id, patience: Duration) -> bool {
+    /// Whether this leader has been waiting at least `response_timeout` for `follower` to respond. `false` on other
+    /// replicas.
+    pub fn is_silent(&self, follower: Id, timeout: Duration) -> bool {
         let progress = self.replicator().and_then(|it| it.find(follower));
-        progress.is_some_and(|it| it.contact.is_silent(self.core.now, patience))
+        progress.is_some_and(|it| it.contact.is_silent(self.core.now, timeout))
     }
 
     /// The time at which this leader will suspect that it has lost its quorum, unless enough followers respond first.
     /// `None` if it is not waiting for a quorum, or is not the leader.
-    pub fn doubts_from(&self) -> Option<Time> {
-        self.replicator()?.doubts_from(&self.core)
+    pub fn doubts_quorum_at(&self) -> Option<Time> {
+        self.replicator()?.doubts_quorum_at(&self.core)
     }
 
     /// Whether this replica is a leader that has waited too long for a quorum to respond, and so may be cut off.
     pub fn doubts_quorum(&self) -> bool {
-        self.doubts_from().is_some_and(|from| self.core.now >= from)
+        self.doubts_quorum_at()
+            .is_some_and(|from| self.core.now >= from)
     }
 
     /// The time of the last message from a peer.
@@ -126,7 +128,7 @@ impl<C: Command> Consensus<C> {
     }
 
     /// Raft's `matchIndex` for each follower. Empty if this replica is not the leader.
-    pub fn matched(&self) -> impl Iterator<Item = (Id, Index)> {
+    pub fn match_indices(&self) -> impl Iterator<Item = (Id, Index)> {
         let followers = self
             .replicator()
             .into_iter()
@@ -149,9 +151,11 @@ impl<C: Command> Consensus<C> {
     }
 
     /// How long to wait for a response before an append is regarded as lost; zero if this replica does not lead.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn response_timeout(&self) -> Duration {
         let replicator = self.replicator();
-        replicator.map_or(Duration::ZERO, |it| it.patience(&self.core.options.timing))
+        replicator.map_or(Duration::ZERO, |it| {
+            it.response_timeout(&self.core.options.timing)
+        })
     }
 
     /// Whether a follower lacks more entries than fit into one append.

@@ -89,7 +89,7 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Command, Str
         }
         Ok(port) => port,
     };
-    let id = member("own ID", id)?;
+    let id = parse_id("own ID", id)?;
     if peers.is_empty() || peers.len() > MAX_PEERS {
         return Err(format!(
             "expected 1 to {MAX_PEERS} peer IDs, found {}",
@@ -98,7 +98,7 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Command, Str
     }
     let mut members = vec![id];
     for peer in peers {
-        let peer = member("peer ID", peer)?;
+        let peer = parse_id("peer ID", peer)?;
         if members.contains(&peer) {
             return Err(format!(
                 "peer ID {peer}: expected IDs that differ from each other"
@@ -136,7 +136,7 @@ pub fn option_warnings(value: Option<OsString>) -> Vec<String> {
         .collect()
 }
 
-fn member(what: &str, text: &str) -> Result<Id, String> {
+fn parse_id(what: &str, text: &str) -> Result<Id, String> {
     match text.parse::<Id>() {
         Ok(id) if !id.is_unknown() => Ok(id),
         _ => Err(format!(

@@ -17,18 +17,18 @@ use crate::consensus::message::{
 };
 use crate::consensus::{Body, Incarnation, Index, LogId, Message};
 use crate::id::Id;
-use crate::kv::{Command, Note, Operation, Request};
-use crate::replica::Letter;
+use crate::kv::{AnswerReport, Command, Operation, Request};
+use crate::replica::PeerMessage;
 
 #[derive(Debug)]
-pub enum Unreadable {
+pub enum DecodeError {
     /// The datagram is not UTF-8.
     Text(Utf8Error),
     /// The datagram is not a JSON object with the expected fields. Holds the parser's error.
     Json(serde_json::Error),
     /// A required key is missing.
     Missing {
-        of: &'static str,
+        message_type: &'static str,
         key: &'static str,
     },
     /// A number exceeds [`MAX_NUMBER`](super::MAX_NUMBER).
@@ -39,27 +39,29 @@ pub enum Unreadable {
     Type(String),
 }
 
-impl fmt::Display for Unreadable {
+impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Unreadable::Text(error) => write!(f, "not a message: {error}"),
-            Unreadable::Json(error) => write!(f, "not a message: {error}"),
-            Unreadable::Missing { of, key } => write!(f, "a message of type {of} needs {key:?}"),
-            Unreadable::Number => write!(f, "a term or an index is beyond {}", super::MAX_NUMBER),
-            Unreadable::Mid(length) => {
+            DecodeError::Text(error) => write!(f, "not a message: {error}"),
+            DecodeError::Json(error) => write!(f, "not a message: {error}"),
+            DecodeError::Missing { message_type, key } => {
+                write!(f, "a message of type {message_type} needs {key:?}")
+            }
+            DecodeError::Number => write!(f, "a term or an index is beyond {}", super::MAX_NUMBER),
+            DecodeError::Mid(length) => {
                 let limit = super::MAX_MID_BYTES;
                 write!(f, "an MID of {length} bytes; at most {limit} are allowed")
             }
-            Unreadable::Type(found) => write!(f, "unknown type {:?}", shortened(found)),
+            DecodeError::Type(found) => write!(f, "unknown type {:?}", shortened(found)),
         }
     }
 }
 
-impl std::error::Error for Unreadable {
+impl std::error::Error for DecodeError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
-            Unreadable::Text(error) => Some(error),
-            Unreadable::Json(error) => Some(error),
+            DecodeError::Text(error) => Some(error),
+            DecodeError::Json(error) => Some(error),
             _ => None,
         }
     }
@@ -111,11 +113,11 @@ struct Datagram<'a> {
 ///
 /// # Errors
 ///
-/// [`Unreadable`] with the reason, if the datagram is not a message to a replica.
-pub fn decode(bytes: &[u8]) -> Result<Incoming, Unreadable> {
+/// [`DecodeError`] with the reason, if the datagram is not a message to a replica.
+pub fn decode(bytes: &[u8]) -> Result<Incoming, DecodeError> {
     // Validate UTF-8 once for the whole datagram. `serde_json` would validate each string separately, which takes three
     // times as long.
-    let text = std::str::from_utf8(bytes).map_err(Unreadable::Text)?;
+    let text = std::str::from_utf8(bytes).map_err(DecodeError::Text)?;
     if let Some(incoming) = quick::read(text) {
         return Ok(incoming);
     }
@@ -127,49 +129,49 @@ pub fn decode(bytes: &[u8]) -> Result<Incoming, Unreadable> {
 /// # Errors
 ///
 /// For the same reasons as [`decode`].
-pub fn decode_any(text: &str) -> Result<Incoming, Unreadable> {
-    let datagram: Datagram<'_> = serde_json::from_str(text).map_err(Unreadable::Json)?;
+pub fn decode_any(text: &str) -> Result<Incoming, DecodeError> {
+    let datagram: Datagram<'_> = serde_json::from_str(text).map_err(DecodeError::Json)?;
     match &*datagram.r#type {
         "get" => datagram.request("get", |datagram| {
-            let key = needed(datagram.key.take(), "get", "key")?;
+            let key = required(datagram.key.take(), "get", "key")?;
             Ok(Operation::Get { key })
         }),
         "put" => datagram.request("put", |datagram| {
-            let key = needed(datagram.key.take(), "put", "key")?;
-            let value = needed(datagram.value.take(), "put", "value")?;
+            let key = required(datagram.key.take(), "put", "key")?;
+            let value = required(datagram.value.take(), "put", "value")?;
             Ok(Operation::Put { key, value })
         }),
-        "append" => datagram.letter("append", |datagram| {
-            let entries = needed(datagram.entries.take(), "append", "entries")?;
+        "append" => datagram.peer_message("append", |datagram| {
+            let entries = required(datagram.entries.take(), "append", "entries")?;
             Ok(Body::Append(Append {
                 previous: datagram.log_id(datagram.previous, "append", "previous")?,
                 entries: entries
                     .into_iter()
                     .map(read_entry)
                     .collect::<Option<_>>()
-                    .ok_or(Unreadable::Number)?,
+                    .ok_or(DecodeError::Number)?,
                 commit: datagram.index(datagram.commit, "append", "commit")?,
                 response_wanted: datagram.response.unwrap_or(true),
                 deferred: datagram.deferred.unwrap_or(false),
                 in_doubt: datagram.in_doubt.unwrap_or(false),
                 route: datagram.route.take().unwrap_or_default(),
                 receipts: datagram.receipts()?,
-                sent_at: read_time(needed(datagram.sent_ns, "append", "sent_ns")?),
+                sent_at: read_time(required(datagram.sent_ns, "append", "sent_ns")?),
             }))
         }),
-        "append_response" => datagram.letter("append_response", |datagram| {
+        "append_response" => datagram.peer_message("append_response", |datagram| {
             Ok(Body::AppendResponse(AppendResponse {
                 receipts: datagram.receipts()?,
                 commit: datagram.index(datagram.commit, "append_response", "commit")?,
-                sent_at: read_time(needed(datagram.sent_ns, "append_response", "sent_ns")?),
+                sent_at: read_time(required(datagram.sent_ns, "append_response", "sent_ns")?),
             }))
         }),
-        "snapshot" => datagram.letter("snapshot", |datagram| {
+        "snapshot" => datagram.peer_message("snapshot", |datagram| {
             let firsts = datagram.whole.take();
             let read = |firsts: Vec<WireLogId>| firsts.into_iter().map(read_log_id).collect();
             let whole = match firsts.map(read) {
                 None => None,
-                Some(read) => Some(Option::ok_or(read, Unreadable::Number)?),
+                Some(read) => Some(Option::ok_or(read, DecodeError::Number)?),
             };
             Ok(Body::Snapshot(SnapshotPart {
                 last: datagram.log_id(datagram.last, "snapshot", "last")?,
@@ -178,49 +180,53 @@ pub fn decode_any(text: &str) -> Result<Incoming, Unreadable> {
                 whole,
                 configuration: None,
                 in_doubt: datagram.in_doubt.unwrap_or(false),
-                items: needed(datagram.text.take(), "snapshot", "text")?.into_bytes(),
-                sent_at: read_time(needed(datagram.sent_ns, "snapshot", "sent_ns")?),
+                items: required(datagram.text.take(), "snapshot", "text")?.into_bytes(),
+                sent_at: read_time(required(datagram.sent_ns, "snapshot", "sent_ns")?),
             }))
         }),
-        "snapshot_response" => datagram.letter("snapshot_response", |datagram| {
-            let of = "snapshot_response";
+        "snapshot_response" => datagram.peer_message("snapshot_response", |datagram| {
+            let message_type = "snapshot_response";
             Ok(Body::SnapshotResponse(SnapshotResponse {
-                last: datagram.log_id(datagram.last, of, "last")?,
-                have: datagram.index(datagram.have, of, "have")?.0,
-                sent_at: read_time(needed(datagram.sent_ns, of, "sent_ns")?),
+                last: datagram.log_id(datagram.last, message_type, "last")?,
+                have: datagram.index(datagram.have, message_type, "have")?.0,
+                sent_at: read_time(required(datagram.sent_ns, message_type, "sent_ns")?),
             }))
         }),
-        "pre_vote" => datagram.letter("pre_vote", |datagram| {
+        "pre_vote" => datagram.peer_message("pre_vote", |datagram| {
             Ok(Body::PreVote(datagram.vote_request("pre_vote")?))
         }),
-        "vote" => datagram.letter("vote", |datagram| {
+        "vote" => datagram.peer_message("vote", |datagram| {
             Ok(Body::Vote(datagram.vote_request("vote")?))
         }),
-        "pre_vote_response" => datagram.letter("pre_vote_response", |datagram| {
+        "pre_vote_response" => datagram.peer_message("pre_vote_response", |datagram| {
             let response = datagram.vote_response("pre_vote_response")?;
             Ok(Body::PreVoteResponse(response))
         }),
-        "vote_response" => datagram.letter("vote_response", |datagram| {
+        "vote_response" => datagram.peer_message("vote_response", |datagram| {
             Ok(Body::VoteResponse(datagram.vote_response("vote_response")?))
         }),
-        "timeout_now" => datagram.letter("timeout_now", |_| Ok(Body::TimeoutNow)),
-        unknown => Err(Unreadable::Type(unknown.to_owned())),
+        "timeout_now" => datagram.peer_message("timeout_now", |_| Ok(Body::TimeoutNow)),
+        unknown => Err(DecodeError::Type(unknown.to_owned())),
     }
 }
 
-fn needed<T>(field: Option<T>, of: &'static str, key: &'static str) -> Result<T, Unreadable> {
-    field.ok_or(Unreadable::Missing { of, key })
+fn required<T>(
+    field: Option<T>,
+    message_type: &'static str,
+    key: &'static str,
+) -> Result<T, DecodeError> {
+    field.ok_or(DecodeError::Missing { message_type, key })
 }
 
 impl Datagram<'_> {
     fn request(
         mut self,
-        of: &'static str,
-        operation: impl FnOnce(&mut Self) -> Result<Operation, Unreadable>,
-    ) -> Result<Incoming, Unreadable> {
-        let mid = needed(self.mid.take(), of, "MID")?;
+        message_type: &'static str,
+        operation: impl FnOnce(&mut Self) -> Result<Operation, DecodeError>,
+    ) -> Result<Incoming, DecodeError> {
+        let mid = required(self.mid.take(), message_type, "MID")?;
         if mid.len() > super::MAX_MID_BYTES {
-            return Err(Unreadable::Mid(mid.len()));
+            return Err(DecodeError::Mid(mid.len()));
         }
         let operation = operation(&mut self)?;
         Ok(Incoming::Request {
@@ -233,20 +239,20 @@ impl Datagram<'_> {
         })
     }
 
-    fn letter(
+    fn peer_message(
         mut self,
-        of: &'static str,
-        body: impl FnOnce(&mut Self) -> Result<Body<Command>, Unreadable>,
-    ) -> Result<Incoming, Unreadable> {
-        let term = needed(self.term, of, "term")?;
-        let term = read_term(term).ok_or(Unreadable::Number)?;
-        let life = needed(self.life, of, "life")?;
-        let note = match (self.applied, self.settled) {
+        message_type: &'static str,
+        body: impl FnOnce(&mut Self) -> Result<Body<Command>, DecodeError>,
+    ) -> Result<Incoming, DecodeError> {
+        let term = required(self.term, message_type, "term")?;
+        let term = read_term(term).ok_or(DecodeError::Number)?;
+        let life = required(self.life, message_type, "life")?;
+        let report = match (self.applied, self.settled) {
             (None, None) => None,
-            (applied, settled) => Some(Note {
-                applied: self.index(applied, of, "applied")?,
-                settled: self.index(settled, of, "settled")?,
-                forgotten: self.index(self.forgotten.or(Some(0)), of, "forgotten")?,
+            (applied, settled) => Some(AnswerReport {
+                applied: self.index(applied, message_type, "applied")?,
+                settled: self.index(settled, message_type, "settled")?,
+                forgotten: self.index(self.forgotten.or(Some(0)), message_type, "forgotten")?,
             }),
         };
         let body = body(&mut self)?;
@@ -256,51 +262,51 @@ impl Datagram<'_> {
             incarnation: Incarnation(life),
             body,
         };
-        Ok(Incoming::Letter {
+        Ok(Incoming::Peer {
             from: self.src,
             to: self.dst,
-            letter: Letter { message, note },
+            peer_message: PeerMessage { message, report },
         })
     }
 
     fn index(
         &self,
         field: Option<u64>,
-        of: &'static str,
+        message_type: &'static str,
         key: &'static str,
-    ) -> Result<Index, Unreadable> {
-        read_index(needed(field, of, key)?).ok_or(Unreadable::Number)
+    ) -> Result<Index, DecodeError> {
+        read_index(required(field, message_type, key)?).ok_or(DecodeError::Number)
     }
 
     fn log_id(
         &self,
         field: Option<WireLogId>,
-        of: &'static str,
+        message_type: &'static str,
         key: &'static str,
-    ) -> Result<LogId, Unreadable> {
-        read_log_id(needed(field, of, key)?).ok_or(Unreadable::Number)
+    ) -> Result<LogId, DecodeError> {
+        read_log_id(required(field, message_type, key)?).ok_or(DecodeError::Number)
     }
 
-    fn receipts(&mut self) -> Result<Vec<Receipt>, Unreadable> {
+    fn receipts(&mut self) -> Result<Vec<Receipt>, DecodeError> {
         let receipts = self.receipts.take().unwrap_or_default();
         receipts
             .into_iter()
             .map(read_receipt)
             .collect::<Option<_>>()
-            .ok_or(Unreadable::Number)
+            .ok_or(DecodeError::Number)
     }
 
-    fn vote_request(&self, of: &'static str) -> Result<VoteRequest, Unreadable> {
+    fn vote_request(&self, message_type: &'static str) -> Result<VoteRequest, DecodeError> {
         Ok(VoteRequest {
-            last: self.log_id(self.last, of, "last")?,
+            last: self.log_id(self.last, message_type, "last")?,
             leader_suspected: self.suspicion.unwrap_or(false),
         })
     }
 
-    fn vote_response(&self, of: &'static str) -> Result<VoteResponse, Unreadable> {
+    fn vote_response(&self, message_type: &'static str) -> Result<VoteResponse, DecodeError> {
         Ok(VoteResponse {
-            granted: needed(self.granted, of, "granted")?,
-            last: self.log_id(self.last, of, "last")?,
+            granted: required(self.granted, message_type, "granted")?,
+            last: self.log_id(self.last, message_type, "last")?,
         })
     }
 }

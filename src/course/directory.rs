@@ -7,7 +7,7 @@ use log::warn;
 use mio::{Registry, Token, Waker};
 
 use super::arguments::Arguments;
-use super::memory::Memory;
+use super::storage::StorageBackend;
 use crate::disk::Writer;
 use crate::replica::{Options, Replica, Restored};
 use crate::stored::replicas;
@@ -37,8 +37,8 @@ pub fn open(
     replicas::open(path, *id, peers, options, wake).map_err(io::Error::other)
 }
 
-impl Memory for Writer {
-    fn durable(&mut self) -> io::Result<Option<u64>> {
+impl StorageBackend for Writer {
+    fn newly_durable_write(&mut self) -> io::Result<Option<u64>> {
         self.newly_durable().map_err(io::Error::other)
     }
 

@@ -8,7 +8,7 @@ use crate::consensus::message::{AppendOutcome, Receipt};
 use crate::consensus::{Body, Entry, LogId, Payload};
 use crate::id::Id;
 use crate::kv::{Answer, Command, Outcome};
-use crate::replica::Letter;
+use crate::replica::PeerMessage;
 
 /// Encodes the `hello` message of the replica `src`, replacing the content of `buffer`.
 pub fn encode_hello(buffer: &mut Vec<u8>, src: Id) {
@@ -33,16 +33,16 @@ pub fn encode_answer(buffer: &mut Vec<u8>, src: Id, answer: &Answer) {
 }
 
 /// Encodes a message from the replica `src` to the replica `dst`, replacing the content of `buffer`.
-pub fn encode_letter(buffer: &mut Vec<u8>, src: Id, dst: Id, letter: &Letter) {
-    let message = &letter.message;
+pub fn encode_peer_message(buffer: &mut Vec<u8>, src: Id, dst: Id, peer_message: &PeerMessage) {
+    let message = &peer_message.message;
     let mut object = Object::new(buffer, src, dst, message.leader, message.body.name());
     object.number("term", message.term.0);
     object.number("life", message.incarnation.0.into());
-    if let Some(note) = letter.note {
-        object.number("applied", note.applied.0);
-        object.number("settled", note.settled.0);
-        if note.forgotten.0 > 0 {
-            object.number("forgotten", note.forgotten.0);
+    if let Some(report) = peer_message.report {
+        object.number("applied", report.applied.0);
+        object.number("settled", report.settled.0);
+        if report.forgotten.0 > 0 {
+            object.number("forgotten", report.forgotten.0);
         }
     }
     match &message.body {
@@ -154,8 +154,8 @@ impl<'a> Object<'a> {
     fn list<T>(&mut self, key: &str, all: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
         let buffer = self.key(key);
         buffer.push(b'[');
-        for (place, one) in all.iter().enumerate() {
-            if place > 0 {
+        for (position, one) in all.iter().enumerate() {
+            if position > 0 {
                 buffer.push(b',');
             }
             write(buffer, one);

@@ -8,10 +8,10 @@ use mio::{Events, Poll, Registry};
 
 use super::arguments::Arguments;
 use super::decode::{Incoming, decode};
-use super::encode::{encode_answer, encode_hello, encode_letter};
-use super::mailbox::{Care, Mailbox};
-use super::memory::Memory;
-use super::teller::Teller;
+use super::encode::{encode_answer, encode_hello, encode_peer_message};
+use super::mailbox::{Mailbox, WhenFull};
+use super::state_reporter::StateReporter;
+use super::storage::StorageBackend;
 use crate::consensus::Time;
 use crate::id::Id;
 use crate::replica::{Input, Options, Output, Replica, Restored};
@@ -29,13 +29,13 @@ const MAX_RECEIVED_AT_ONCE: usize = 512;
 ///
 /// If the storage cannot be opened or fails, if the stored state does not fit this cluster, or if the socket cannot
 /// be opened or polled.
-pub fn serve<M: Memory>(
+pub fn serve<M: StorageBackend>(
     arguments: &Arguments,
     options: Options,
     open: impl FnOnce(&Registry) -> io::Result<(M, Option<Restored>)>,
 ) -> io::Result<()> {
     let mut poll = Poll::new()?;
-    let (mut memory, restored) = open(poll.registry())?;
+    let (mut storage, restored) = open(poll.registry())?;
     let mut events = Events::with_capacity(4);
     let port = arguments.port;
     let mut mailbox = Mailbox::open(port, poll.registry())
@@ -48,9 +48,9 @@ pub fn serve<M: Memory>(
         None => Replica::new(id, peers, options, rand::random(), now),
     };
     let mut datagram = Vec::with_capacity(1024);
-    let mut teller = Teller::if_wanted();
+    let mut reporter = StateReporter::if_enabled();
     encode_hello(&mut datagram, arguments.id);
-    mailbox.send(&datagram, Care::Keep, poll.registry());
+    mailbox.send(&datagram, WhenFull::Queue, poll.registry());
     info!(
         "replica {} with peers {:?}",
         arguments.id,
@@ -62,42 +62,42 @@ pub fn serve<M: Memory>(
                 break;
             };
             debug!("<- {}", String::from_utf8_lossy(bytes));
-            if let Some(input) = read(bytes, arguments) {
+            if let Some(input) = decode_input(bytes, arguments) {
                 // Read the clock after each datagram arrives. The process can be paused at any time, and a timestamp
                 // from before the pause could make an expired lease look valid.
                 replica.receive(clock.now(), input);
             }
         }
-        if let Some(number) = memory.durable()? {
+        if let Some(number) = storage.newly_durable_write()? {
             replica.receive(clock.now(), Input::Durable(number));
         }
         replica.advance(clock.now());
         for output in replica.outputs() {
-            let care = match &output {
-                Output::Send { to, letter } => {
-                    encode_letter(&mut datagram, arguments.id, *to, letter);
-                    Care::MayBeLost
+            let when_full = match &output {
+                Output::Send { to, peer_message } => {
+                    encode_peer_message(&mut datagram, arguments.id, *to, peer_message);
+                    WhenFull::Discard
                 }
                 Output::Answer(answer) => {
                     encode_answer(&mut datagram, arguments.id, answer);
-                    Care::Keep
+                    WhenFull::Queue
                 }
             };
             debug!("-> {}", String::from_utf8_lossy(&datagram));
-            mailbox.send(&datagram, care, poll.registry());
+            mailbox.send(&datagram, when_full, poll.registry());
         }
         // Write to disk only after sending the messages, so that the peers need not wait for this write. That is safe,
         // because the replica holds back any message that depends on the write.
-        memory.store(&mut replica);
+        storage.store(&mut replica);
         // Print the replica's state to stderr. This comes last, so that it delays nothing else.
-        if let Some(teller) = &mut teller {
-            teller.tell(&replica.view());
+        if let Some(reporter) = &mut reporter {
+            reporter.report(&replica.view());
         }
-        if mailbox.is_abandoned() {
+        if mailbox.is_simulator_gone() {
             info!("nobody listens on port {port} any more: ending");
             return Ok(());
         }
-        if !mailbox.may_have_more() || mailbox.has_kept() {
+        if !mailbox.may_have_more() || mailbox.has_unsent() {
             let wait = match mailbox.may_have_more() {
                 true => Duration::ZERO,
                 false => replica.deadline().since(clock.now()),
@@ -106,9 +106,9 @@ pub fn serve<M: Memory>(
                 Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
                 _ => {}
             }
-            mailbox.note(&events);
+            mailbox.note_events(&events);
         }
-        mailbox.send_kept(poll.registry());
+        mailbox.send_unsent(poll.registry());
     }
 }
 
@@ -122,7 +122,7 @@ impl Clock {
 }
 
 /// The input that a datagram contains; `None` if it cannot be decoded or is not addressed to this replica.
-fn read(bytes: &[u8], arguments: &Arguments) -> Option<Input> {
+fn decode_input(bytes: &[u8], arguments: &Arguments) -> Option<Input> {
     let incoming = match decode(bytes) {
         Ok(incoming) => incoming,
         Err(error) => {
@@ -139,7 +139,11 @@ fn read(bytes: &[u8], arguments: &Arguments) -> Option<Input> {
             }
             (to, Input::Request(request))
         }
-        Incoming::Letter { from, to, letter } => (to, Input::Letter { from, letter }),
+        Incoming::Peer {
+            from,
+            to,
+            peer_message,
+        } => (to, Input::Peer { from, peer_message }),
     };
     if to != arguments.id && to != Id::BROADCAST {
         warn!("ignoring a datagram for {to}");

@@ -2,7 +2,7 @@
 
 use crate::id::Id;
 use crate::kv::Request;
-use crate::replica::Letter;
+use crate::replica::PeerMessage;
 
 /// The content of a datagram to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,10 +13,10 @@ pub enum Incoming {
         request: Request,
     },
     /// A message from another replica.
-    Letter {
+    Peer {
         from: Id,
         /// The receiver, or [`Id::BROADCAST`] if the message is addressed to all replicas.
         to: Id,
-        letter: Letter,
+        peer_message: PeerMessage,
     },
 }

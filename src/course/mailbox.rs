@@ -20,7 +20,7 @@ const GONE_AFTER: Duration = Duration::from_secs(1);
 /// Two "connection refused" errors count as the same outage of the simulator if they are at most this far apart.
 ///
 /// Keep this well above 6 s: only a send can cause the error, and a replica can go 6 s without sending.
-const GONE_WITHIN: Duration = Duration::from_secs(60);
+const MAX_REFUSAL_GAP: Duration = Duration::from_secs(60);
 
 /// A socket connected to the simulator's port. It exchanges datagrams only with the simulator.
 pub(super) struct Mailbox {
@@ -39,11 +39,11 @@ pub(super) struct Mailbox {
 
 /// The policy for a datagram that does not fit into the socket's buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Care {
+pub(super) enum WhenFull {
     /// Drop the datagram. The protocol sends lost messages again.
-    MayBeLost,
+    Discard,
     /// Keep the datagram until the buffer has room.
-    Keep,
+    Queue,
 }
 
 const SOCKET: Token = Token(0);
@@ -65,12 +65,12 @@ impl Mailbox {
     }
 
     /// Whether the simulator process seems to have exited, because its UDP port keeps refusing datagrams.
-    pub(super) fn is_abandoned(&self) -> bool {
+    pub(super) fn is_simulator_gone(&self) -> bool {
         self.gone
     }
 
     /// Marks the socket as possibly readable if the poll has returned any event.
-    pub(super) fn note(&mut self, events: &Events) {
+    pub(super) fn note_events(&mut self, events: &Events) {
         self.readable |= !events.is_empty();
     }
 
@@ -80,7 +80,7 @@ impl Mailbox {
     }
 
     /// Whether answers are waiting for room in the socket's buffer.
-    pub(super) fn has_kept(&self) -> bool {
+    pub(super) fn has_unsent(&self) -> bool {
         !self.unsent.is_empty()
     }
 
@@ -106,19 +106,19 @@ impl Mailbox {
         None
     }
 
-    /// Sends a datagram. If the socket's buffer is full, `care` decides whether the datagram is queued or dropped.
-    pub(super) fn send(&mut self, datagram: &[u8], care: Care, registry: &Registry) {
-        if !self.unsent.is_empty() && care == Care::Keep {
-            return self.keep(datagram);
+    /// Sends a datagram. If the socket's buffer is full, `when_full` decides whether the datagram is queued or dropped.
+    pub(super) fn send(&mut self, datagram: &[u8], when_full: WhenFull, registry: &Registry) {
+        if !self.unsent.is_empty() && when_full == WhenFull::Queue {
+            return self.enqueue(datagram);
         }
-        if !self.try_send(datagram) && care == Care::Keep {
-            self.keep(datagram);
+        if !self.try_send(datagram) && when_full == WhenFull::Queue {
+            self.enqueue(datagram);
             self.set_interest(Interest::READABLE | Interest::WRITABLE, registry);
         }
     }
 
     /// Sends queued answers until none is left or the socket's buffer is full again.
-    pub(super) fn send_kept(&mut self, registry: &Registry) {
+    pub(super) fn send_unsent(&mut self, registry: &Registry) {
         if self.unsent.is_empty() {
             return;
         }
@@ -132,7 +132,7 @@ impl Mailbox {
         self.set_interest(Interest::READABLE, registry);
     }
 
-    fn keep(&mut self, datagram: &[u8]) {
+    fn enqueue(&mut self, datagram: &[u8]) {
         let bytes = self.unsent_bytes + datagram.len();
         if bytes > MAX_UNSENT_BYTES {
             let count = self.unsent.len();
@@ -170,7 +170,7 @@ impl Mailbox {
         let now = Instant::now();
         let (first, _) = self
             .refused
-            .filter(|(_, latest)| now.duration_since(*latest) < GONE_WITHIN)
+            .filter(|(_, latest)| now.duration_since(*latest) < MAX_REFUSAL_GAP)
             .unwrap_or((now, now));
         self.refused = Some((first, now));
         self.gone = now.duration_since(first) >= GONE_AFTER;

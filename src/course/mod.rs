@@ -10,12 +10,12 @@
 //! | [`arguments`] | the course's command line |
 //! | [`event_loop`] | waiting for datagrams, and driving the replica |
 //! | `mailbox` | the socket: handling a full buffer, and detecting that the simulator has exited |
-//! | [`memory`], `directory` | stable storage |
+//! | [`storage`], `directory` | stable storage |
 //! | [`decode`], [`encode`] | converting datagrams to inputs, and outputs to datagrams |
 //! | `incoming` | the content of datagrams to a replica |
 //! | `quick` | a faster decoder for datagrams whose keys are in the order in which this replica writes them |
 //! | `wire` | decoding entries, log IDs and receipts |
-//! | [`state`], `teller` | reporting the replica's state on stderr, if requested |
+//! | [`state`], `state_reporter` | reporting the replica's state on stderr, if requested |
 //!
 //! Every datagram is a JSON object with `src`, `dst`, `leader` and `type`. The course's simulator defines the other
 //! keys of messages to and from clients. Messages between replicas have these keys:
@@ -23,7 +23,7 @@
 //! | `type` | further keys |
 //! | --- | --- |
 //! | all of these | `term`, `life` (the sender's incarnation) |
-//! | | a report on answered puts (see `kv/replies/note.rs`): `applied`, `settled`, and after a restart `forgotten` |
+//! | | a report on answered puts (see `kv/replies/report.rs`): `applied`, `settled`, and after a restart `forgotten` |
 //! | `append` | `previous` (`[index, term]`), `entries`, `commit`, `response` (whether one is required), `sent_ns` |
 //! | | optional: `deferred`, `in_doubt`, `route`, `receipts` |
 //! | `append_response` | `receipts`, `commit`, `sent_ns`; no receipts if the append was outdated |
@@ -46,11 +46,11 @@ pub mod encode;
 pub mod event_loop;
 mod incoming;
 mod mailbox;
-pub mod memory;
 pub mod program;
 mod quick;
 pub mod state;
-mod teller;
+mod state_reporter;
+pub mod storage;
 mod wire;
 
 /// The maximum size of a datagram in UDP over IPv4, in bytes.

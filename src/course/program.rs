@@ -8,7 +8,7 @@ use super::arguments::{self, Arguments, Command, DIRECTORY_VARIABLE, HELP, OPTIO
 #[cfg(feature = "disk")]
 use super::directory;
 use super::event_loop;
-use super::memory::InProcess;
+use super::storage::NoStorage;
 use crate::consensus::Storage;
 use crate::replica::Options;
 
@@ -25,7 +25,7 @@ pub fn main() -> ExitCode {
         Ok(Command::Help) => print(HELP),
         Ok(Command::Version) => print(concat!("leasekv ", env!("CARGO_PKG_VERSION"), "\n")),
         Ok(Command::Serve(arguments)) => serve(&arguments),
-        Err(message) => unusable(&message),
+        Err(message) => usage_error(&message),
     }
 }
 
@@ -33,14 +33,14 @@ pub fn main() -> ExitCode {
 fn serve(arguments: &Arguments) -> ExitCode {
     let mut options = match arguments::parse_options(std::env::var_os(OPTIONS_VARIABLE)) {
         Ok(options) => options,
-        Err(message) => return unusable(&message),
+        Err(message) => return usage_error(&message),
     };
     if cfg!(target_os = "macos") {
         let bytes = &mut options.consensus.limits.max_append_bytes;
         *bytes = (*bytes).min(MACOS_APPEND_BYTES);
     }
     for warning in arguments::option_warnings(std::env::var_os(OPTIONS_VARIABLE)) {
-        complain(&warning);
+        print_error(&warning);
     }
     env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("off"))
         .format_timestamp_micros()
@@ -50,16 +50,16 @@ fn serve(arguments: &Arguments) -> ExitCode {
     let served = match directory {
         Some(path) => serve_from(Path::new(&path), arguments, options),
         None if options.consensus.storage == Storage::Stable => {
-            return unusable(&format!(
+            return usage_error(&format!(
                 "{OPTIONS_VARIABLE}: storage=disk needs a directory in {DIRECTORY_VARIABLE}"
             ));
         }
-        None => event_loop::serve(arguments, options, |_| Ok((InProcess, None))),
+        None => event_loop::serve(arguments, options, |_| Ok((NoStorage, None))),
     };
     match served {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            complain(&error.to_string());
+            print_error(&error.to_string());
             ExitCode::FAILURE
         }
     }
@@ -69,9 +69,9 @@ fn serve(arguments: &Arguments) -> ExitCode {
 #[cfg(feature = "disk")]
 fn serve_from(path: &Path, arguments: &Arguments, mut options: Options) -> io::Result<()> {
     options.consensus.storage = Storage::Stable;
-    let found = options.clone();
+    let open_options = options.clone();
     event_loop::serve(arguments, options, |registry| {
-        directory::open(path, arguments, &found, registry)
+        directory::open(path, arguments, &open_options, registry)
     })
 }
 
@@ -85,8 +85,8 @@ fn serve_from(path: &Path, _: &Arguments, _: Options) -> io::Result<()> {
 }
 
 /// Reports an error in the command line or environment.
-fn unusable(message: &str) -> ExitCode {
-    complain(message);
+fn usage_error(message: &str) -> ExitCode {
+    print_error(message);
     ExitCode::from(2)
 }
 
@@ -97,6 +97,6 @@ fn print(text: &str) -> ExitCode {
 }
 
 /// Prints an error message on stderr. Errors in writing it are ignored.
-fn complain(message: &str) {
+fn print_error(message: &str) {
     let _ = writeln!(std::io::stderr(), "leasekv: {message}");
 }

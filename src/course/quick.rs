@@ -14,8 +14,8 @@ use crate::consensus::message::{
 };
 use crate::consensus::{Body, Entry, Incarnation, Index, LogId, Message, Payload};
 use crate::id::Id;
-use crate::kv::{Command, Note, Operation, Put, Request, TakeOver};
-use crate::replica::Letter;
+use crate::kv::{AnswerReport, Command, Operation, Put, Request, TakeOver};
+use crate::replica::PeerMessage;
 
 /// Whether a text needs no escape sequences in JSON.
 pub(super) fn is_plain(text: &[u8]) -> bool {
@@ -58,10 +58,10 @@ pub(super) fn read(text: &str) -> Option<Incoming> {
             to,
             request: reader.request(from, kind)?,
         },
-        _ => Incoming::Letter {
+        _ => Incoming::Peer {
             from,
             to,
-            letter: reader.letter(leader, kind)?,
+            peer_message: reader.peer_message(leader, kind)?,
         },
     };
     reader.skip("}")?;
@@ -148,9 +148,9 @@ impl<'a> Reader<'a> {
                 .checked_add(u64::from(digit - b'0'))?;
             length += 1;
         }
-        let is_written_so = length == 1 || length > 1 && digits[0] != b'0';
+        let is_canonical = length == 1 || length > 1 && digits[0] != b'0';
         self.at += length;
-        is_written_so.then_some(number)
+        is_canonical.then_some(number)
     }
 
     fn index(&mut self) -> Option<Index> {
@@ -215,12 +215,12 @@ impl<'a> Reader<'a> {
         })
     }
 
-    fn letter(&mut self, leader: Id, kind: &str) -> Option<Letter> {
+    fn peer_message(&mut self, leader: Id, kind: &str) -> Option<PeerMessage> {
         let term = read_term(self.field("term", Reader::number)?)?;
         let incarnation = self.field("life", Reader::incarnation)?;
-        let note = match self.field("applied", Reader::index) {
+        let report = match self.field("applied", Reader::index) {
             None => None,
-            Some(applied) => Some(Note {
+            Some(applied) => Some(AnswerReport {
                 applied,
                 settled: self.field("settled", Reader::index)?,
                 forgotten: self.field("forgotten", Reader::index).unwrap_or_default(),
@@ -241,7 +241,7 @@ impl<'a> Reader<'a> {
             incarnation,
             body,
         };
-        Some(Letter { message, note })
+        Some(PeerMessage { message, report })
     }
 
     fn append(&mut self) -> Option<Append<Command>> {

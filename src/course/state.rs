@@ -64,7 +64,7 @@ pub struct LogChange {
     /// The index of the first entry in `entries`.
     pub from: u64,
     /// The log's new entries, from index `from` on. Empty if entries were only removed.
-    pub entries: Vec<EntryNote>,
+    pub entries: Vec<EntrySummary>,
     /// If a snapshot has replaced the log before index `from`, the term of the snapshot's last entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub covered: Option<u64>,
@@ -74,12 +74,12 @@ pub struct LogChange {
 /// - `[term, "put", client, message ID]`
 /// - `[term, "take_over", leader, ""]`: the leader will answer the puts that were assigned to a failed replica
 /// - `[term, "noop", ID, ""]`: the ID is always [`Id::UNKNOWN`]
-pub type EntryNote = (u64, String, Id, String);
+pub type EntrySummary = (u64, String, Id, String);
 
 /// Finds the changes of a replica's state since the last report.
 #[derive(Clone, Debug, Default)]
 pub struct StateWatch {
-    told: Option<Told>,
+    reported: Option<ReportedState>,
     /// The index and term of the last compacted entry, as of the last report.
     base: LogId,
     /// A copy of the replica's log as last reported, without the compacted entries.
@@ -87,7 +87,7 @@ pub struct StateWatch {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Told {
+struct ReportedState {
     role: RoleName,
     term: u64,
     vote: Id,
@@ -98,20 +98,20 @@ struct Told {
     owed: usize,
 }
 
-impl Told {
-    fn of(view: &View<'_>) -> Told {
-        Told {
+impl ReportedState {
+    fn of(view: &View<'_>) -> ReportedState {
+        ReportedState {
             role: view.role(),
             term: view.term().0,
             vote: view.consensus().voted_for().unwrap_or(Id::UNKNOWN),
             leader: view.leader().unwrap_or(Id::UNKNOWN),
-            commit: view.commit().0,
+            commit: view.commit_index().0,
             lease_until_ns: view.lease_left().map_or(0, |left| {
                 let until = view.now().since_epoch() + left;
                 u64::try_from(until.as_nanos()).unwrap_or(u64::MAX)
             }),
-            waiting: view.service().waiting(),
-            owed: view.service().owed(),
+            waiting: view.service().waiting_count(),
+            owed: view.service().pending_proposals(),
         }
     }
 }
@@ -119,25 +119,25 @@ impl Told {
 impl StateWatch {
     /// Returns what has changed since the last call. A large change comes in pieces, so call this until it returns
     /// `None`.
-    pub fn change(&mut self, view: &View<'_>) -> Option<StateChange> {
-        let now = Told::of(view);
+    pub fn next_change(&mut self, view: &View<'_>) -> Option<StateChange> {
+        let now = ReportedState::of(view);
         let log = self.log_change(view);
-        let before = self.told.as_ref();
+        let before = self.reported.as_ref();
         if before == Some(&now) && log.is_none() {
             return None;
         }
         let change = StateChange {
-            role: new(before, &now, |told| told.role).map(|role| name(role).to_owned()),
-            term: new(before, &now, |told| told.term),
-            vote: new(before, &now, |told| told.vote),
-            leader: new(before, &now, |told| told.leader),
-            commit: new(before, &now, |told| told.commit),
-            lease_until_ns: new(before, &now, |told| told.lease_until_ns),
-            waiting: new(before, &now, |told| told.waiting),
-            owed: new(before, &now, |told| told.owed),
+            role: if_changed(before, &now, |state| state.role).map(|role| name(role).to_owned()),
+            term: if_changed(before, &now, |state| state.term),
+            vote: if_changed(before, &now, |state| state.vote),
+            leader: if_changed(before, &now, |state| state.leader),
+            commit: if_changed(before, &now, |state| state.commit),
+            lease_until_ns: if_changed(before, &now, |state| state.lease_until_ns),
+            waiting: if_changed(before, &now, |state| state.waiting),
+            owed: if_changed(before, &now, |state| state.owed),
             log,
         };
-        self.told = Some(now);
+        self.reported = Some(now);
         Some(change)
     }
 
@@ -151,7 +151,7 @@ impl StateWatch {
         let first = self.base.index.0 + 1;
         let length = usize::try_from(view.last().index.0 + 1 - first).unwrap_or(usize::MAX);
         let before = self.log.len();
-        let at = |place: usize| view.entry(Index(first + place as u64));
+        let at = |position: usize| view.entry(Index(first + position as u64));
         self.log.truncate(length);
         // Discard reported entries that the replica has since overwritten. Stop at the first match from the end: by
         // Raft's Log Matching property, all earlier entries match too.
@@ -168,7 +168,7 @@ impl StateWatch {
         }
         Some(LogChange {
             from: first + kept as u64,
-            entries: self.log.range(kept..).map(note).collect(),
+            entries: self.log.range(kept..).map(summarize).collect(),
             covered,
         })
     }
@@ -196,7 +196,11 @@ impl StateWatch {
     }
 }
 
-fn new<T: PartialEq>(before: Option<&Told>, now: &Told, field: impl Fn(&Told) -> T) -> Option<T> {
+fn if_changed<T: PartialEq>(
+    before: Option<&ReportedState>,
+    now: &ReportedState,
+    field: impl Fn(&ReportedState) -> T,
+) -> Option<T> {
     let value = field(now);
     (before.map(field).as_ref() != Some(&value)).then_some(value)
 }
@@ -210,7 +214,7 @@ fn name(role: RoleName) -> &'static str {
     }
 }
 
-fn note(entry: &Entry<Command>) -> EntryNote {
+fn summarize(entry: &Entry<Command>) -> EntrySummary {
     let (kind, who, mid) = match entry.command() {
         None => ("noop", Id::UNKNOWN, String::new()),
         Some(Command::TakeOver(take_over)) => ("take_over", take_over.by, String::new()),
@@ -235,10 +239,12 @@ mod tests {
         let start = Time::from_epoch(Duration::ZERO);
         let mut replica = Replica::new(Id(0), &[Id(1), Id(2)], Options::default(), 1, start);
         let mut watch = StateWatch::default();
-        let first = watch.change(&replica.view()).expect("everything is new");
+        let first = watch
+            .next_change(&replica.view())
+            .expect("everything is new");
         assert_eq!(first.role.as_deref(), Some("follower"));
         assert_eq!((first.term, first.commit), (Some(0), Some(0)));
-        assert_eq!(watch.change(&replica.view()), None);
+        assert_eq!(watch.next_change(&replica.view()), None);
 
         let request = Request {
             client: Id(0x15),
@@ -247,7 +253,7 @@ mod tests {
         };
         replica.receive(start, Input::Request(request));
         replica.advance(start);
-        let change = watch.change(&replica.view()).expect("a request waits");
+        let change = watch.next_change(&replica.view()).expect("a request waits");
         assert_eq!(change.waiting, Some(1));
         assert_eq!((change.role, change.log), (None, None));
     }

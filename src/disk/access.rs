@@ -26,7 +26,7 @@ pub(super) struct Handle<File> {
 }
 
 impl<F: Files> Access<F> {
-    pub(super) fn to(files: F, settings: Settings) -> Access<F> {
+    pub(super) fn new(files: F, settings: Settings) -> Access<F> {
         Access {
             files,
             settings,
@@ -34,19 +34,19 @@ impl<F: Files> Access<F> {
         }
     }
 
-    pub(super) fn place(&self, name: &str) -> String {
-        self.files.place(name)
+    pub(super) fn display_path(&self, name: &str) -> String {
+        self.files.display_path(name)
     }
 
     /// Lists the names of all files.
     pub(super) fn list(&self) -> Result<Vec<String>, Failure> {
         let listed = self.files.list();
-        listed.map_err(|error| self.told("list the files of the directory", "", &error))
+        listed.map_err(|error| self.to_failure("list the files of the directory", "", &error))
     }
 
     pub(super) fn read(&self, name: &str) -> Result<Vec<u8>, Failure> {
         let read = self.files.read(name);
-        read.map_err(|error| self.told("read it", name, &error))
+        read.map_err(|error| self.to_failure("read it", name, &error))
     }
 
     /// Reads `length` bytes of a file, starting at `offset`, or fewer if the file ends before.
@@ -57,18 +57,18 @@ impl<F: Files> Access<F> {
         length: usize,
     ) -> Result<Vec<u8>, Failure> {
         let read = self.files.read_part(name, offset as u64, length);
-        read.map_err(|error| self.told("read it", name, &error))
+        read.map_err(|error| self.to_failure("read it", name, &error))
     }
 
     pub(super) fn create(&mut self, name: &str) -> Result<Handle<F::File>, Failure> {
-        let file = self.change("create it", name, |files| files.create(name))?;
+        let file = self.modify("create it", name, |files| files.create(name))?;
         let name = name.to_owned();
         Ok(Handle { file, name })
     }
 
     /// Opens an existing file for writing.
     pub(super) fn open(&mut self, name: &str) -> Result<Handle<F::File>, Failure> {
-        let file = self.change("open it", name, |files| files.open(name))?;
+        let file = self.modify("open it", name, |files| files.open(name))?;
         let name = name.to_owned();
         Ok(Handle { file, name })
     }
@@ -79,7 +79,7 @@ impl<F: Files> Access<F> {
         offset: u64,
         bytes: &[u8],
     ) -> Result<(), Failure> {
-        self.change("write to it", &to.name, |files| {
+        self.modify("write to it", &to.name, |files| {
             files.write(&mut to.file, offset, bytes)
         })
     }
@@ -90,15 +90,15 @@ impl<F: Files> Access<F> {
         of: &mut Handle<F::File>,
         length: u64,
     ) -> Result<(), Failure> {
-        self.change("change its length", &of.name, |files| {
+        self.modify("change its length", &of.name, |files| {
             files.set_length(&mut of.file, length)
         })
     }
 
     /// Waits until a file's contents are durable.
     pub(super) fn sync(&mut self, it: &mut Handle<F::File>) -> Result<(), Failure> {
-        let tries_again = self.settings.makes(Mistake::SyncRetried);
-        self.change("sync it", &it.name, |files| {
+        let tries_again = self.settings.injects(Mistake::SyncRetried);
+        self.modify("sync it", &it.name, |files| {
             match files.sync(&mut it.file) {
                 Err(_) if tries_again => files.sync(&mut it.file),
                 result => result,
@@ -108,24 +108,24 @@ impl<F: Files> Access<F> {
 
     /// Renames a file and makes the new name durable.
     pub(super) fn rename(&mut self, from: &str, to: &str) -> Result<(), Failure> {
-        self.change("rename it", from, |files| files.rename(from, to))?;
+        self.modify("rename it", from, |files| files.rename(from, to))?;
         self.sync_directory()
     }
 
     /// Removes a file and makes the removal durable.
     pub(super) fn remove(&mut self, name: &str) -> Result<(), Failure> {
-        self.change("remove it", name, |files| files.remove(name))?;
+        self.modify("remove it", name, |files| files.remove(name))?;
         self.sync_directory()
     }
 
     /// Waits until all changes of file names are durable.
     pub(super) fn sync_directory(&mut self) -> Result<(), Failure> {
-        self.change("sync the directory", "", F::sync_directory)
+        self.modify("sync the directory", "", F::sync_directory)
     }
 
-    fn change<T>(
+    fn modify<T>(
         &mut self,
-        doing: &'static str,
+        operation: &'static str,
         name: &str,
         make: impl FnOnce(&mut F) -> io::Result<T>,
     ) -> Result<T, Failure> {
@@ -133,17 +133,17 @@ impl<F: Files> Access<F> {
             return Err(failure.clone());
         }
         make(&mut self.files).map_err(|error| {
-            let failure = self.told(doing, name, &error);
+            let failure = self.to_failure(operation, name, &error);
             self.failure.insert(failure).clone()
         })
     }
 
-    fn told(&self, doing: &'static str, name: &str, error: &io::Error) -> Failure {
+    fn to_failure(&self, operation: &'static str, name: &str, error: &io::Error) -> Failure {
         Failure {
-            doing,
-            place: self.files.place(name),
+            operation,
+            path: self.files.display_path(name),
             kind: error.kind(),
-            said: error.to_string(),
+            message: error.to_string(),
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::item::{HardState, Item};
 
 /// The initial capacity of a batch's buffer: enough for one typical log entry.
-const USUAL_BYTES: usize = 512;
+const INITIAL_CAPACITY: usize = 512;
 
 /// An ordered list of changes to the hard state and the log. A batch is atomic: after a crash, either all of its
 /// changes are there or none.
@@ -13,8 +13,8 @@ pub struct Batch {
     pub(super) items: Vec<u8>,
     /// The new hard state, if the batch changes it.
     pub(super) hard_state: Option<HardState>,
-    /// The key-value metadata set with [`Batch::keep`].
-    pub(super) kept: Vec<(u8, Vec<u8>)>,
+    /// The key-value metadata set with [`Batch::set_metadata`].
+    pub(super) metadata: Vec<(u8, Vec<u8>)>,
     /// The index of the first entry in the batch.
     pub(super) first_entry: Option<u64>,
     /// The index of the log's last entry after this batch, if the batch changes the log.
@@ -25,32 +25,32 @@ impl Batch {
     /// The maximum size of a batch, in bytes. A batch must fit into one frame (see `frame.rs`). The limit leaves room
     /// for the hard state and the metadata, which the first frame of each log segment repeats.
     pub const MAX_BYTES: usize = 62 << 20;
-    /// The maximum length of a value stored with [`Batch::keep`], in bytes.
-    pub const MAX_KEPT_BYTES: usize = 1 << 12;
+    /// The maximum length of a value stored with [`Batch::set_metadata`], in bytes.
+    pub const MAX_METADATA_BYTES: usize = 1 << 12;
 
     pub fn new() -> Batch {
         Batch {
-            items: Vec::with_capacity(USUAL_BYTES),
+            items: Vec::with_capacity(INITIAL_CAPACITY),
             ..Batch::default()
         }
     }
 
-    pub fn hard_state(&mut self, state: HardState) {
+    pub fn set_hard_state(&mut self, state: HardState) {
         Item::HardState(state).write(&mut self.items);
         self.hard_state = Some(state);
     }
 
-    /// Stores `bytes` as metadata under the key `number`. Metadata is opaque to this module, and is stored alongside
+    /// Stores `bytes` as metadata under the key `key`. Metadata is opaque to this module, and is stored alongside
     /// the hard state and the log.
     ///
     /// # Panics
     ///
-    /// If the value is longer than [`Batch::MAX_KEPT_BYTES`]. Values must be small, because they are copied into every
-    /// new log segment.
-    pub fn keep(&mut self, number: u8, bytes: &[u8]) {
-        assert!(bytes.len() <= Batch::MAX_KEPT_BYTES);
-        Item::Kept { number, bytes }.write(&mut self.items);
-        self.kept.push((number, bytes.to_vec()));
+    /// If the value is longer than [`Batch::MAX_METADATA_BYTES`]. Values must be small, because they are copied into
+    /// every new log segment.
+    pub fn set_metadata(&mut self, key: u8, bytes: &[u8]) {
+        assert!(bytes.len() <= Batch::MAX_METADATA_BYTES);
+        Item::Metadata { key, bytes }.write(&mut self.items);
+        self.metadata.push((key, bytes.to_vec()));
     }
 
     /// Removes all entries after `index`.
@@ -64,7 +64,7 @@ impl Batch {
     /// # Panics
     ///
     /// If `index` is 0, or leaves a gap after the previous entry of this batch.
-    pub fn entry(&mut self, index: u64, term: u64, bytes: &[u8]) {
+    pub fn append_entry(&mut self, index: u64, term: u64, bytes: &[u8]) {
         let most = self.last_index.map_or(u64::MAX, |last| last + 1);
         assert!(
             (1..=most).contains(&index),

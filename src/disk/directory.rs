@@ -9,9 +9,7 @@ use super::access::{Access, Handle};
 use super::batch::Batch;
 use super::errors::{Damage, Failure, OpenError, TornTail};
 use super::files::Files;
-use super::found::About;
-use super::found::Found;
-use super::frame::{self, Owner};
+use super::frame::{self, FrameOwner};
 use super::header::{self, DirectoryOwner, LATEST_FORMAT};
 use super::item::{HardState, Item};
 use super::listing::Listing;
@@ -19,8 +17,10 @@ use super::log::{self, Bounds, Log, Segment};
 use super::mistakes::Mistake;
 use super::names;
 use super::real::RealFiles;
+use super::recovered::RecoveredItem;
+use super::recovered::SnapshotMeta;
 use super::settings::Settings;
-use super::snapshot::{self, Unfinished};
+use super::snapshot::{self, SnapshotWriter};
 
 /// An upper bound on the file size of a newly created, empty log, in bytes.
 ///
@@ -28,13 +28,14 @@ use super::snapshot::{self, Unfinished};
 /// interrupted the directory's creation. If the log is larger, the directory is damaged.
 const MAX_NEW_LOG_BYTES: usize = 64;
 
-/// The state recovered when a directory is opened. Entries and snapshots are delivered separately, as [`Found`] items.
+/// The state recovered when a directory is opened. Entries and snapshots are delivered separately, as [`RecoveredItem`]
+/// items.
 #[derive(Debug, Default)]
-pub struct Recovered {
+pub struct RecoveredMetadata {
     /// The most recently stored term and vote, if any.
     pub hard_state: Option<HardState>,
-    /// The caller's own metadata, stored with [`Batch::keep`]. Holds the latest value for each key.
-    pub kept: BTreeMap<u8, Vec<u8>>,
+    /// The caller's own metadata, stored with [`Batch::set_metadata`]. Holds the latest value for each key.
+    pub metadata: BTreeMap<u8, Vec<u8>>,
     /// The partly written end of the log, if a crash left one. Recovery has cut it off.
     pub torn: Option<TornTail>,
 }
@@ -43,7 +44,7 @@ pub struct Recovered {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValidLog {
     /// The entries after the snapshot's last index are kept, because the snapshot matches this log.
-    EntriesBehind,
+    EntriesAfter,
     /// The whole log is discarded. The snapshot came from another replica, and the snapshot's last entry is not in this
     /// log.
     Nothing,
@@ -53,7 +54,7 @@ pub enum ValidLog {
 #[derive(Debug)]
 pub struct Directory<F: Files> {
     access: Access<F>,
-    whose: DirectoryOwner,
+    owner: DirectoryOwner,
     format: u32,
     /// The segments of the log. Frames are appended to the last one.
     segments: VecDeque<Segment>,
@@ -62,32 +63,32 @@ pub struct Directory<F: Files> {
     /// A lower bound on the file size of the last log segment, including the zeros preallocated at its end.
     file_bytes: u64,
     hard_state: Option<HardState>,
-    kept: BTreeMap<u8, Vec<u8>>,
+    metadata: BTreeMap<u8, Vec<u8>>,
     /// Upper bound for the index of the log's last entry.
     last_index: u64,
     next_frame: u64,
     bounds: Bounds,
     /// The indices of all stored snapshots, in ascending order.
     snapshots: Vec<u64>,
-    unfinished: Option<Unfinished<F::File>>,
+    unfinished: Option<SnapshotWriter<F::File>>,
     buffer: Vec<u8>,
     bytes_written: u64,
 }
 
 impl Directory<RealFiles> {
-    /// Opens or creates a replica's directory, and passes the stored snapshot and log entries to the callback `take`.
+    /// Opens or creates a replica's directory, and passes the stored snapshot and log entries to the callback `visit`.
     ///
     /// # Errors
     ///
-    /// If the directory is in use by another process, belongs to another replica, or is damaged. Also if `take` or the
+    /// If the directory is in use by another process, belongs to another replica, or is damaged. Also if `visit` or the
     /// file system returns an error.
     pub fn open(
         path: &Path,
-        whose: DirectoryOwner,
+        owner: DirectoryOwner,
         settings: Settings,
-        take: impl FnMut(Found<'_>) -> Result<(), String>,
-    ) -> Result<(Self, Recovered), OpenError> {
-        Directory::open_in(RealFiles::lock(path)?, whose, settings, take)
+        visit: impl FnMut(RecoveredItem<'_>) -> Result<(), String>,
+    ) -> Result<(Self, RecoveredMetadata), OpenError> {
+        Directory::open_in(RealFiles::lock(path)?, owner, settings, visit)
     }
 }
 
@@ -97,46 +98,46 @@ impl<F: Files> Directory<F> {
     ///
     /// # Errors
     ///
-    /// If the directory belongs to another replica or is damaged. Also if the callback `take` or the file system
+    /// If the directory belongs to another replica or is damaged. Also if the callback `visit` or the file system
     /// returns an error.
     pub fn open_in(
         files: F,
-        whose: DirectoryOwner,
+        owner: DirectoryOwner,
         settings: Settings,
-        mut take: impl FnMut(Found<'_>) -> Result<(), String>,
-    ) -> Result<(Self, Recovered), OpenError> {
-        let mut access = Access::to(files, settings);
+        mut visit: impl FnMut(RecoveredItem<'_>) -> Result<(), String>,
+    ) -> Result<(Self, RecoveredMetadata), OpenError> {
+        let mut access = Access::new(files, settings);
         let mut listing = Listing::of(&access)?;
         if !listing.has_header {
-            create(&mut access, &listing, whose)?;
+            create(&mut access, &listing, owner)?;
             listing = Listing::of(&access)?;
         }
-        let format = check_owner(&access, whose)?;
+        let format = check_owner(&access, owner)?;
         let mut bounds = Bounds::default();
         if let Some(&index) = listing.snapshots.last() {
-            bounds.through = index;
-            bounds.log_from = snapshot::read(&access, index, &mut take)?.log_from;
+            bounds.snapshot_index = index;
+            bounds.log_from = snapshot::read(&access, index, &mut visit)?.log_from;
         }
-        let (log, result) = log::read(&access, &listing.segments, bounds, &mut take);
+        let (log, result) = log::read(&access, &listing.segments, bounds, &mut visit);
         result?;
-        let file = secure(&mut access, &log)?;
+        let file = repair_and_sync(&mut access, &log)?;
         for name in &listing.temporary {
             access.remove(name)?;
         }
-        let recovered = Recovered {
+        let recovered = RecoveredMetadata {
             hard_state: log.hard_state,
-            kept: log.kept.clone(),
+            metadata: log.metadata.clone(),
             torn: log.torn,
         };
         let mut directory = Directory {
             access,
-            whose,
+            owner,
             format,
             file_bytes: log.segments.last().map_or(0, |segment| segment.bytes),
             segments: log.segments.into(),
             file,
             hard_state: log.hard_state,
-            kept: log.kept,
+            metadata: log.metadata,
             last_index: log.last_index,
             next_frame: log.next_frame,
             bounds,
@@ -145,7 +146,7 @@ impl<F: Files> Directory<F> {
             buffer: Vec::new(),
             bytes_written: 0,
         };
-        directory.remove_needless()?;
+        directory.remove_obsolete()?;
         Ok((directory, recovered))
     }
 
@@ -176,12 +177,12 @@ impl<F: Files> Directory<F> {
             if let Some(state) = self.hard_state {
                 Item::HardState(state).write(&mut self.buffer);
             }
-            for (&number, bytes) in &self.kept {
-                Item::Kept { number, bytes }.write(&mut self.buffer);
+            for (&key, bytes) in &self.metadata {
+                Item::Metadata { key, bytes }.write(&mut self.buffer);
             }
         }
         for batch in batches {
-            let most = self.last_index.max(self.bounds.through) + 1;
+            let most = self.last_index.max(self.bounds.snapshot_index) + 1;
             let first = batch.first_entry;
             assert!(
                 first.is_none_or(|first| first <= most),
@@ -190,13 +191,13 @@ impl<F: Files> Directory<F> {
             );
             self.buffer.extend_from_slice(&batch.items);
             self.hard_state = batch.hard_state.or(self.hard_state);
-            self.kept.extend(batch.kept.iter().cloned());
+            self.metadata.extend(batch.metadata.iter().cloned());
             self.last_index = batch.last_index.unwrap_or(self.last_index);
         }
-        let owner = Owner::Segment(segment.number);
+        let owner = FrameOwner::Segment(segment.number);
         frame::seal(&mut self.buffer, owner, segment.bytes, self.next_frame);
         let length = self.buffer.len() as u64;
-        self.make_room(segment.bytes + length)?;
+        self.preallocate(segment.bytes + length)?;
         self.access
             .write(&mut self.file, segment.bytes, &self.buffer)?;
         self.access.sync(&mut self.file)?;
@@ -222,7 +223,7 @@ impl<F: Files> Directory<F> {
     pub fn raise_format(&mut self, format: u32) -> Result<(), Failure> {
         assert!(format <= LATEST_FORMAT, "format {format} is not known");
         if format > self.format {
-            header::write(&mut self.access, self.whose, format)?;
+            header::write(&mut self.access, self.owner, format)?;
             self.format = format;
         }
         Ok(())
@@ -234,9 +235,9 @@ impl<F: Files> Directory<F> {
     ///
     /// If the file system reports an error. After one such error, all further writes fail too.
     pub fn move_to_cluster(&mut self, cluster: u128) -> Result<(), Failure> {
-        self.whose.cluster = cluster;
+        self.owner.cluster = cluster;
         self.format = LATEST_FORMAT;
-        header::write(&mut self.access, self.whose, self.format)
+        header::write(&mut self.access, self.owner, self.format)
     }
 
     /// Begins to write a snapshot. An unfinished snapshot is discarded.
@@ -247,16 +248,16 @@ impl<F: Files> Directory<F> {
     ///
     /// # Panics
     ///
-    /// If a snapshot with this index or a later one exists, or if `about.extra` is too long.
-    pub fn begin_snapshot(&mut self, about: &About) -> Result<(), Failure> {
+    /// If a snapshot with this index or a later one exists, or if `meta.extra` is too long.
+    pub fn begin_snapshot(&mut self, meta: &SnapshotMeta) -> Result<(), Failure> {
         assert!(
-            about.index > self.bounds.through,
+            meta.index > self.bounds.snapshot_index,
             "a snapshot through {}, but there is one through {}",
-            about.index,
-            self.bounds.through
+            meta.index,
+            self.bounds.snapshot_index
         );
-        self.give_up_snapshot()?;
-        self.unfinished = Some(Unfinished::begin(&mut self.access, about)?);
+        self.abort_snapshot()?;
+        self.unfinished = Some(SnapshotWriter::begin(&mut self.access, meta)?);
         Ok(())
     }
 
@@ -284,12 +285,12 @@ impl<F: Files> Directory<F> {
     ///
     /// If no snapshot was begun.
     pub fn finish_snapshot(&mut self, valid: ValidLog) -> Result<(), Failure> {
-        self.end_snapshot(valid)?;
-        self.remove_needless()
+        self.commit_snapshot(valid)?;
+        self.remove_obsolete()
     }
 
     /// Makes the snapshot in progress durable, but keeps the files that it replaces. Call
-    /// [`remove_one`](Self::remove_one) afterwards to remove them.
+    /// [`remove_one_obsolete`](Self::remove_one_obsolete) afterwards to remove them.
     ///
     /// # Errors
     ///
@@ -298,19 +299,19 @@ impl<F: Files> Directory<F> {
     /// # Panics
     ///
     /// If no snapshot was begun.
-    pub fn end_snapshot(&mut self, valid: ValidLog) -> Result<(), Failure> {
+    pub fn commit_snapshot(&mut self, valid: ValidLog) -> Result<(), Failure> {
         let unfinished = self.unfinished.take().expect("a snapshot was begun");
         let index = unfinished.index;
         let bounds = Bounds {
-            through: index,
+            snapshot_index: index,
             log_from: match valid {
-                ValidLog::EntriesBehind => self.bounds.log_from,
+                ValidLog::EntriesAfter => self.bounds.log_from,
                 ValidLog::Nothing => self.next_frame,
             },
         };
-        if self.access.settings.makes(Mistake::LogCutBeforeSnapshot) {
+        if self.access.settings.injects(Mistake::LogCutBeforeSnapshot) {
             self.bounds = bounds;
-            self.remove_needless()?;
+            self.remove_obsolete()?;
         }
         unfinished.end(&mut self.access, bounds.log_from)?;
         self.bounds = bounds;
@@ -326,7 +327,7 @@ impl<F: Files> Directory<F> {
     /// # Errors
     ///
     /// If the file system reports an error. After one such error, all further writes fail too.
-    pub fn give_up_snapshot(&mut self) -> Result<(), Failure> {
+    pub fn abort_snapshot(&mut self) -> Result<(), Failure> {
         match self.unfinished.take() {
             Some(unfinished) => self.access.remove(&snapshot::temporary(unfinished.index)),
             None => Ok(()),
@@ -339,8 +340,8 @@ impl<F: Files> Directory<F> {
     }
 
     /// The index of the last entry that the newest snapshot covers, or 0 without a snapshot.
-    pub fn snapshot_through(&self) -> u64 {
-        self.bounds.through
+    pub fn snapshot_index(&self) -> u64 {
+        self.bounds.snapshot_index
     }
 
     fn segment(&self) -> &Segment {
@@ -350,9 +351,9 @@ impl<F: Files> Directory<F> {
     /// Extends the last log segment's file to at least `bytes` bytes.
     ///
     /// The file grows in large steps, because a sync takes a third less time when the file's length has not changed.
-    fn make_room(&mut self, bytes: u64) -> Result<(), Failure> {
+    fn preallocate(&mut self, bytes: u64) -> Result<(), Failure> {
         if bytes > self.file_bytes {
-            self.file_bytes = bytes.next_multiple_of(self.access.settings.room_bytes());
+            self.file_bytes = bytes.next_multiple_of(self.access.settings.preallocation_bytes());
             self.access.set_length(&mut self.file, self.file_bytes)?;
         }
         Ok(())
@@ -371,8 +372,8 @@ impl<F: Files> Directory<F> {
         Ok(())
     }
 
-    fn remove_needless(&mut self) -> Result<(), Failure> {
-        while self.remove_one()? {}
+    fn remove_obsolete(&mut self) -> Result<(), Failure> {
+        while self.remove_one_obsolete()? {}
         Ok(())
     }
 
@@ -384,22 +385,25 @@ impl<F: Files> Directory<F> {
     /// # Errors
     ///
     /// If the file system reports an error. After one such error, all further writes fail too.
-    pub fn remove_one(&mut self) -> Result<bool, Failure> {
+    pub fn remove_one_obsolete(&mut self) -> Result<bool, Failure> {
         if let [oldest, _, ..] = self.snapshots[..] {
             self.access.remove(&names::snapshot(oldest))?;
             self.snapshots.remove(0);
             return Ok(true);
         }
-        let Bounds { through, log_from } = self.bounds;
-        let is_needless = self.segments.get(1).is_some_and(|next| {
-            (next.last_index <= through || next.first_frame <= log_from) && next.bytes > 0
+        let Bounds {
+            snapshot_index,
+            log_from,
+        } = self.bounds;
+        let is_obsolete = self.segments.get(1).is_some_and(|next| {
+            (next.last_index <= snapshot_index || next.first_frame <= log_from) && next.bytes > 0
         });
-        if is_needless {
+        if is_obsolete {
             let name = names::segment(self.segments[0].number);
             self.access.remove(&name)?;
             self.segments.pop_front();
         }
-        Ok(is_needless)
+        Ok(is_obsolete)
     }
 }
 
@@ -416,7 +420,7 @@ fn write_begin(segment: &Segment, previous_bytes: u64, to: &mut Vec<u8>) {
 fn create<F: Files>(
     access: &mut Access<F>,
     listing: &Listing,
-    whose: DirectoryOwner,
+    owner: DirectoryOwner,
 ) -> Result<(), OpenError> {
     let segment = Segment {
         number: 1,
@@ -425,55 +429,55 @@ fn create<F: Files>(
         bytes: 0,
     };
     let name = names::segment(segment.number);
-    let is_begun = listing.snapshots.is_empty()
+    let is_new = listing.snapshots.is_empty()
         && match listing.segments[..] {
             [] => true,
             [1] => access.read(&name)?.len() <= MAX_NEW_LOG_BYTES,
             _ => false,
         };
-    if !is_begun {
+    if !is_new {
         return Err(OpenError::Damaged(Damage {
-            place: access.place(names::HEADER),
+            path: access.display_path(names::HEADER),
             offset: 0,
             found: "the file is missing, but there are a log or snapshots".to_owned(),
         }));
     }
-    let begun =
+    let leftovers =
         (listing.temporary.iter().cloned()).chain(listing.segments.first().map(|_| name.clone()));
-    for name in begun {
+    for name in leftovers {
         access.remove(&name)?;
     }
     let mut file = access.create(&name)?;
     let mut frame = Vec::new();
     frame::begin(&mut frame);
     write_begin(&segment, 0, &mut frame);
-    let owner = Owner::Segment(segment.number);
-    frame::seal(&mut frame, owner, 0, segment.first_frame);
+    let frame_owner = FrameOwner::Segment(segment.number);
+    frame::seal(&mut frame, frame_owner, 0, segment.first_frame);
     access.write(&mut file, 0, &frame)?;
     access.sync(&mut file)?;
     access.sync_directory()?;
-    Ok(header::write(access, whose, access.settings.first_format)?)
+    Ok(header::write(access, owner, access.settings.first_format)?)
 }
 
 /// Returns the directory's format if the directory belongs to this cluster and replica.
-fn check_owner<F: Files>(access: &Access<F>, whose: DirectoryOwner) -> Result<u32, OpenError> {
-    let (its, format) = header::read(access)?;
+fn check_owner<F: Files>(access: &Access<F>, owner: DirectoryOwner) -> Result<u32, OpenError> {
+    let (stored, format) = header::read(access)?;
     let foreign = |what, found: String, expected: String| {
-        let place = access.place(names::HEADER);
+        let path = access.display_path(names::HEADER);
         Err(OpenError::Foreign {
-            place,
+            path,
             what,
             found,
             expected,
         })
     };
-    if its.cluster != whose.cluster {
+    if stored.cluster != owner.cluster {
         let shown = |cluster: u128| format!("{cluster:032X}");
-        return foreign("cluster", shown(its.cluster), shown(whose.cluster));
+        return foreign("cluster", shown(stored.cluster), shown(owner.cluster));
     }
-    if its.replica != whose.replica {
+    if stored.replica != owner.replica {
         let shown = |id: crate::id::Id| id.to_string();
-        return foreign("replica", shown(its.replica), shown(whose.replica));
+        return foreign("replica", shown(stored.replica), shown(owner.replica));
     }
     Ok(format)
 }
@@ -483,10 +487,13 @@ fn check_owner<F: Files>(access: &Access<F>, whose: DirectoryOwner) -> Result<u3
 ///
 /// The log's last write is repeated before the sync. If the previous process's sync of that write failed, the kernel
 /// has marked the unwritten pages as clean, and a sync alone would skip them. All earlier writes are already durable.
-fn secure<F: Files>(access: &mut Access<F>, log: &Log) -> Result<Handle<F::File>, Failure> {
+fn repair_and_sync<F: Files>(
+    access: &mut Access<F>,
+    log: &Log,
+) -> Result<Handle<F::File>, Failure> {
     let segment = log.segments.last().expect("there is one");
     let mut file = access.open(&names::segment(segment.number))?;
-    if access.settings.makes(Mistake::StartNotSynced) {
+    if access.settings.injects(Mistake::StartNotSynced) {
         return Ok(file);
     }
     if log.torn.is_some() {

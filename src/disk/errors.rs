@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 /// File contents that differ from what was written, and that a crash cannot explain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    pub place: String,
+    pub path: String,
     /// The offset in the file, in bytes.
     pub offset: u64,
     /// A description of the file's contents at this offset.
@@ -16,11 +16,11 @@ pub struct Damage {
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Damage {
-            place,
+            path,
             offset,
             found,
         } = self;
-        write!(f, "{place}, byte {offset}: {found}")
+        write!(f, "{path}, byte {offset}: {found}")
     }
 }
 
@@ -50,20 +50,20 @@ pub enum OpenError {
     /// Another process uses the directory.
     InUse {
         /// The path of the lock file.
-        place: String,
+        path: String,
     },
     /// The file system reported an error.
-    Refused {
-        doing: &'static str,
+    Io {
+        operation: &'static str,
         /// The path of the file or directory.
-        place: String,
+        path: String,
         /// The file system's error message.
-        said: String,
+        message: String,
     },
     /// The directory belongs to another replica or another cluster, or has an unknown format.
     Foreign {
         /// The path of the directory's header file.
-        place: String,
+        path: String,
         /// Which header field does not match, for example "format".
         what: &'static str,
         /// The value in the header.
@@ -77,23 +77,27 @@ pub enum OpenError {
 impl fmt::Display for OpenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            OpenError::InUse { place } => {
+            OpenError::InUse { path } => {
                 write!(
                     f,
-                    "{place}: another process uses this directory; stop it, or use another directory"
+                    "{path}: another process uses this directory; stop it, or use another directory"
                 )
             }
-            OpenError::Refused { doing, place, said } => {
-                write!(f, "{place}: cannot {doing}: {said}")
+            OpenError::Io {
+                operation,
+                path,
+                message,
+            } => {
+                write!(f, "{path}: cannot {operation}: {message}")
             }
             OpenError::Foreign {
-                place,
+                path,
                 what,
                 found,
                 expected,
             } => write!(
                 f,
-                "{place}: the directory is of {what} {found}, and {what} {expected} was asked for; use this one's own directory"
+                "{path}: the directory is of {what} {found}, and {what} {expected} was asked for; use this one's own directory"
             ),
             OpenError::Damaged(damage) => write!(
                 f,
@@ -115,31 +119,41 @@ impl From<Damage> for OpenError {
 impl From<Failure> for OpenError {
     fn from(failure: Failure) -> OpenError {
         let Failure {
-            doing, place, said, ..
+            operation,
+            path,
+            message,
+            ..
         } = failure;
-        OpenError::Refused { doing, place, said }
+        OpenError::Io {
+            operation,
+            path,
+            message,
+        }
     }
 }
 
 /// A file operation that failed. It is not retried. After a failed write or sync, nothing more is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    pub doing: &'static str,
+    pub operation: &'static str,
     /// The path of the file or directory.
-    pub place: String,
+    pub path: String,
     pub kind: ErrorKind,
     /// The file system's error message.
-    pub said: String,
+    pub message: String,
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Failure {
-            doing, place, said, ..
+            operation,
+            path,
+            message,
+            ..
         } = self;
         write!(
             f,
-            "{place}: cannot {doing}: {said}; nothing more is written, and what was not durable before may be lost"
+            "{path}: cannot {operation}: {message}; nothing more is written, and what was not durable before may be lost"
         )
     }
 }

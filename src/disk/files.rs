@@ -17,7 +17,7 @@ pub trait Files {
     type File;
 
     /// The full path of a file, to show in error messages.
-    fn place(&self, name: &str) -> String;
+    fn display_path(&self, name: &str) -> String;
 
     /// Lists the names of all files, in any order.
     ///

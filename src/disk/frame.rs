@@ -48,7 +48,7 @@ const END: u8 = b'E';
 /// The file that a frame belongs to. It is part of the frame's checksum, so that a frame of another file is not
 /// accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Owner {
+pub(super) enum FrameOwner {
     /// The header file of the directory.
     Header,
     /// The segment of the log with this number.
@@ -57,12 +57,12 @@ pub(super) enum Owner {
     Snapshot(u64),
 }
 
-impl Owner {
+impl FrameOwner {
     fn checksum(self, offset: usize, header: &[u8]) -> u32 {
         let (kind, number) = match self {
-            Owner::Header => (0, 0),
-            Owner::Segment(number) => (1, number),
-            Owner::Snapshot(index) => (2, index),
+            FrameOwner::Header => (0, 0),
+            FrameOwner::Segment(number) => (1, number),
+            FrameOwner::Snapshot(index) => (2, index),
         };
         let mut sum = crc32c::crc32c(&[kind]);
         sum = crc32c::crc32c_append(sum, &number.to_le_bytes());
@@ -83,7 +83,7 @@ pub(super) fn begin(buffer: &mut Vec<u8>) {
 /// # Panics
 ///
 /// If the body is longer than [`MAX_BODY_BYTES`].
-pub(super) fn seal(buffer: &mut Vec<u8>, owner: Owner, offset: u64, number: u64) {
+pub(super) fn seal(buffer: &mut Vec<u8>, owner: FrameOwner, offset: u64, number: u64) {
     let length = buffer.len() - HEADER_BYTES;
     assert!(
         length <= MAX_BODY_BYTES,
@@ -123,7 +123,7 @@ struct Header {
 impl Header {
     /// Decodes the frame header at `offset` in a file. `rest` holds the file's bytes from that offset on. Returns
     /// `None` if the header is not intact.
-    fn read(rest: &[u8], owner: Owner, offset: usize) -> Option<Header> {
+    fn read(rest: &[u8], owner: FrameOwner, offset: usize) -> Option<Header> {
         let header = rest.get(..HEADER_BYTES)?;
         if header[0] != BEGIN || header[HEADER_BYTES - 1] != BODY_FOLLOWS {
             return None;
@@ -172,7 +172,7 @@ pub(super) struct Fault {
 
 /// The length of the frame at `offset` in a file, or `None` if no frame begins there. `rest` holds the file's bytes
 /// from that offset on.
-pub(super) fn length(rest: &[u8], owner: Owner, offset: usize) -> Option<usize> {
+pub(super) fn length(rest: &[u8], owner: FrameOwner, offset: usize) -> Option<usize> {
     let header = Header::read(rest, owner, offset)?;
     (header.length <= MAX_BODY_BYTES).then_some(header.length + OVERHEAD_BYTES)
 }
@@ -185,17 +185,17 @@ pub(super) fn length(rest: &[u8], owner: Owner, offset: usize) -> Option<usize> 
 /// If the bytes at the offset are neither zeros nor the expected intact frame.
 pub(super) fn read(
     bytes: &[u8],
-    owner: Owner,
+    owner: FrameOwner,
     offset: usize,
     number: Option<u64>,
 ) -> Result<Option<Frame>, Fault> {
-    read_first(&bytes[offset..], owner, offset, number)
+    read_from_rest(&bytes[offset..], owner, offset, number)
 }
 
 /// Like [`read`], but `rest` holds only the file's bytes from `offset` on.
-pub(super) fn read_first(
+pub(super) fn read_from_rest(
     rest: &[u8],
-    owner: Owner,
+    owner: FrameOwner,
     offset: usize,
     number: Option<u64>,
 ) -> Result<Option<Frame>, Fault> {
@@ -203,47 +203,48 @@ pub(super) fn read_first(
         return Ok(None);
     }
     let Some(header) = Header::read(rest, owner, offset) else {
-        return Err(no_header(rest, offset));
+        return Err(header_fault(rest, offset));
     };
-    let its = header.number;
+    let actual = header.number;
     let damaged = |found: String| Fault {
         found,
         is_torn: false,
     };
-    if let Some(number) = number.filter(|&number| number != its) {
+    if let Some(number) = number.filter(|&number| number != actual) {
         return Err(damaged(format!(
-            "a whole frame {its}, where frame {number} was expected"
+            "a whole frame {actual}, where frame {number} was expected"
         )));
     }
     if header.length > MAX_BODY_BYTES {
         let length = header.length;
         return Err(damaged(format!(
-            "frame {its} has a body of {length} bytes, more than {MAX_BODY_BYTES}"
+            "frame {actual} has a body of {length} bytes, more than {MAX_BODY_BYTES}"
         )));
     }
     let start = offset + HEADER_BYTES;
     let body = start..start + header.length;
-    let its_body = HEADER_BYTES..HEADER_BYTES + header.length;
-    let Some(&end) = rest.get(its_body.end) else {
+    let body_in_rest = HEADER_BYTES..HEADER_BYTES + header.length;
+    let Some(&end) = rest.get(body_in_rest.end) else {
         let takes = header.length + OVERHEAD_BYTES;
         let left = rest.len();
         return Err(Fault {
-            found: format!("frame {its} takes {takes} bytes, and the file has {left} of them"),
+            found: format!("frame {actual} takes {takes} bytes, and the file has {left} of them"),
             is_torn: true,
         });
     };
-    if end != END || crc32c::crc32c(&rest[its_body.clone()]) != header.body_sum {
-        let blank = blank_sectors(&rest[..=its_body.end], offset);
+    if end != END || crc32c::crc32c(&rest[body_in_rest.clone()]) != header.body_sum {
+        let blank = blank_sectors(&rest[..=body_in_rest.end], offset);
         let missing = blank.saturating_sub(header.blank);
         let (found, is_torn) = match missing {
-            _ if end == 0 => (format!("the end of frame {its} was never written"), true),
+            _ if end == 0 => (format!("the end of frame {actual} was never written"), true),
             0 => {
-                let found =
-                    format!("frame {its} was changed after it was written: its checksum differs");
+                let found = format!(
+                    "frame {actual} was changed after it was written: its checksum differs"
+                );
                 (found, false)
             }
             _ => (
-                format!("{missing} sectors of frame {its} were never written"),
+                format!("{missing} sectors of frame {actual} were never written"),
                 true,
             ),
         };
@@ -255,7 +256,11 @@ pub(super) fn read_first(
 
 /// A deliberately buggy version of [`read`] that skips the body's checksum. Used to verify that the tests would catch
 /// such a bug.
-pub(super) fn by_length(bytes: &[u8], owner: Owner, offset: usize) -> Option<Frame> {
+pub(super) fn read_without_checksum(
+    bytes: &[u8],
+    owner: FrameOwner,
+    offset: usize,
+) -> Option<Frame> {
     let header = Header::read(&bytes[offset..], owner, offset)?;
     let start = offset + HEADER_BYTES;
     let body = start..start.saturating_add(header.length);
@@ -264,7 +269,7 @@ pub(super) fn by_length(bytes: &[u8], owner: Owner, offset: usize) -> Option<Fra
 }
 
 /// Describes why there is no valid frame header at `offset`.
-fn no_header(rest: &[u8], offset: usize) -> Fault {
+fn header_fault(rest: &[u8], offset: usize) -> Fault {
     let is_blank = |part: &[u8]| part.iter().all(|&byte| byte == 0);
     let its_sectors = (offset + HEADER_BYTES).next_multiple_of(SECTOR_BYTES) - offset;
     let its_sectors = &rest[..rest.len().min(its_sectors)];
@@ -290,9 +295,9 @@ fn no_header(rest: &[u8], offset: usize) -> Fault {
 ///
 /// A frame is written only after all earlier frames are synced. So if a later frame exists, the damage at `offset`
 /// cannot be a torn write.
-pub(super) fn later(
+pub(super) fn find_later_frame(
     bytes: &[u8],
-    owner: Owner,
+    owner: FrameOwner,
     offset: usize,
     number: u64,
 ) -> Option<(usize, u64)> {
@@ -312,7 +317,7 @@ pub(super) fn later(
 mod tests {
     use super::*;
 
-    const OWNER: Owner = Owner::Segment(7);
+    const OWNER: FrameOwner = FrameOwner::Segment(7);
 
     /// Builds a file with one frame for each of these bodies, numbered from 3 on.
     fn file(bodies: &[&[u8]]) -> Vec<u8> {
@@ -364,8 +369,8 @@ mod tests {
     #[test]
     fn a_frame_of_another_file_or_place_is_none() {
         let file = file(&[b"one", b"two"]);
-        assert!(read(&file, Owner::Segment(8), 0, None).is_err());
-        assert!(read(&file, Owner::Snapshot(7), 0, None).is_err());
+        assert!(read(&file, FrameOwner::Segment(8), 0, None).is_err());
+        assert!(read(&file, FrameOwner::Snapshot(7), 0, None).is_err());
         let second = &file[b"one".len() + OVERHEAD_BYTES..];
         assert!(read(second, OWNER, 0, None).is_err());
     }
@@ -464,11 +469,11 @@ mod tests {
         let good = file(&[b"one", b"two", b"three"]);
         let second = b"one".len() + OVERHEAD_BYTES;
         let third = second + b"two".len() + OVERHEAD_BYTES;
-        assert_eq!(later(&good, OWNER, 0, 3), Some((second, 4)));
-        assert_eq!(later(&good, OWNER, second, 4), Some((third, 5)));
-        assert_eq!(later(&good, OWNER, third, 5), None);
+        assert_eq!(find_later_frame(&good, OWNER, 0, 3), Some((second, 4)));
+        assert_eq!(find_later_frame(&good, OWNER, second, 4), Some((third, 5)));
+        assert_eq!(find_later_frame(&good, OWNER, third, 5), None);
         // The file holds frames 3, 4 and 5. If the first were frame 1, the others would be too close to it to have such
         // high numbers, so they are ignored.
-        assert_eq!(later(&good, OWNER, 0, 1), None);
+        assert_eq!(find_later_frame(&good, OWNER, 0, 1), None);
     }
 }

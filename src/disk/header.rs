@@ -6,7 +6,7 @@
 use super::access::Access;
 use super::errors::{Damage, Failure, OpenError};
 use super::files::Files;
-use super::frame::{self, Owner};
+use super::frame::{self, FrameOwner};
 use super::item::{Item, Items};
 use super::names;
 use super::settings::Settings;
@@ -41,24 +41,24 @@ pub struct DirectoryOwner {
 /// Writes or replaces the header atomically: a crash leaves either the old header or the new one.
 pub(super) fn write<F: Files>(
     access: &mut Access<F>,
-    whose: DirectoryOwner,
+    owner: DirectoryOwner,
     format: u32,
 ) -> Result<(), Failure> {
     let mut text = format!("{TITLE}{format}\n").into_bytes();
     let mut frame = Vec::new();
     frame::begin(&mut frame);
     let item = Item::Owner {
-        cluster: whose.cluster,
-        replica: whose.replica.0,
+        cluster: owner.cluster,
+        replica: owner.replica.0,
     };
     item.write(&mut frame);
-    if let Some(seed) = whose.seed.filter(|_| format >= SEEDED_FORMAT) {
+    if let Some(seed) = owner.seed.filter(|_| format >= SEEDED_FORMAT) {
         let bytes = &seed.to_le_bytes();
-        Item::Kept { number: 0, bytes }.write(&mut frame);
+        Item::Metadata { key: 0, bytes }.write(&mut frame);
     }
     frame::seal(
         &mut frame,
-        Owner::Header,
+        FrameOwner::Header,
         text.len() as u64,
         frame_number(format),
     );
@@ -75,8 +75,8 @@ pub(super) fn write<F: Files>(
 /// # Errors
 ///
 /// If the header cannot be read, is damaged, or has an unknown format.
-pub fn owner(files: impl Files) -> Result<DirectoryOwner, OpenError> {
-    Ok(read(&Access::to(files, Settings::default()))?.0)
+pub fn read_owner(files: impl Files) -> Result<DirectoryOwner, OpenError> {
+    Ok(read(&Access::new(files, Settings::default()))?.0)
 }
 
 /// Reads the header: the directory's owner and its format.
@@ -85,22 +85,27 @@ pub fn owner(files: impl Files) -> Result<DirectoryOwner, OpenError> {
 ///
 /// If the header cannot be read, is damaged, or has an unknown format.
 pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32), OpenError> {
-    let place = access.place(names::HEADER);
+    let path = access.display_path(names::HEADER);
     let bytes = access.read(names::HEADER)?;
     let known = (FIRST_FORMAT..=LATEST_FORMAT).map(|format| (format, format!("{TITLE}{format}\n")));
     let found = { known }.find(|(_, title)| bytes.starts_with(title.as_bytes()));
-    let (format, title) = found.ok_or_else(|| no_title(place.clone(), &bytes))?;
+    let (format, title) = found.ok_or_else(|| title_error(path.clone(), &bytes))?;
     // Report every error at the offset of the format version. The rest of the file is validated against that version,
     // so a corrupted version makes the rest look damaged too.
     let damage = |found: String| {
         OpenError::Damaged(Damage {
-            place: place.clone(),
+            path: path.clone(),
             offset: TITLE.len() as u64,
             found,
         })
     };
     let start = title.len();
-    let frame = match frame::read(&bytes, Owner::Header, start, Some(frame_number(format))) {
+    let frame = match frame::read(
+        &bytes,
+        FrameOwner::Header,
+        start,
+        Some(frame_number(format)),
+    ) {
         Ok(Some(frame)) => frame,
         Ok(None) => return Err(damage("nothing, or nothing but zeros".to_owned())),
         Err(fault) => return Err(damage(fault.found)),
@@ -108,7 +113,7 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32)
     let mut items = Items::of(&bytes[frame.body.clone()]);
     let owner = items.next();
     let (seed, rest) = match items.next() {
-        Ok(Some(Item::Kept { number: 0, bytes })) if bytes.len() == 8 => {
+        Ok(Some(Item::Metadata { key: 0, bytes })) if bytes.len() == 8 => {
             (bytes.try_into().ok().map(u64::from_le_bytes), items.next())
         }
         other => (None, other),
@@ -130,19 +135,19 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32)
 }
 
 /// Returns the error for a header with an unrecognized first line: either an unsupported format or a damaged file.
-fn no_title(place: String, bytes: &[u8]) -> OpenError {
+fn title_error(path: String, bytes: &[u8]) -> OpenError {
     let line = bytes.split(|&byte| byte == b'\n').next();
     let line = line.and_then(|line| std::str::from_utf8(line).ok());
     let version = line.and_then(|line| line.strip_prefix(TITLE)?.parse::<u32>().ok());
     match version {
         Some(version) if !(FIRST_FORMAT..=LATEST_FORMAT).contains(&version) => OpenError::Foreign {
-            place,
+            path,
             what: "format",
             found: version.to_string(),
             expected: LATEST_FORMAT.to_string(),
         },
         _ => OpenError::Damaged(Damage {
-            place,
+            path,
             offset: 0,
             found: format!("the file does not begin with {TITLE:?} and a number"),
         }),

@@ -7,13 +7,13 @@ use std::path::Path;
 use super::access::Access;
 use super::errors::{OpenError, TornTail};
 use super::files::Files;
-use super::found::{Entry, Found};
 use super::header::{self, DirectoryOwner};
 use super::item::HardState;
 use super::listing::Listing;
 use super::log::{self, Bounds};
 use super::names;
 use super::real::RealFiles;
+use super::recovered::{Entry, RecoveredItem};
 use super::settings::Settings;
 use super::snapshot;
 use crate::id::Id;
@@ -21,19 +21,19 @@ use crate::id::Id;
 /// The contents of a replica's directory.
 #[derive(Debug, Default)]
 pub struct Contents {
-    pub place: String,
+    pub path: String,
     /// The replica to which the directory belongs; `None` if the header cannot be read.
-    pub whose: Option<DirectoryOwner>,
+    pub owner: Option<DirectoryOwner>,
     /// The directory's format, if the header can be read.
     pub format: Option<u32>,
     /// The most recently stored term and vote, if any.
     pub hard_state: Option<HardState>,
     /// A summary of the valid log entries after the newest snapshot.
-    pub entries: Option<EntriesFound>,
+    pub entries: Option<EntriesSummary>,
     /// The log's segment files that could be read.
-    pub segments: Vec<SegmentFound>,
+    pub segments: Vec<SegmentSummary>,
     /// The intact snapshots, in ascending order.
-    pub snapshots: Vec<SnapshotFound>,
+    pub snapshots: Vec<SnapshotSummary>,
     /// A partial write at the end of the log, left by a crash. It does not count as damage.
     pub torn: Option<TornTail>,
     /// A description of each damaged place. Damage to the header, the log or the newest snapshot keeps the directory
@@ -47,7 +47,7 @@ pub struct Contents {
 
 /// A summary of a log's entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EntriesFound {
+pub struct EntriesSummary {
     /// The indices of the first and the last entry.
     pub indices: (u64, u64),
     /// The lowest and the highest term of the entries.
@@ -57,7 +57,7 @@ pub struct EntriesFound {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SegmentFound {
+pub struct SegmentSummary {
     pub name: String,
     /// The total length of the segment's intact frames (checksummed records), in bytes.
     pub bytes: u64,
@@ -68,7 +68,7 @@ pub struct SegmentFound {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SnapshotFound {
+pub struct SnapshotSummary {
     pub name: String,
     /// The index of the last entry that the snapshot covers.
     pub index: u64,
@@ -95,17 +95,17 @@ pub fn inspect(path: &Path) -> Result<Contents, OpenError> {
 ///
 /// If the files cannot be listed.
 pub fn inspect_in<F: Files>(files: F) -> Result<Contents, OpenError> {
-    let access = Access::to(files, Settings::default());
+    let access = Access::new(files, Settings::default());
     let listing = Listing::of(&access)?;
     let mut contents = Contents {
-        place: access.place(""),
+        path: access.display_path(""),
         temporary: listing.temporary,
         others: listing.others,
         ..Contents::default()
     };
     match header::read(&access) {
-        Ok((whose, format)) => {
-            contents.whose = Some(whose);
+        Ok((owner, format)) => {
+            contents.owner = Some(owner);
             contents.format = Some(format);
         }
         Err(error) => contents.damage.push(error.to_string()),
@@ -114,14 +114,14 @@ pub fn inspect_in<F: Files>(files: F) -> Result<Contents, OpenError> {
     for index in listing.snapshots {
         match snapshot::read(&access, index, &mut |_| Ok(())) {
             Ok(snapshot) => {
-                bounds.through = index;
+                bounds.snapshot_index = index;
                 bounds.log_from = snapshot.log_from;
-                contents.snapshots.push(SnapshotFound {
+                contents.snapshots.push(SnapshotSummary {
                     name: names::snapshot(index),
                     index,
-                    term: snapshot.about.term,
+                    term: snapshot.meta.term,
                     bytes: snapshot.bytes,
-                    extra_bytes: snapshot.about.extra.len(),
+                    extra_bytes: snapshot.meta.extra.len(),
                 });
             }
             Err(error) => contents.damage.push(error.to_string()),
@@ -129,17 +129,19 @@ pub fn inspect_in<F: Files>(files: F) -> Result<Contents, OpenError> {
     }
     // Index, term and length of each entry.
     let mut entries: Vec<(u64, u64, usize)> = Vec::new();
-    let mut take = |found: Found<'_>| {
+    let mut visit = |found: RecoveredItem<'_>| {
         match found {
-            Found::Entry(Entry { index, term, bytes }) => entries.push((index, term, bytes.len())),
-            Found::TruncateAfter(last) => {
+            RecoveredItem::Entry(Entry { index, term, bytes }) => {
+                entries.push((index, term, bytes.len()))
+            }
+            RecoveredItem::TruncateAfter(last) => {
                 entries.truncate(entries.partition_point(|(index, ..)| *index <= last));
             }
-            Found::Snapshot(_) | Found::Piece(_) | Found::Kept(..) => {}
+            RecoveredItem::Snapshot(_) | RecoveredItem::Piece(_) | RecoveredItem::Metadata(..) => {}
         }
         Ok(())
     };
-    let (log, result) = log::read(&access, &listing.segments, bounds, &mut take);
+    let (log, result) = log::read(&access, &listing.segments, bounds, &mut visit);
     contents
         .damage
         .extend(result.err().map(|error| error.to_string()));
@@ -147,7 +149,7 @@ pub fn inspect_in<F: Files>(files: F) -> Result<Contents, OpenError> {
     contents.torn = log.torn;
     if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
         let terms = entries.iter().map(|(_, term, _)| *term);
-        contents.entries = Some(EntriesFound {
+        contents.entries = Some(EntriesSummary {
             indices: (first.0, last.0),
             terms: (terms.clone().min().unwrap_or(0), terms.max().unwrap_or(0)),
             bytes: entries.iter().map(|(.., length)| *length as u64).sum(),
@@ -157,7 +159,7 @@ pub fn inspect_in<F: Files>(files: F) -> Result<Contents, OpenError> {
     let next = next.chain([log.next_frame]);
     let segments = log.segments.iter().zip(next);
     contents.segments = segments
-        .map(|(segment, next_frame)| SegmentFound {
+        .map(|(segment, next_frame)| SegmentSummary {
             name: names::segment(segment.number),
             bytes: segment.bytes,
             first_frame: segment.first_frame,
@@ -169,8 +171,8 @@ pub fn inspect_in<F: Files>(files: F) -> Result<Contents, OpenError> {
 
 impl fmt::Display for Contents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: ", self.place)?;
-        match (self.whose, self.format) {
+        write!(f, "{}: ", self.path)?;
+        match (self.owner, self.format) {
             (
                 Some(DirectoryOwner {
                     cluster, replica, ..
@@ -200,7 +202,7 @@ impl fmt::Display for Contents {
             None => writeln!(f, "hard state: none")?,
         }
         match &self.entries {
-            Some(EntriesFound {
+            Some(EntriesSummary {
                 indices: (first, last),
                 terms: (least, most),
                 bytes,
@@ -211,7 +213,7 @@ impl fmt::Display for Contents {
             None => writeln!(f, "log: no entries")?,
         }
         for segment in &self.segments {
-            let SegmentFound {
+            let SegmentSummary {
                 name,
                 bytes,
                 first_frame,
@@ -232,7 +234,7 @@ impl fmt::Display for Contents {
             writeln!(f, "snapshots:")?;
         }
         for snapshot in &self.snapshots {
-            let SnapshotFound {
+            let SnapshotSummary {
                 name,
                 index,
                 term,

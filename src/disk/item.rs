@@ -18,10 +18,7 @@ pub struct HardState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Item<'a> {
     /// The owner of the directory. This is the first item in the directory's header file.
-    Owner {
-        cluster: u128,
-        replica: u16,
-    },
+    Owner { cluster: u128, replica: u16 },
     /// The beginning of a log segment. Always its first item.
     Begin {
         segment: u64,
@@ -60,9 +57,9 @@ pub(super) enum Item<'a> {
         log_from: u64,
     },
     /// A piece of metadata, stored in a numbered slot. It replaces the slot's previous value.
-    Kept {
+    Metadata {
         /// The slot's number.
-        number: u8,
+        key: u8,
         bytes: &'a [u8],
     },
 }
@@ -75,7 +72,7 @@ const ENTRY: u8 = 5;
 const SNAPSHOT: u8 = 6;
 const PIECE: u8 = 7;
 const END: u8 = 8;
-const KEPT: u8 = 9;
+const METADATA: u8 = 9;
 
 impl Item<'_> {
     /// Appends the encoded item to the body of a frame.
@@ -128,9 +125,9 @@ impl Item<'_> {
                 write_number(bytes, to);
                 write_number(log_from, to);
             }
-            Item::Kept { number, bytes } => {
-                to.push(KEPT);
-                to.push(number);
+            Item::Metadata { key, bytes } => {
+                to.push(METADATA);
+                to.push(key);
                 write_bytes(bytes, to);
             }
         }
@@ -164,7 +161,7 @@ impl<'a> Items<'a> {
     }
 
     /// The number of bytes that have been read.
-    pub(super) fn at(&self) -> usize {
+    pub(super) fn position(&self) -> usize {
         self.at
     }
 
@@ -181,7 +178,7 @@ impl<'a> Items<'a> {
         let item = match kind {
             OWNER => Item::Owner {
                 cluster: u128::from_le_bytes(self.take(16)?.try_into().expect("16 bytes")),
-                replica: self.small()?,
+                replica: self.narrow_number()?,
             },
             BEGIN => Item::Begin {
                 segment: self.number()?,
@@ -190,11 +187,11 @@ impl<'a> Items<'a> {
             },
             HARD_STATE => Item::HardState(HardState {
                 term: self.number()?,
-                vote: match self.small::<u32>()?.checked_sub(1) {
+                vote: match self.narrow_number::<u32>()?.checked_sub(1) {
                     None => None,
                     Some(id) => Some(u16::try_from(id).map_err(|_| too_large(u64::from(id)))?),
                 },
-                incarnation: self.small()?,
+                incarnation: self.narrow_number()?,
             }),
             TRUNCATE_AFTER => Item::TruncateAfter(self.number()?),
             ENTRY => Item::Entry {
@@ -212,8 +209,8 @@ impl<'a> Items<'a> {
                 bytes: self.number()?,
                 log_from: self.number()?,
             },
-            KEPT => Item::Kept {
-                number: self.take(1)?[0],
+            METADATA => Item::Metadata {
+                key: self.take(1)?[0],
                 bytes: self.bytes()?,
             },
             _ => return Err(format!("an item of the unknown kind {kind}")),
@@ -233,13 +230,13 @@ impl<'a> Items<'a> {
 
     fn number(&mut self) -> Result<u64, String> {
         let mut number = 0;
-        for place in 0..10 {
+        for position in 0..10 {
             let byte = self.take(1)?[0];
             let bits = u64::from(byte & 0x7F);
-            if place == 9 && bits > 1 {
+            if position == 9 && bits > 1 {
                 break;
             }
-            number |= bits << (7 * place);
+            number |= bits << (7 * position);
             if byte < 0x80 {
                 return Ok(number);
             }
@@ -247,13 +244,13 @@ impl<'a> Items<'a> {
         Err("a number of more than 64 bits".to_owned())
     }
 
-    fn small<N: TryFrom<u64>>(&mut self) -> Result<N, String> {
+    fn narrow_number<N: TryFrom<u64>>(&mut self) -> Result<N, String> {
         let number = self.number()?;
         N::try_from(number).map_err(|_| too_large(number))
     }
 
     fn bytes(&mut self) -> Result<&'a [u8], String> {
-        let length = self.small()?;
+        let length = self.narrow_number()?;
         self.take(length)
     }
 }
@@ -300,8 +297,8 @@ mod tests {
                 bytes: 16_384,
                 log_from: 0,
             },
-            Item::Kept {
-                number: 255,
+            Item::Metadata {
+                key: 255,
                 bytes: b"who the others are",
             },
         ]
@@ -329,7 +326,7 @@ mod tests {
             assert_eq!(items.next(), Ok(Some(item)));
         }
         assert_eq!(items.next(), Ok(None));
-        assert_eq!(items.at(), body.len());
+        assert_eq!(items.position(), body.len());
     }
 
     #[test]

@@ -7,17 +7,17 @@ use std::ops::Range;
 use super::access::Access;
 use super::errors::{Damage, OpenError, TornTail};
 use super::files::Files;
-use super::found::{Entry, Found, Take};
-use super::frame::{self, Fault, Frame, Owner};
+use super::frame::{self, Fault, Frame, FrameOwner};
 use super::item::{HardState, Item, Items};
 use super::mistakes::Mistake;
 use super::names;
+use super::recovered::{Entry, RecoveredItem, Visitor};
 
 /// The boundary between the snapshot and the log that follows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Bounds {
     /// The index of the last entry that the snapshot covers.
-    pub(super) through: u64,
+    pub(super) snapshot_index: u64,
     /// The number of the first frame whose entries are replayed. A snapshot from the leader can invalidate the whole
     /// log, even entries after the snapshot's index. So the entries in all earlier frames are skipped.
     pub(super) log_from: u64,
@@ -43,8 +43,8 @@ pub(super) struct Log {
     pub(super) segments: Vec<Segment>,
     /// The most recently stored term and vote.
     pub(super) hard_state: Option<HardState>,
-    /// The latest value of each metadata key; see [`Batch::keep`](super::Batch::keep).
-    pub(super) kept: BTreeMap<u8, Vec<u8>>,
+    /// The latest value of each metadata key; see [`Batch::set_metadata`](super::Batch::set_metadata).
+    pub(super) metadata: BTreeMap<u8, Vec<u8>>,
     /// An upper bound on the index of the last entry, whether that entry is in the log or in the snapshot.
     pub(super) last_index: u64,
     /// The number of the next frame to be written.
@@ -55,31 +55,31 @@ pub(super) struct Log {
     pub(super) torn: Option<TornTail>,
 }
 
-/// Reads the segments with the given `numbers`, which must be ascending, and passes their contents to `take`. Returns
+/// Reads the segments with the given `numbers`, which must be ascending, and passes their contents to `visit`. Returns
 /// the state that could be recovered, along with any error.
 pub(super) fn read<F: Files>(
     access: &Access<F>,
     numbers: &[u64],
     bounds: Bounds,
-    take: Take<'_>,
+    visit: Visitor<'_>,
 ) -> (Log, Result<(), OpenError>) {
     let mut reader = Reader {
         access,
         bounds,
-        take,
+        visit,
         log: Log::default(),
         entries: None,
     };
     let result = reader.segments(numbers);
     let mut log = reader.log;
-    log.last_index = log.last_index.max(bounds.through);
+    log.last_index = log.last_index.max(bounds.snapshot_index);
     (log, result)
 }
 
 struct Reader<'a, F> {
     access: &'a Access<F>,
     bounds: Bounds,
-    take: Take<'a>,
+    visit: Visitor<'a>,
     log: Log,
     /// The first and last index of the valid entries read so far, including entries that the snapshot covers.
     entries: Option<(u64, u64)>,
@@ -147,7 +147,7 @@ impl<F: Files> Reader<'_, F> {
                 }
                 Err(fault) => {
                     let may_be_torn = is_last && (at > 0 || !is_first);
-                    let damage = self.explain(file, fault, number, at, may_be_torn)?;
+                    let damage = self.classify_fault(file, fault, number, at, may_be_torn)?;
                     // Trailing zeros are just unused space, so they do not count as lost bytes.
                     let last = file[at..].iter().rposition(|&byte| byte != 0);
                     let bytes = last.map_or(0, |last| last as u64 + 1);
@@ -171,10 +171,11 @@ impl<F: Files> Reader<'_, F> {
         at: usize,
         expected: Option<u64>,
     ) -> Result<Option<Frame>, Fault> {
-        let owner = Owner::Segment(number);
+        let owner = FrameOwner::Segment(number);
         let read = frame::read(bytes, owner, at, expected);
-        if read.is_err() && self.access.settings.makes(Mistake::TornTakenForWhole) {
-            return frame::by_length(bytes, owner, at).map_or(read, |frame| Ok(Some(frame)));
+        if read.is_err() && self.access.settings.injects(Mistake::TornTakenForWhole) {
+            return frame::read_without_checksum(bytes, owner, at)
+                .map_or(read, |frame| Ok(Some(frame)));
         }
         read
     }
@@ -184,7 +185,7 @@ impl<F: Files> Reader<'_, F> {
     /// # Errors
     ///
     /// If the frame is unreadable for any other reason.
-    fn explain(
+    fn classify_fault(
         &self,
         file: &[u8],
         fault: Fault,
@@ -193,14 +194,14 @@ impl<F: Files> Reader<'_, F> {
         may_be_torn: bool,
     ) -> Result<Damage, Damage> {
         let mut damage = self.damage(number, at, fault.found);
-        if may_be_torn && self.access.settings.makes(Mistake::DamageTakenForEnd) {
+        if may_be_torn && self.access.settings.injects(Mistake::DamageTakenForEnd) {
             return Ok(damage);
         }
         if !fault.is_torn || !may_be_torn {
             return Err(damage);
         }
         // A crash can tear only the last frame. If another frame follows, the log is corrupt.
-        match frame::later(file, Owner::Segment(number), at, self.log.next_frame) {
+        match frame::find_later_frame(file, FrameOwner::Segment(number), at, self.log.next_frame) {
             None => Ok(damage),
             Some((offset, frame)) => {
                 damage.found += &format!(", but frame {frame} follows at byte {offset}");
@@ -214,7 +215,7 @@ impl<F: Files> Reader<'_, F> {
         let mut items = Items::of(body);
         let mut result = Ok(());
         while result.is_ok() {
-            let is_first = at == 0 && items.at() == 0;
+            let is_first = at == 0 && items.position() == 0;
             result = match items.next() {
                 Ok(None) if is_first => Err("an empty frame".to_owned()),
                 Ok(None) => break,
@@ -250,21 +251,24 @@ impl<F: Files> Reader<'_, F> {
                 "the segment before this one had {previous_bytes} bytes, and now has {is}"
             ));
         }
-        let its = self.log.segments.last_mut().expect("this one");
-        its.first_frame = frame;
-        its.last_index = last_index;
+        let current = self.log.segments.last_mut().expect("this one");
+        current.first_frame = frame;
+        current.last_index = last_index;
         self.log.last_index = last_index;
         Ok(())
     }
 
     /// Replays one log record, such as an entry or a truncation. `frame` is the number of the frame that contains it.
     fn item(&mut self, item: Item<'_>, frame: u64) -> Result<(), String> {
-        let Bounds { through, log_from } = self.bounds;
+        let Bounds {
+            snapshot_index,
+            log_from,
+        } = self.bounds;
         match item {
             Item::HardState(state) => self.log.hard_state = Some(state),
-            Item::Kept { number, bytes } => {
-                (self.take)(Found::Kept(number, bytes))?;
-                self.log.kept.insert(number, bytes.to_vec());
+            Item::Metadata { key, bytes } => {
+                (self.visit)(RecoveredItem::Metadata(key, bytes))?;
+                self.log.metadata.insert(key, bytes.to_vec());
             }
             Item::TruncateAfter(_) | Item::Entry { .. } if frame < log_from => {}
             Item::TruncateAfter(index) => {
@@ -272,12 +276,12 @@ impl<F: Files> Reader<'_, F> {
                 self.log.last_index = index;
             }
             Item::Entry { index, term, bytes } => {
-                let last = self.entries.map_or(through, |(_, last)| last);
+                let last = self.entries.map_or(snapshot_index, |(_, last)| last);
                 let follows = self
                     .entries
                     .is_some_and(|(first, _)| (first..=last.saturating_add(1)).contains(&index));
                 // Installing a snapshot can leave a gap in the log. Accept a gap only if the snapshot covers it.
-                if !follows && (index == 0 || index - 1 > through) {
+                if !follows && (index == 0 || index - 1 > snapshot_index) {
                     return Err(format!(
                         "entry {index}, but the last one before it is entry {last}"
                     ));
@@ -285,8 +289,8 @@ impl<F: Files> Reader<'_, F> {
                 self.truncate_after(index - 1)?;
                 let first = self.entries.filter(|_| follows);
                 self.entries = Some((first.map_or(index, |(first, _)| first), index));
-                if index > through {
-                    (self.take)(Found::Entry(Entry { index, term, bytes }))?;
+                if index > snapshot_index {
+                    (self.visit)(RecoveredItem::Entry(Entry { index, term, bytes }))?;
                 }
                 self.log.last_index = index;
             }
@@ -300,16 +304,16 @@ impl<F: Files> Reader<'_, F> {
             return Ok(());
         };
         self.entries = (first <= index).then_some((first, index));
-        let through = self.bounds.through;
-        match last > through {
-            true => (self.take)(Found::TruncateAfter(index.max(through))),
+        let snapshot_index = self.bounds.snapshot_index;
+        match last > snapshot_index {
+            true => (self.visit)(RecoveredItem::TruncateAfter(index.max(snapshot_index))),
             false => Ok(()),
         }
     }
 
     fn damage(&self, number: u64, offset: usize, found: String) -> Damage {
         Damage {
-            place: self.access.place(&names::segment(number)),
+            path: self.access.display_path(&names::segment(number)),
             offset: offset as u64,
             found,
         }

@@ -17,7 +17,7 @@
 //! | [`item`] | the contents of frames |
 //! | [`batch`] | changes that are made durable together |
 //! | [`header`] | the directory's owner and format |
-//! | [`found`] | the state that is recovered when a directory is opened |
+//! | [`recovered`] | the state that is recovered when a directory is opened |
 //! | [`snapshot`] | writing and reading snapshots |
 //! | [`log`] | reading the log |
 //! | [`directory`] | the whole directory: opening, writing, removing old files |
@@ -30,7 +30,6 @@ pub mod batch;
 pub mod directory;
 pub mod errors;
 pub mod files;
-pub mod found;
 mod frame;
 pub mod header;
 pub mod inspect;
@@ -40,6 +39,7 @@ pub mod log;
 pub mod mistakes;
 mod names;
 pub mod real;
+pub mod recovered;
 pub mod settings;
 pub mod simulated;
 pub mod snapshot;
@@ -49,11 +49,11 @@ pub mod writer;
 mod tests;
 
 pub use batch::Batch;
-pub use directory::{Directory, Recovered, ValidLog};
+pub use directory::{Directory, RecoveredMetadata, ValidLog};
 pub use errors::{Damage, Failure, OpenError, TornTail};
 pub use files::Files;
-pub use found::{About, Entry, Found};
 pub use header::DirectoryOwner;
 pub use item::HardState;
+pub use recovered::{Entry, RecoveredItem, SnapshotMeta};
 pub use settings::Settings;
 pub use writer::{Job, Writer};

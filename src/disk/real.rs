@@ -25,28 +25,29 @@ impl RealFiles {
     ///
     /// If another process uses the directory, or if it cannot be created or locked.
     pub fn lock(path: &Path) -> Result<RealFiles, OpenError> {
-        let place = path.join(names::LOCK).display().to_string();
-        let refused = |doing: &'static str, place: String| {
-            move |error: io::Error| OpenError::Refused {
-                doing,
-                place,
-                said: error.to_string(),
+        let lock_path = path.join(names::LOCK).display().to_string();
+        let io_error = |operation: &'static str, shown_path: String| {
+            move |error: io::Error| OpenError::Io {
+                operation,
+                path: shown_path,
+                message: error.to_string(),
             }
         };
-        make(path).map_err(refused("make the directory", path.display().to_string()))?;
+        create_dir_durably(path)
+            .map_err(io_error("make the directory", path.display().to_string()))?;
         let file = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(false)
             .open(path.join(names::LOCK))
-            .map_err(refused("create it", place.clone()))?;
+            .map_err(io_error("create it", lock_path.clone()))?;
         match file.try_lock() {
             Ok(()) => Ok(RealFiles {
                 path: path.to_owned(),
                 _lock: Some(file),
             }),
-            Err(TryLockError::WouldBlock) => Err(OpenError::InUse { place }),
-            Err(TryLockError::Error(error)) => Err(refused("lock it", place)(error)),
+            Err(TryLockError::WouldBlock) => Err(OpenError::InUse { path: lock_path }),
+            Err(TryLockError::Error(error)) => Err(io_error("lock it", lock_path)(error)),
         }
     }
 
@@ -60,7 +61,7 @@ impl RealFiles {
 }
 
 /// Creates a directory like `mkdir -p`. Syncs the parent of each new directory, so that the new one survives a crash.
-fn make(path: &Path) -> io::Result<()> {
+fn create_dir_durably(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
@@ -68,7 +69,7 @@ fn make(path: &Path) -> io::Result<()> {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    make(parent)?;
+    create_dir_durably(parent)?;
     fs::create_dir(path)?;
     File::open(parent)?.sync_all()
 }
@@ -91,7 +92,7 @@ pub fn read_part(path: &Path, offset: u64, length: usize) -> io::Result<Vec<u8>>
 impl Files for RealFiles {
     type File = File;
 
-    fn place(&self, name: &str) -> String {
+    fn display_path(&self, name: &str) -> String {
         let path = match name {
             "" => self.path.clone(),
             _ => self.path.join(name),

@@ -5,7 +5,7 @@ use super::mistakes::Mistake;
 
 /// The maximum space that is preallocated at the end of a log segment's file. More would slow down startup, which reads
 /// the unused space too.
-const MAX_ROOM_BYTES: u64 = 4 << 20;
+const MAX_PREALLOCATED_BYTES: u64 = 4 << 20;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
@@ -35,12 +35,12 @@ impl Settings {
     }
 
     /// The number of bytes by which a segment's file grows at a time.
-    pub(super) fn room_bytes(&self) -> u64 {
-        (self.segment_bytes / 16).clamp(1, MAX_ROOM_BYTES)
+    pub(super) fn preallocation_bytes(&self) -> u64 {
+        (self.segment_bytes / 16).clamp(1, MAX_PREALLOCATED_BYTES)
     }
 
     /// Whether the bug `mistake` is injected. Only tests can inject bugs.
-    pub fn makes(&self, mistake: Mistake) -> bool {
+    pub fn injects(&self, mistake: Mistake) -> bool {
         cfg!(feature = "mistakes") && self.mistake == Some(mistake)
     }
 }

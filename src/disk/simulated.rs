@@ -37,25 +37,25 @@ pub struct SimulatedFile(u64);
 #[derive(Clone, Debug)]
 struct Disk {
     files: BTreeMap<u64, File>,
-    made: u64,
+    last_file_id: u64,
     /// The current directory entries: each file name with its key in `files`.
     names: BTreeMap<String, u64>,
     /// The directory entries that certainly survive a power loss.
     durable_names: BTreeMap<String, u64>,
     /// The changes of file names since the last sync of the directory.
     changes: Vec<Change>,
-    chance: Xoshiro256PlusPlus,
+    rng: Xoshiro256PlusPlus,
     faults: Faults,
     calls: u64,
     is_stopped: bool,
     /// A countdown of reads. At zero, the next read returns a flipped bit. `None` if no such fault is planned.
-    right_reads: Option<u64>,
+    reads_until_flip: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct File {
     /// The contents that reads return.
-    seen: Vec<u8>,
+    visible: Vec<u8>,
     /// The contents that certainly survive a power loss. Some of the dirty sectors may survive as well, by chance.
     durable: Vec<u8>,
     /// The sectors that the next sync makes durable.
@@ -92,10 +92,10 @@ impl Change {
 impl File {
     fn write(&mut self, offset: usize, bytes: &[u8]) {
         let end = offset + bytes.len();
-        if self.seen.len() < end {
-            self.seen.resize(end, 0);
+        if self.visible.len() < end {
+            self.visible.resize(end, 0);
         }
-        self.seen[offset..end].copy_from_slice(bytes);
+        self.visible[offset..end].copy_from_slice(bytes);
         self.written = self.written.max(end);
         if offset < end {
             self.dirty
@@ -104,8 +104,8 @@ impl File {
     }
 
     fn set_length(&mut self, length: usize) {
-        let before = self.seen.len();
-        self.seen.resize(length, 0);
+        let before = self.visible.len();
+        self.visible.resize(length, 0);
         self.written = self.written.min(length);
         // Mark the added or removed sectors as dirty. Otherwise, truncating and then extending a file would leave old
         // data on the disk instead of zeros.
@@ -114,17 +114,17 @@ impl File {
     }
 
     /// Resizes the file's durable copy to `length`, and writes the dirty sectors to it. A sector is skipped if
-    /// `reaches()` returns false, but is still marked clean.
-    fn settle(&mut self, length: usize, mut reaches: impl FnMut() -> bool) {
+    /// `reaches_disk()` returns false, but is still marked clean.
+    fn flush_dirty(&mut self, length: usize, mut reaches_disk: impl FnMut() -> bool) {
         self.durable.resize(length, 0);
         for sector in std::mem::take(&mut self.dirty) {
             let start = sector * SECTOR_BYTES;
             let end = (start + SECTOR_BYTES).min(length);
-            if start >= end || !reaches() {
+            if start >= end || !reaches_disk() {
                 continue;
             }
             self.durable[start..end].fill(0);
-            let seen = self.seen.get(start..end.min(self.seen.len()));
+            let seen = self.visible.get(start..end.min(self.visible.len()));
             if let Some(seen) = seen {
                 self.durable[start..start + seen.len()].copy_from_slice(seen);
             }
@@ -136,15 +136,15 @@ impl SimulatedDisk {
     pub fn new(seed: u64) -> SimulatedDisk {
         SimulatedDisk(Arc::new(Mutex::new(Disk {
             files: BTreeMap::new(),
-            made: 0,
+            last_file_id: 0,
             names: BTreeMap::new(),
             durable_names: BTreeMap::new(),
             changes: Vec::new(),
-            chance: Xoshiro256PlusPlus::seed_from_u64(seed),
+            rng: Xoshiro256PlusPlus::seed_from_u64(seed),
             faults: Faults::default(),
             calls: 0,
             is_stopped: false,
-            right_reads: None,
+            reads_until_flip: None,
         })))
     }
 
@@ -152,7 +152,7 @@ impl SimulatedDisk {
     #[must_use]
     pub fn copy(&self, seed: u64) -> SimulatedDisk {
         let mut disk = self.disk().clone();
-        disk.chance = Xoshiro256PlusPlus::seed_from_u64(seed);
+        disk.rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         SimulatedDisk(Arc::new(Mutex::new(disk)))
     }
 
@@ -183,48 +183,48 @@ impl SimulatedDisk {
             names,
             durable_names,
             changes,
-            chance,
+            rng,
             ..
         } = &mut *disk;
         // The probability that an unsynced change survives. It varies, so that sometimes nothing survives and sometimes
         // nearly everything.
-        let odds = [0.0, 0.5, 0.8, 0.95, 1.0][chance.random_range(0..5)];
+        let odds = [0.0, 0.5, 0.8, 0.95, 1.0][rng.random_range(0..5)];
         for change in std::mem::take(changes) {
-            if chance.random_bool(odds) {
+            if rng.random_bool(odds) {
                 change.apply(durable_names);
             }
         }
         names.clone_from(durable_names);
         files.retain(|file, _| names.values().any(|kept| kept == file));
         for file in files.values_mut() {
-            let lengths = [file.durable.len(), file.seen.len()];
+            let lengths = [file.durable.len(), file.visible.len()];
             let [least, most] = [
                 *lengths.iter().min().expect("two"),
                 *lengths.iter().max().expect("two"),
             ];
-            let length = match chance.random_range(0..4) {
+            let length = match rng.random_range(0..4) {
                 _ if file.dirty.is_empty() => file.durable.len(),
-                0..2 => file.seen.len(),
+                0..2 => file.visible.len(),
                 2 => file.durable.len(),
-                _ => chance.random_range(least..=most),
+                _ => rng.random_range(least..=most),
             };
-            file.settle(length, || chance.random_bool(odds));
-            file.seen.clone_from(&file.durable);
-            file.written = file.written.min(file.seen.len());
+            file.flush_dirty(length, || rng.random_bool(odds));
+            file.visible.clone_from(&file.durable);
+            file.written = file.written.min(file.visible.len());
         }
-        disk.begin_again();
+        disk.restart();
     }
 
     /// Simulates killing and restarting the process. All written data can still be read, durable or not. All planned
     /// faults are cleared.
     pub fn kill(&self) {
-        self.disk().begin_again();
+        self.disk().restart();
     }
 
     /// Plans a read error: the next `after` reads are correct, and then one read returns a flipped bit. Reads of empty
     /// files do not count. The data on the disk stays correct.
     pub fn flip_a_read(&self, after: u64) {
-        self.disk().right_reads = Some(after);
+        self.disk().reads_until_flip = Some(after);
     }
 
     /// Flips bits in one byte of a file on the disk.
@@ -236,7 +236,7 @@ impl SimulatedDisk {
         let mut disk = self.disk();
         let file = disk.names[name];
         let file = disk.files.get_mut(&file).expect("it has a name");
-        file.seen[byte] ^= bits;
+        file.visible[byte] ^= bits;
         // Flip the durable copy too, if this byte has one.
         if let Some(byte) = file.durable.get_mut(byte) {
             *byte ^= bits;
@@ -246,7 +246,7 @@ impl SimulatedDisk {
     /// The names and lengths in bytes of all files.
     pub fn lengths(&self) -> Vec<(String, usize)> {
         let disk = self.disk();
-        let length = |(name, file): (&String, &u64)| (name.clone(), disk.files[file].seen.len());
+        let length = |(name, file): (&String, &u64)| (name.clone(), disk.files[file].visible.len());
         disk.names.iter().map(length).collect()
     }
 
@@ -261,11 +261,11 @@ impl SimulatedDisk {
 }
 
 impl Disk {
-    fn begin_again(&mut self) {
+    fn restart(&mut self) {
         self.faults = Faults::default();
         self.calls = 0;
         self.is_stopped = false;
-        self.right_reads = None;
+        self.reads_until_flip = None;
     }
 
     fn find(&self, name: &str) -> io::Result<u64> {
@@ -279,27 +279,27 @@ impl Disk {
 
     /// Counts one disk-modifying operation, and decides whether an injected fault interrupts it. Every such operation
     /// must call this first. Returns `Err` if a simulated crash has already halted the disk.
-    fn call(&mut self) -> io::Result<Carried> {
+    fn begin_call(&mut self) -> io::Result<Completion> {
         if self.is_stopped {
-            return Err(stands_still());
+            return Err(halted_error());
         }
         self.calls += 1;
         let calls = Some(self.calls);
         if self.faults.stop_at == calls {
             self.is_stopped = true;
-            return Ok(Carried::InPart(stands_still()));
+            return Ok(Completion::Partial(halted_error()));
         }
         if self.faults.fail_at == calls {
             let error = io::Error::other("input/output error (simulated)");
-            return Ok(Carried::InPart(error));
+            return Ok(Completion::Partial(error));
         }
-        Ok(Carried::Wholly)
+        Ok(Completion::Full)
     }
 
     /// Atomically creates, renames or removes a directory entry.
     fn change(&mut self, change: Change) -> io::Result<()> {
-        let carried = self.call()?;
-        let is_made = matches!(carried, Carried::Wholly) || self.chance.random();
+        let completion = self.begin_call()?;
+        let is_made = matches!(completion, Completion::Full) || self.rng.random();
         if is_made {
             change.apply(&mut self.names);
             self.changes.push(change);
@@ -312,33 +312,33 @@ impl Disk {
             let kept: BTreeSet<u64> = names.chain(linked).copied().collect();
             self.files.retain(|file, _| kept.contains(file));
         }
-        carried.result()
+        completion.result()
     }
 }
 
 /// The outcome of a simulated disk operation: it completes, or fails partway with this error.
-enum Carried {
-    Wholly,
-    InPart(io::Error),
+enum Completion {
+    Full,
+    Partial(io::Error),
 }
 
-impl Carried {
+impl Completion {
     fn result(self) -> io::Result<()> {
         match self {
-            Carried::Wholly => Ok(()),
-            Carried::InPart(error) => Err(error),
+            Completion::Full => Ok(()),
+            Completion::Partial(error) => Err(error),
         }
     }
 }
 
-fn stands_still() -> io::Error {
+fn halted_error() -> io::Error {
     io::Error::other("the machine stands still (simulated)")
 }
 
 impl Files for SimulatedDisk {
     type File = SimulatedFile;
 
-    fn place(&self, name: &str) -> String {
+    fn display_path(&self, name: &str) -> String {
         format!("disk/{name}")
     }
 
@@ -349,14 +349,14 @@ impl Files for SimulatedDisk {
     fn read_part(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         let mut disk = self.disk();
         let file = disk.find(name)?;
-        let seen = &disk.files[&file].seen;
+        let seen = &disk.files[&file].visible;
         let start = usize::try_from(offset).map_or(seen.len(), |start| start.min(seen.len()));
         let mut seen = seen[start..start.saturating_add(length).min(seen.len())].to_vec();
-        if let Some(right) = disk.right_reads.filter(|_| !seen.is_empty()) {
-            disk.right_reads = right.checked_sub(1);
+        if let Some(right) = disk.reads_until_flip.filter(|_| !seen.is_empty()) {
+            disk.reads_until_flip = right.checked_sub(1);
             if right == 0 {
-                let byte = disk.chance.random_range(0..seen.len());
-                seen[byte] ^= 1 << disk.chance.random_range(0..8);
+                let byte = disk.rng.random_range(0..seen.len());
+                seen[byte] ^= 1 << disk.rng.random_range(0..8);
             }
         }
         Ok(seen)
@@ -370,8 +370,8 @@ impl Files for SimulatedDisk {
                 "the file exists (simulated)",
             ));
         }
-        disk.made += 1;
-        let file = disk.made;
+        disk.last_file_id += 1;
+        let file = disk.last_file_id;
         disk.files.insert(file, File::default());
         disk.change(Change::Link(name.to_owned(), file))?;
         Ok(SimulatedFile(file))
@@ -383,10 +383,10 @@ impl Files for SimulatedDisk {
 
     fn write(&mut self, file: &mut SimulatedFile, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut disk = self.disk();
-        let mut carried = disk.call()?;
+        let mut completion = disk.begin_call()?;
         let mut written = bytes.len();
-        if let Carried::InPart(_) = carried {
-            written = disk.chance.random_range(0..=written);
+        if let Completion::Partial(_) = completion {
+            written = disk.rng.random_range(0..=written);
         }
         let offset = usize::try_from(offset).expect("a file fits into memory");
         if let Some(capacity) = disk.faults.capacity_bytes {
@@ -396,48 +396,48 @@ impl Files for SimulatedDisk {
             if written > room {
                 written = room;
                 let full = "no space left on the disk (simulated)";
-                carried = Carried::InPart(io::Error::new(ErrorKind::StorageFull, full));
+                completion = Completion::Partial(io::Error::new(ErrorKind::StorageFull, full));
             }
         }
         let it = disk.files.get_mut(&file.0).expect("an open file is there");
         it.write(offset, &bytes[..written]);
-        carried.result()
+        completion.result()
     }
 
     fn set_length(&mut self, file: &mut SimulatedFile, length: u64) -> io::Result<()> {
         let mut disk = self.disk();
-        let carried = disk.call()?;
-        let is_made = matches!(carried, Carried::Wholly) || disk.chance.random();
+        let completion = disk.begin_call()?;
+        let is_made = matches!(completion, Completion::Full) || disk.rng.random();
         if is_made {
             let length = usize::try_from(length).expect("a file fits into memory");
             let it = disk.files.get_mut(&file.0).expect("an open file is there");
             it.set_length(length);
         }
-        carried.result()
+        completion.result()
     }
 
     fn sync(&mut self, file: &mut SimulatedFile) -> io::Result<()> {
         let mut disk = self.disk();
-        let carried = disk.call()?;
+        let completion = disk.begin_call()?;
         let Disk {
             files,
-            chance,
+            rng,
             is_stopped,
             ..
         } = &mut *disk;
         let it = files.get_mut(&file.0).expect("an open file is there");
-        match carried {
-            Carried::Wholly => it.settle(it.seen.len(), || true),
+        match completion {
+            Completion::Full => it.flush_dirty(it.visible.len(), || true),
             // A simulated crash interrupted the sync. The sectors stay dirty, so a power loss may keep or lose them.
-            Carried::InPart(_) if *is_stopped => {}
-            Carried::InPart(_) => {
+            Completion::Partial(_) if *is_stopped => {}
+            Completion::Partial(_) => {
                 // A failed sync saves a random subset of the dirty sectors, but not the file's new length. Leave out
                 // the sector at the old end of the file: it would be cut short, and sector writes must be atomic.
                 it.dirty.remove(&(it.durable.len() / SECTOR_BYTES));
-                it.settle(it.durable.len(), || chance.random());
+                it.flush_dirty(it.durable.len(), || rng.random());
             }
         }
-        carried.result()
+        completion.result()
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
@@ -454,11 +454,11 @@ impl Files for SimulatedDisk {
 
     fn sync_directory(&mut self) -> io::Result<()> {
         let mut disk = self.disk();
-        let carried = disk.call()?;
-        if let Carried::Wholly = carried {
+        let completion = disk.begin_call()?;
+        if let Completion::Full = completion {
             disk.changes.clear();
             disk.durable_names = disk.names.clone();
         }
-        carried.result()
+        completion.result()
     }
 }

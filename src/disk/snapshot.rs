@@ -6,11 +6,11 @@
 use super::access::{Access, Handle};
 use super::errors::{Damage, Failure, OpenError};
 use super::files::Files;
-use super::found::{About, Found, MAX_EXTRA_BYTES, Take};
-use super::frame::{self, Owner};
+use super::frame::{self, FrameOwner};
 use super::item::{Item, Items};
 use super::mistakes::Mistake;
 use super::names;
+use super::recovered::{MAX_EXTRA_BYTES, RecoveredItem, SnapshotMeta, Visitor};
 
 /// The number of bytes that are written between two syncs, so that no sync takes long.
 const SYNC_EVERY_BYTES: u64 = 4 << 20;
@@ -19,7 +19,7 @@ const READ_BYTES: usize = 1 << 20;
 
 /// A snapshot that is being written.
 #[derive(Debug)]
-pub(super) struct Unfinished<File> {
+pub(super) struct SnapshotWriter<File> {
     file: Handle<File>,
     /// The index of the last entry that the snapshot covers.
     pub(super) index: u64,
@@ -34,21 +34,21 @@ pub(super) struct Unfinished<File> {
     buffer: Vec<u8>,
 }
 
-impl<File> Unfinished<File> {
+impl<File> SnapshotWriter<File> {
     /// Begins a snapshot.
     ///
     /// # Panics
     ///
-    /// If `about.extra` is longer than [`MAX_EXTRA_BYTES`].
+    /// If `meta.extra` is longer than [`MAX_EXTRA_BYTES`].
     pub(super) fn begin<F: Files<File = File>>(
         access: &mut Access<F>,
-        about: &About,
+        meta: &SnapshotMeta,
     ) -> Result<Self, Failure> {
-        assert!(about.extra.len() <= MAX_EXTRA_BYTES);
-        let file = access.create(&temporary(about.index))?;
-        let mut snapshot = Unfinished {
+        assert!(meta.extra.len() <= MAX_EXTRA_BYTES);
+        let file = access.create(&temporary(meta.index))?;
+        let mut snapshot = SnapshotWriter {
             file,
-            index: about.index,
+            index: meta.index,
             length: 0,
             frames: 0,
             bytes: 0,
@@ -56,9 +56,9 @@ impl<File> Unfinished<File> {
             buffer: Vec::new(),
         };
         let item = Item::Snapshot {
-            index: about.index,
-            term: about.term,
-            extra: &about.extra,
+            index: meta.index,
+            term: meta.term,
+            extra: &meta.extra,
         };
         snapshot.append(access, &item)?;
         Ok(snapshot)
@@ -88,7 +88,7 @@ impl<File> Unfinished<File> {
         let bytes = self.bytes;
         self.append(access, &Item::End { bytes, log_from })?;
         let name = names::snapshot(self.index);
-        if access.settings.makes(Mistake::SnapshotRenamedBeforeSync) {
+        if access.settings.injects(Mistake::SnapshotRenamedBeforeSync) {
             access.rename(&temporary(self.index), &name)?;
             return access.sync(&mut self.file);
         }
@@ -104,7 +104,7 @@ impl<File> Unfinished<File> {
         frame::begin(&mut self.buffer);
         item.write(&mut self.buffer);
         self.frames += 1;
-        let owner = Owner::Snapshot(self.index);
+        let owner = FrameOwner::Snapshot(self.index);
         frame::seal(&mut self.buffer, owner, self.length, self.frames);
         access.write(&mut self.file, self.length, &self.buffer)?;
         self.length += self.buffer.len() as u64;
@@ -119,8 +119,8 @@ pub(super) fn temporary(index: u64) -> String {
 
 /// A snapshot's metadata, as read from the start and the end of its file.
 #[derive(Debug)]
-pub(super) struct Read {
-    pub(super) about: About,
+pub(super) struct SnapshotInfo {
+    pub(super) meta: SnapshotMeta,
     /// The size of the snapshot's data without framing, in bytes.
     pub(super) bytes: u64,
     /// The sequence number of the first log frame (checksummed block) from which recovery reads entries. The snapshot
@@ -128,7 +128,7 @@ pub(super) struct Read {
     pub(super) log_from: u64,
 }
 
-/// Reads the snapshot that covers the log through `index`, and passes its contents to `take`.
+/// Reads the snapshot that covers the log through `index`, and passes its contents to `visit`.
 ///
 /// # Errors
 ///
@@ -136,27 +136,27 @@ pub(super) struct Read {
 pub(super) fn read<F: Files>(
     access: &Access<F>,
     index: u64,
-    take: Take<'_>,
-) -> Result<Read, OpenError> {
+    visit: Visitor<'_>,
+) -> Result<SnapshotInfo, OpenError> {
     let name = names::snapshot(index);
-    let mut part = Part {
+    let mut reader = SnapshotReader {
         access,
         name: &name,
         bytes: Vec::new(),
         at: 0,
         offset: 0,
     };
-    let mut about = None;
+    let mut meta = None;
     let mut bytes = 0;
     for number in 1.. {
-        let offset = part.offset;
+        let offset = reader.offset;
         let damage = |found: String| Damage {
-            place: access.place(&name),
+            path: access.display_path(&name),
             offset: offset as u64,
             found,
         };
-        let item = part.next_item(index, number)?.map_err(damage)?;
-        match (item, &about) {
+        let item = reader.next_item(index, number)?.map_err(damage)?;
+        match (item, &meta) {
             (
                 Item::Snapshot {
                     index: its,
@@ -166,12 +166,12 @@ pub(super) fn read<F: Files>(
                 None,
             ) if its == index => {
                 let extra = extra.to_vec();
-                let about = about.insert(About { index, term, extra });
-                take(Found::Snapshot(about)).map_err(damage)?;
+                let meta = meta.insert(SnapshotMeta { index, term, extra });
+                visit(RecoveredItem::Snapshot(meta)).map_err(damage)?;
             }
             (Item::Piece(piece), Some(_)) => {
                 bytes += piece.len() as u64;
-                take(Found::Piece(piece)).map_err(damage)?;
+                visit(RecoveredItem::Piece(piece)).map_err(damage)?;
             }
             (
                 Item::End {
@@ -180,9 +180,9 @@ pub(super) fn read<F: Files>(
                 },
                 Some(_),
             ) if its == bytes => {
-                return match part.is_over()? {
-                    true => Ok(Read {
-                        about: about.expect("there is one"),
+                return match reader.is_at_end()? {
+                    true => Ok(SnapshotInfo {
+                        meta: meta.expect("there is one"),
                         bytes,
                         log_from,
                     }),
@@ -203,7 +203,7 @@ pub(super) fn read<F: Files>(
 }
 
 /// The part of a snapshot's file that is in memory.
-struct Part<'a, F> {
+struct SnapshotReader<'a, F> {
     access: &'a Access<F>,
     name: &'a str,
     bytes: Vec<u8>,
@@ -213,7 +213,7 @@ struct Part<'a, F> {
     offset: usize,
 }
 
-impl<F: Files> Part<'_, F> {
+impl<F: Files> SnapshotReader<'_, F> {
     /// Reads until `length` unprocessed bytes are in memory, or the file ends.
     fn fill(&mut self, length: usize) -> Result<(), Failure> {
         if self.bytes.len() - self.at >= length {
@@ -231,25 +231,29 @@ impl<F: Files> Part<'_, F> {
     /// Reads the next frame (a checksummed block) and decodes its content. The frame must have the sequence number
     /// `number`. The outer error is an I/O failure; the inner error means corrupt data.
     fn next_item(&mut self, index: u64, number: u64) -> Result<Result<Item<'_>, String>, Failure> {
-        let (owner, offset) = (Owner::Snapshot(index), self.offset);
+        let (owner, offset) = (FrameOwner::Snapshot(index), self.offset);
         self.fill(frame::OVERHEAD_BYTES)?;
         if let Some(length) = frame::length(&self.bytes[self.at..], owner, offset) {
             self.fill(length)?;
         }
         let rest = &self.bytes[self.at..];
-        Ok(match frame::read_first(rest, owner, offset, Some(number)) {
-            Ok(Some(frame)) => {
-                self.at += frame.end() - offset;
-                self.offset = frame.end();
-                only_item(&rest[frame.body.start - offset..frame.body.end - offset])
-            }
-            Ok(None) => Err("nothing, or nothing but zeros, before the snapshot's end".to_owned()),
-            Err(fault) => Err(fault.found),
-        })
+        Ok(
+            match frame::read_from_rest(rest, owner, offset, Some(number)) {
+                Ok(Some(frame)) => {
+                    self.at += frame.end() - offset;
+                    self.offset = frame.end();
+                    only_item(&rest[frame.body.start - offset..frame.body.end - offset])
+                }
+                Ok(None) => {
+                    Err("nothing, or nothing but zeros, before the snapshot's end".to_owned())
+                }
+                Err(fault) => Err(fault.found),
+            },
+        )
     }
 
     /// Whether the end of the file is reached.
-    fn is_over(&mut self) -> Result<bool, Failure> {
+    fn is_at_end(&mut self) -> Result<bool, Failure> {
         self.fill(1)?;
         Ok(self.at == self.bytes.len())
     }

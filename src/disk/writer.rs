@@ -17,18 +17,18 @@ use super::batch::Batch;
 use super::directory::{Directory, ValidLog};
 use super::errors::Failure;
 use super::files::Files;
-use super::found::About;
+use super::recovered::SnapshotMeta;
 
 /// [`Writer::submit`] blocks once this many bytes are queued. So a replica with a slow disk pauses instead of running
 /// out of memory. If the pause is long, the other replicas regard it as failed.
 pub const MAX_WAITING_BYTES: usize = 256 << 20;
 /// The size limit for one group commit, in bytes. A batch that exceeds the limit is written on its own.
-const MAX_TOGETHER_BYTES: usize = 16 << 20;
+const MAX_GROUP_COMMIT_BYTES: usize = 16 << 20;
 /// How many bytes of a snapshot to write before returning to the log. This amount takes about as long as one sync.
-const SHARE_BYTES: usize = 512 << 10;
+const SNAPSHOT_BYTES_PER_TURN: usize = 512 << 10;
 /// The minimum ratio of snapshot bytes to log bytes written during a compaction. It keeps the log from growing faster
 /// than it can be compacted.
-const SHARE_OF_LOG: usize = 3;
+const SNAPSHOT_TO_LOG_RATIO: usize = 3;
 
 /// The pieces of a snapshot. Each one is produced only when it is written.
 pub trait Pieces: Iterator<Item = Vec<u8>> + Debug + Send {}
@@ -51,7 +51,7 @@ pub struct Progress {
     /// The log index of the last snapshot that this writer has made durable, or `None` if there is none.
     pub snapshot: Option<u64>,
     /// Whether a snapshot for log compaction is queued or being written.
-    pub is_copying: bool,
+    pub is_compacting: bool,
     /// The failure that has ended the writer.
     pub failure: Option<Failure>,
     /// The number of times that batches were synced to the disk.
@@ -62,9 +62,9 @@ pub struct Progress {
 struct Shared {
     state: Mutex<State>,
     /// Signalled when a job is submitted, or the thread is asked to stop.
-    news: Condvar,
+    has_work: Condvar,
     /// Signalled when jobs are taken from a full queue, or the writer has failed.
-    room: Condvar,
+    has_room: Condvar,
 }
 
 #[derive(Debug, Default)]
@@ -75,9 +75,9 @@ struct State {
     /// The total length of the waiting batches, in bytes.
     bytes: usize,
     /// A snapshot for log compaction that the thread has not started to write yet.
-    copy: Option<Copy>,
+    compaction: Option<Compaction>,
     last_number: u64,
-    is_to_end: bool,
+    should_stop: bool,
     progress: Progress,
 }
 
@@ -89,22 +89,22 @@ pub enum Job {
     /// Raise the format version of the directory. Programs that do not know this version then refuse the directory.
     RaiseFormat(u32),
     /// Write a snapshot that replaces everything written before.
-    Replace(About, Box<dyn Pieces>),
+    InstallSnapshot(SnapshotMeta, Box<dyn Pieces>),
 }
 
 impl Job {
     fn bytes(&self) -> usize {
         match self {
             Job::Write(batch) => batch.bytes(),
-            Job::RaiseFormat(_) | Job::Replace(..) => 0,
+            Job::RaiseFormat(_) | Job::InstallSnapshot(..) => 0,
         }
     }
 }
 
 /// A snapshot for log compaction. The thread writes it a few pieces at a time, between writes to the log.
 #[derive(Debug)]
-struct Copy {
-    about: About,
+struct Compaction {
+    meta: SnapshotMeta,
     pieces: Box<dyn Pieces>,
     /// The sequence number of the last log write queued before this snapshot. The snapshot is completed only once that
     /// write is durable. Otherwise the snapshot on disk could be ahead of the log.
@@ -118,9 +118,9 @@ impl Shared {
 
     /// Wakes the writing thread. The lock is released first, because the thread would otherwise wake up only to wait
     /// for the lock.
-    fn tell_news(&self, state: MutexGuard<'_, State>) {
+    fn wake_thread(&self, state: MutexGuard<'_, State>) {
         drop(state);
-        self.news.notify_one();
+        self.has_work.notify_one();
     }
 }
 
@@ -136,10 +136,13 @@ impl Writer {
         F::File: Send,
     {
         let shared = Arc::new(Shared::default());
-        let its = Arc::clone(&shared);
+        let thread_shared = Arc::clone(&shared);
         let run = move || {
-            let end = End { shared: its, wake };
-            end.work(directory);
+            let worker = Worker {
+                shared: thread_shared,
+                wake,
+            };
+            worker.work(directory);
         };
         let thread = thread::Builder::new().name("disk".to_owned()).spawn(run);
         let thread = Some(thread.expect("a thread can be started"));
@@ -168,7 +171,7 @@ impl Writer {
         if is_full(&mut state) {
             log::warn!("pausing: {} MiB wait for the disk", state.bytes >> 20);
         }
-        let state = self.shared.room.wait_while(state, is_full);
+        let state = self.shared.has_room.wait_while(state, is_full);
         let mut state = state.expect("no thread panics with the lock");
         if state.progress.failure.is_some() {
             return;
@@ -177,28 +180,28 @@ impl Writer {
         assert!(number > before, "number {number} comes after {before}");
         let last = jobs.len() - 1;
         for (at, job) in jobs.into_iter().enumerate() {
-            if matches!(job, Job::Replace(..)) {
-                state.copy = None;
+            if matches!(job, Job::InstallSnapshot(..)) {
+                state.compaction = None;
             }
             state.bytes += job.bytes();
             state
                 .jobs
                 .push_back((if at == last { number } else { before }, job));
         }
-        self.shared.tell_news(state);
+        self.shared.wake_thread(state);
     }
 
     /// Queues a snapshot for log compaction, cancelling any earlier one that is unfinished. The snapshot is written a
     /// few pieces at a time, between writes to the log.
-    pub fn copy(&self, about: About, pieces: Box<dyn Pieces>) {
+    pub fn compact(&self, meta: SnapshotMeta, pieces: Box<dyn Pieces>) {
         let mut state = self.shared.state();
-        state.progress.is_copying = true;
-        state.copy = Some(Copy {
-            about,
+        state.progress.is_compacting = true;
+        state.compaction = Some(Compaction {
+            meta,
             pieces,
             after: state.last_number,
         });
-        self.shared.tell_news(state);
+        self.shared.wake_thread(state);
     }
 
     /// Returns the sequence number up to which all jobs are durable, or `None` if it is unchanged since the last call.
@@ -221,13 +224,13 @@ impl Writer {
     /// Waits until all submitted jobs are durable or a write fails, and stops the thread. An unfinished snapshot for
     /// log compaction is discarded.
     pub fn close(mut self) -> Progress {
-        self.end();
+        self.stop();
         self.progress()
     }
 
-    fn end(&mut self) {
-        self.shared.state().is_to_end = true;
-        self.shared.news.notify_one();
+    fn stop(&mut self) {
+        self.shared.state().should_stop = true;
+        self.shared.has_work.notify_one();
         if let Some(thread) = self.thread.take() {
             // `join` fails only if the thread panicked, and a panic has already been recorded as the writer's failure.
             let _ = thread.join();
@@ -237,25 +240,25 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.end();
+        self.stop();
     }
 }
 
 /// The writing thread's handle to the shared state. If the thread panics, dropping the handle reports a failure, so
 /// that no other thread waits forever.
-struct End<W: Fn()> {
+struct Worker<W: Fn()> {
     shared: Arc<Shared>,
     wake: W,
 }
 
-impl<W: Fn()> Drop for End<W> {
+impl<W: Fn()> Drop for Worker<W> {
     fn drop(&mut self) {
         if thread::panicking() {
             self.fail(Failure {
-                doing: "go on",
-                place: "the thread that writes".to_owned(),
+                operation: "go on",
+                path: "the thread that writes".to_owned(),
                 kind: ErrorKind::Other,
-                said: "it has panicked".to_owned(),
+                message: "it has panicked".to_owned(),
             });
         }
     }
@@ -267,26 +270,26 @@ struct Turn {
     /// The directory's new format version, if it is being upgraded. The version is written first.
     format: Option<u32>,
     /// A snapshot that replaces the log, if any. It is written before the batches.
-    snapshot: Option<(About, Box<dyn Pieces>)>,
+    snapshot: Option<(SnapshotMeta, Box<dyn Pieces>)>,
     batches: Vec<Batch>,
     /// The sequence number to report as durable once `batches` are synced.
     number: u64,
     /// The total length of the batches, in bytes.
     bytes: usize,
     /// A snapshot for log compaction, if the thread should start writing one in this iteration.
-    copy: Option<Copy>,
+    compaction: Option<Compaction>,
 }
 
 impl Turn {
     fn has_room_for(&self, job: &Job) -> bool {
         self.batches.is_empty()
-            || matches!(job, Job::Write(_)) && self.bytes + job.bytes() <= MAX_TOGETHER_BYTES
+            || matches!(job, Job::Write(_)) && self.bytes + job.bytes() <= MAX_GROUP_COMMIT_BYTES
     }
 }
 
 impl State {
     /// Dequeues the jobs for the next group commit.
-    fn next(&mut self) -> Turn {
+    fn next_turn(&mut self) -> Turn {
         let mut turn = Turn::default();
         while let Some((number, job)) = self.jobs.pop_front_if(|(_, job)| turn.has_room_for(job)) {
             turn.bytes += job.bytes();
@@ -294,33 +297,36 @@ impl State {
             match job {
                 Job::Write(batch) => turn.batches.push(batch),
                 Job::RaiseFormat(format) => turn.format = Some(format),
-                Job::Replace(about, pieces) => turn.snapshot = Some((about, pieces)),
+                Job::InstallSnapshot(meta, pieces) => turn.snapshot = Some((meta, pieces)),
             }
         }
         self.bytes -= turn.bytes;
-        // Installing a snapshot from the leader (`Job::Replace`) cancels any log compaction in progress, even a newer
-        // one. So start a compaction only when no such job is queued.
-        let is_replace = |(_, job): &(u64, Job)| matches!(job, Job::Replace(..));
-        turn.copy = self.copy.take_if(|_| !self.jobs.iter().any(is_replace));
+        // Installing a snapshot from the leader (`Job::InstallSnapshot`) cancels any log compaction in progress, even a
+        // newer one. So start a compaction only when no such job is queued.
+        let is_replace = |(_, job): &(u64, Job)| matches!(job, Job::InstallSnapshot(..));
+        turn.compaction = self
+            .compaction
+            .take_if(|_| !self.jobs.iter().any(is_replace));
         turn
     }
 
     fn has_jobs(&self) -> bool {
-        !self.jobs.is_empty() || self.copy.is_some()
+        !self.jobs.is_empty() || self.compaction.is_some()
     }
 }
 
-impl<W: Fn()> End<W> {
+impl<W: Fn()> Worker<W> {
     fn work<F: Files>(&self, mut directory: Directory<F>) {
-        let mut copy = None;
+        let mut compaction = None;
         // Whether all obsolete files have been deleted. Deleting a file takes about as long as a write to the log, so
         // each iteration deletes at most one.
         let mut is_tidy = true;
-        while let Some(turn) = self.wait(copy.is_some() || !is_tidy) {
+        while let Some(turn) = self.wait(compaction.is_some() || !is_tidy) {
             let bytes = turn.bytes;
-            let done = self.take_turn(turn, &mut directory, &mut copy);
-            let done = done.and_then(|()| self.copy_on(bytes, &mut directory, &mut copy));
-            match done.and_then(|()| directory.remove_one()) {
+            let done = self.take_turn(turn, &mut directory, &mut compaction);
+            let done = done
+                .and_then(|()| self.continue_compaction(bytes, &mut directory, &mut compaction));
+            match done.and_then(|()| directory.remove_one_obsolete()) {
                 Ok(was_any) => is_tidy = !was_any,
                 Err(failure) => return self.fail(failure),
             }
@@ -333,16 +339,16 @@ impl<W: Fn()> End<W> {
     fn wait(&self, is_busy: bool) -> Option<Turn> {
         let mut state = self.shared.state();
         loop {
-            if state.is_to_end && state.jobs.is_empty() {
+            if state.should_stop && state.jobs.is_empty() {
                 return None;
             }
             if state.has_jobs() || is_busy {
                 if state.bytes >= MAX_WAITING_BYTES {
-                    self.shared.room.notify_all();
+                    self.shared.has_room.notify_all();
                 }
-                return Some(state.next());
+                return Some(state.next_turn());
             }
-            let woken = self.shared.news.wait(state);
+            let woken = self.shared.has_work.wait(state);
             state = woken.expect("no thread panics with the lock");
         }
     }
@@ -351,46 +357,46 @@ impl<W: Fn()> End<W> {
         &self,
         turn: Turn,
         directory: &mut Directory<F>,
-        copy: &mut Option<Copy>,
+        compaction: &mut Option<Compaction>,
     ) -> Result<(), Failure> {
         if let Some(format) = turn.format {
             directory.raise_format(format)?;
         }
-        if let Some((about, pieces)) = turn.snapshot {
-            *copy = None;
-            directory.begin_snapshot(&about)?;
+        if let Some((meta, pieces)) = turn.snapshot {
+            *compaction = None;
+            directory.begin_snapshot(&meta)?;
             for piece in pieces {
                 directory.add_piece(&piece)?;
             }
-            directory.end_snapshot(ValidLog::Nothing)?;
-            self.tell_snapshot(directory, turn.copy.is_some());
+            directory.commit_snapshot(ValidLog::Nothing)?;
+            self.report_snapshot(directory, turn.compaction.is_some());
         }
         if !turn.batches.is_empty() {
             directory.write(&turn.batches)?;
-            self.tell(|progress| {
+            self.report(|progress| {
                 progress.durable = turn.number;
                 progress.syncs += 1;
             });
         }
-        if let Some(next) = turn.copy {
-            directory.begin_snapshot(&next.about)?;
-            *copy = Some(next);
+        if let Some(next) = turn.compaction {
+            directory.begin_snapshot(&next.meta)?;
+            *compaction = Some(next);
         }
         Ok(())
     }
 
     /// Continues writing the snapshot for log compaction, if there is one. The amount grows with `log_bytes`, the size
     /// of the latest log write, so that compaction keeps up.
-    fn copy_on<F: Files>(
+    fn continue_compaction<F: Files>(
         &self,
         log_bytes: usize,
         directory: &mut Directory<F>,
-        copy: &mut Option<Copy>,
+        compaction: &mut Option<Compaction>,
     ) -> Result<(), Failure> {
-        let Some(Copy { pieces, after, .. }) = copy else {
+        let Some(Compaction { pieces, after, .. }) = compaction else {
             return Ok(());
         };
-        let share = SHARE_BYTES.max(SHARE_OF_LOG * log_bytes);
+        let share = SNAPSHOT_BYTES_PER_TURN.max(SNAPSHOT_TO_LOG_RATIO * log_bytes);
         let mut written = 0;
         while written < share {
             if let Some(piece) = pieces.next() {
@@ -399,31 +405,31 @@ impl<W: Fn()> End<W> {
                 continue;
             }
             if self.shared.state().progress.durable >= *after {
-                directory.end_snapshot(ValidLog::EntriesBehind)?;
-                *copy = None;
-                self.tell_snapshot(directory, false);
+                directory.commit_snapshot(ValidLog::EntriesAfter)?;
+                *compaction = None;
+                self.report_snapshot(directory, false);
             }
             break;
         }
         Ok(())
     }
 
-    fn tell_snapshot<F: Files>(&self, directory: &Directory<F>, is_copying: bool) {
-        let through = directory.snapshot_through();
+    fn report_snapshot<F: Files>(&self, directory: &Directory<F>, is_compacting: bool) {
+        let through = directory.snapshot_index();
         let mut state = self.shared.state();
         state.progress.snapshot = Some(through);
-        state.progress.is_copying = is_copying || state.copy.is_some();
+        state.progress.is_compacting = is_compacting || state.compaction.is_some();
         drop(state);
         (self.wake)();
     }
 
-    fn tell(&self, change: impl FnOnce(&mut Progress)) {
+    fn report(&self, change: impl FnOnce(&mut Progress)) {
         change(&mut self.shared.state().progress);
         (self.wake)();
     }
 
     fn fail(&self, failure: Failure) {
-        self.tell(|progress| progress.failure = Some(failure));
-        self.shared.room.notify_all();
+        self.report(|progress| progress.failure = Some(failure));
+        self.shared.has_room.notify_all();
     }
 }

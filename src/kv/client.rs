@@ -16,14 +16,9 @@ pub struct Request {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Operation {
     /// Read the value of a key.
-    Get {
-        key: String,
-    },
+    Get { key: String },
     /// Set the value of a key.
-    Put {
-        key: String,
-        value: String,
-    },
+    Put { key: String, value: String },
 }
 
 /// The answer to a client's request.

@@ -9,45 +9,45 @@
 
 use std::fmt::Write;
 
-use super::chunks::Chunks;
+use super::chunks::ChunkMap;
 use super::command::{Put, escaped_size_bound};
-use crate::consensus::snapshot::State;
+use crate::consensus::snapshot::SnapshotState;
 
 /// An immutable copy of the store.
 #[derive(Debug)]
-pub(super) struct Frozen {
-    attempts: Vec<u64>,
-    latest: Chunks,
+pub(super) struct FrozenStore {
+    request_hashes: Vec<u64>,
+    latest: ChunkMap,
 }
 
 /// One record in a serialized snapshot of the store.
 #[derive(Debug)]
 pub(super) enum Item<'a> {
     /// The hash of a recently applied request, used to detect duplicates.
-    Attempt(u64),
+    RequestHash(u64),
     /// A key and its value.
     Pair(&'a str, &'a str),
 }
 
-impl Frozen {
-    pub(super) fn new(latest: &Chunks, attempts: impl Iterator<Item = u64>) -> Frozen {
-        Frozen {
-            attempts: attempts.collect(),
+impl FrozenStore {
+    pub(super) fn new(latest: &ChunkMap, request_hashes: impl Iterator<Item = u64>) -> FrozenStore {
+        FrozenStore {
+            request_hashes: request_hashes.collect(),
             latest: latest.clone(),
         }
     }
 }
 
-impl State for Frozen {
-    fn items(&self) -> u64 {
-        (self.attempts.len() + self.latest.len()) as u64
+impl SnapshotState for FrozenStore {
+    fn item_count(&self) -> u64 {
+        (self.request_hashes.len() + self.latest.len()) as u64
     }
 
-    fn dismantle(&mut self) -> bool {
-        self.latest.dismantle()
+    fn free_some(&mut self) -> bool {
+        self.latest.free_some()
     }
 
-    fn part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {
+    fn encode_part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {
         let start = usize::try_from(start).unwrap_or(usize::MAX);
         let mut part = Part {
             text: String::new(),
@@ -56,16 +56,19 @@ impl State for Frozen {
         };
         let mut end = start;
         let mut item = String::new();
-        let attempts = self.attempts.iter().skip(start);
-        for attempt in attempts {
+        let request_hashes = self.request_hashes.iter().skip(start);
+        for request_hash in request_hashes {
             item.clear();
-            write!(item, "a{attempt:016x}").expect("texts take anything");
+            write!(item, "a{request_hash:016x}").expect("texts take anything");
             if !part.add(&item) {
                 return (part.text.into_bytes(), end as u64);
             }
             end += 1;
         }
-        for put in self.latest.from(end.saturating_sub(self.attempts.len())) {
+        for put in self
+            .latest
+            .iter_from(end.saturating_sub(self.request_hashes.len()))
+        {
             let Put { key, value, .. } = &**put;
             item.clear();
             write!(item, "p{}:{}:{key}{value}", key.len(), value.len())
@@ -100,28 +103,28 @@ impl Part {
 }
 
 /// Parses serialized snapshot data into items. Stops after the first error.
-pub(super) fn items(text: &str) -> impl Iterator<Item = Result<Item<'_>, String>> {
+pub(super) fn parse_items(text: &str) -> impl Iterator<Item = Result<Item<'_>, String>> {
     let mut rest = text;
     std::iter::from_fn(move || {
         if rest.is_empty() {
             return None;
         }
-        let Some((item, behind)) = item(rest) else {
+        let Some((item, after)) = parse_item(rest) else {
             let what: String = rest.chars().take(40).collect();
             rest = "";
             return Some(Err(format!("no item of a snapshot: {what:?}")));
         };
-        rest = behind;
+        rest = after;
         Some(Ok(item))
     })
 }
 
 /// Parses the first item, and returns it with the remaining text.
-fn item(text: &str) -> Option<(Item<'_>, &str)> {
+fn parse_item(text: &str) -> Option<(Item<'_>, &str)> {
     if let Some(rest) = text.strip_prefix('a') {
         let (digits, rest) = rest.split_at_checked(16)?;
-        let attempt = u64::from_str_radix(digits, 16).ok()?;
-        return Some((Item::Attempt(attempt), rest));
+        let request_hash = u64::from_str_radix(digits, 16).ok()?;
+        return Some((Item::RequestHash(request_hash), rest));
     }
     let rest = text.strip_prefix('p')?;
     let (key_bytes, rest) = rest.split_once(':')?;

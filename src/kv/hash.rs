@@ -4,16 +4,16 @@ use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hasher};
 
 /// A set of values that are already hashes.
-pub(super) type Hashes = HashSet<u64, BuildHasherDefault<AsItIs>>;
+pub(super) type PrehashedSet = HashSet<u64, BuildHasherDefault<IdentityHasher>>;
 /// A map whose keys are already hashes.
-pub(super) type ByHash<T> = HashMap<u64, T, BuildHasherDefault<AsItIs>>;
+pub(super) type PrehashedMap<T> = HashMap<u64, T, BuildHasherDefault<IdentityHasher>>;
 
-/// Hashes `text` with the seed `whose`, which is a client's ID or 0. The chance of any collision among a thousand
+/// Hashes `text` with `seed`, which is a client's ID or 0. The chance of any collision among a thousand
 /// strings is below 10^-13.
 ///
 /// Each round mixes eight bytes into the hash: a multiplication spreads low bits upwards, and a shift spreads high bits
 /// downwards.
-pub(super) fn hash(whose: u16, text: &str) -> u64 {
+pub(super) fn hash(seed: u16, text: &str) -> u64 {
     /// 2^64 divided by the golden ratio: an odd number without a regular bit pattern.
     const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
     let mix = |hash: u64, word: u64| {
@@ -24,15 +24,15 @@ pub(super) fn hash(whose: u16, text: &str) -> u64 {
     let mut last = [0; 8];
     last[..rest.len()].copy_from_slice(rest);
     let words = words.iter().chain([&last]);
-    let start = mix(!u64::from(whose), text.len() as u64);
+    let start = mix(!u64::from(seed), text.len() as u64);
     words.fold(start, |hash, &word| mix(hash, u64::from_le_bytes(word)))
 }
 
 /// A hasher that returns its input, which is already a hash.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct AsItIs(u64);
+pub(super) struct IdentityHasher(u64);
 
-impl Hasher for AsItIs {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn numbers_stay_the_same() {
         let numbers = [(0, ""), (0, "k"), (7, "k"), (0, "a longer key, by far")]
-            .map(|(whose, text)| hash(whose, text));
+            .map(|(seed, text)| hash(seed, text));
         assert_eq!(
             numbers,
             [
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn texts_that_are_alike_have_different_numbers() {
-        let mut all = Hashes::default();
+        let mut all = PrehashedSet::default();
         for number in 0..100_000 {
             assert!(all.insert(hash(0, &format!("key {number:06} of many"))));
             assert!(all.insert(hash(1, &format!("{number}"))));

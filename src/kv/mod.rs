@@ -36,5 +36,5 @@ mod waiting;
 pub use client::{Answer, Operation, Outcome, Request};
 pub use command::{Command, Put, TakeOver};
 pub use options::Options;
-pub use replies::Note;
+pub use replies::AnswerReport;
 pub use service::Service;

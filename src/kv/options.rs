@@ -107,7 +107,7 @@ impl Options {
     /// The violated constraint, as a sentence.
     pub fn check(&self) -> Result<(), String> {
         let (timing, limits) = (&self.timing, &self.limits);
-        let relations = [
+        let constraints = [
             (
                 Duration::ZERO < timing.client_hold && timing.client_hold <= timing.client_hold_max,
                 "client_hold must be above 0 and at most client_hold_max",
@@ -122,7 +122,7 @@ impl Options {
                 "max_unsettled must be at least 2",
             ),
         ];
-        match relations.into_iter().find(|(holds, _)| !holds) {
+        match constraints.into_iter().find(|(holds, _)| !holds) {
             None => Ok(()),
             Some((_, relation)) => Err(relation.to_owned()),
         }

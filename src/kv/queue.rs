@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::client::{Operation, Request};
 use super::options::{Limits, Timing};
 use crate::consensus::Time;
-use crate::consensus::fingerprint::Measure;
+use crate::consensus::fingerprint::TimeScale;
 
 /// A waiting request.
 #[derive(Clone, Debug)]
@@ -17,28 +17,28 @@ pub(super) struct Held<T> {
     pub since: Time,
     /// The request's deadline. If the request is still waiting then, the client is redirected to another replica.
     pub until: Time,
-    pub more: T,
+    pub extra: T,
 }
 
 impl<T> Held<T> {
-    pub(super) fn new(request: Request, now: Time, wait: Duration, more: T) -> Held<T> {
+    pub(super) fn new(request: Request, now: Time, wait: Duration, extra: T) -> Held<T> {
         Held {
             request,
             since: now,
             until: now + wait,
-            more,
+            extra,
         }
     }
 }
 
 /// A request's position in the queue: its arrival time, and a sequence number to break ties.
-type Place = (Time, u64);
+type ArrivalKey = (Time, u64);
 
 /// Waiting requests, limited in number and total size.
 #[derive(Clone, Debug)]
 pub(super) struct Queue<T> {
-    by_arrival: BTreeMap<Place, Held<T>>,
-    ends: BTreeSet<(Time, Place)>,
+    by_arrival: BTreeMap<ArrivalKey, Held<T>>,
+    by_deadline: BTreeSet<(Time, ArrivalKey)>,
     bytes: usize,
     arrivals: u64,
 }
@@ -47,7 +47,7 @@ impl<T> Default for Queue<T> {
     fn default() -> Self {
         Queue {
             by_arrival: BTreeMap::new(),
-            ends: BTreeSet::new(),
+            by_deadline: BTreeSet::new(),
             bytes: 0,
             arrivals: 0,
         }
@@ -71,40 +71,43 @@ impl<T> Queue<T> {
         }
         self.bytes = bytes;
         self.arrivals += 1;
-        let place = (held.since, self.arrivals);
-        self.ends.insert((held.until, place));
-        self.by_arrival.insert(place, held);
+        let key = (held.since, self.arrivals);
+        self.by_deadline.insert((held.until, key));
+        self.by_arrival.insert(key, held);
         Ok(())
     }
 
     /// The time at which the next request times out; `None` if the queue is empty.
-    pub(super) fn first_end(&self) -> Option<Time> {
-        self.ends.first().map(|(until, _)| *until)
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        self.by_deadline.first().map(|(until, _)| *until)
     }
 
     /// Removes and returns the request that arrived first.
     pub(super) fn pop_first(&mut self) -> Option<Held<T>> {
-        let place = *self.by_arrival.keys().next()?;
-        self.remove(place)
+        let key = *self.by_arrival.keys().next()?;
+        self.remove(key)
     }
 
     /// Removes and returns the request with the earliest timeout, if it has timed out by `now`.
-    pub(super) fn pop_ended(&mut self, now: Time) -> Option<Held<T>> {
-        let (_, place) = *self.ends.first().filter(|(until, _)| *until <= now)?;
-        self.remove(place)
+    pub(super) fn pop_expired(&mut self, now: Time) -> Option<Held<T>> {
+        let (_, key) = *self
+            .by_deadline
+            .first()
+            .filter(|(until, _)| *until <= now)?;
+        self.remove(key)
     }
 
     /// Removes and returns all requests for which `is_ready` returns `true`, in the order of arrival.
     pub(super) fn take_ready(&mut self, is_ready: impl Fn(&Held<T>) -> bool) -> Vec<Held<T>> {
-        let ready: Vec<Place> = self
+        let ready: Vec<ArrivalKey> = self
             .by_arrival
             .iter()
             .filter(|(_, held)| is_ready(held))
-            .map(|(place, _)| *place)
+            .map(|(key, _)| *key)
             .collect();
         ready
             .into_iter()
-            .filter_map(|place| self.remove(place))
+            .filter_map(|key| self.remove(key))
             .collect()
     }
 
@@ -113,9 +116,9 @@ impl<T> Queue<T> {
         std::mem::take(self).by_arrival.into_values()
     }
 
-    fn remove(&mut self, place: Place) -> Option<Held<T>> {
-        let held = self.by_arrival.remove(&place)?;
-        self.ends.remove(&(held.until, place));
+    fn remove(&mut self, key: ArrivalKey) -> Option<Held<T>> {
+        let held = self.by_arrival.remove(&key)?;
+        self.by_deadline.remove(&(held.until, key));
         self.bytes -= size(&held.request);
         Some(held)
     }
@@ -123,18 +126,18 @@ impl<T> Queue<T> {
 
 impl<T: Hash> Queue<T> {
     /// Hashes the queue for the model checker.
-    pub(super) fn fingerprint(&self, measure: Measure, timing: &Timing, hasher: &mut impl Hasher) {
+    pub(super) fn fingerprint(&self, scale: TimeScale, timing: &Timing, hasher: &mut impl Hasher) {
         self.len().hash(hasher);
         for held in self.by_arrival.values() {
             let Held {
                 request,
                 since,
                 until,
-                more,
+                extra,
             } = held;
-            (request, more).hash(hasher);
-            let age = measure.age(*since, timing.client_hold_max);
-            (age, measure.until(*until)).hash(hasher);
+            (request, extra).hash(hasher);
+            let age = scale.age(*since, timing.client_hold_max);
+            (age, scale.until(*until)).hash(hasher);
         }
     }
 }
@@ -167,7 +170,7 @@ mod tests {
             },
             since: at(0),
             until: at(until_ms),
-            more: (),
+            extra: (),
         }
     }
 
@@ -182,11 +185,11 @@ mod tests {
         let now = Time::from_epoch(Duration::from_millis(20));
         let mids =
             |all: Vec<Held<()>>| all.into_iter().map(|it| it.request.mid).collect::<Vec<_>>();
-        let ended = std::iter::from_fn(|| queue.pop_ended(now)).collect();
+        let ended = std::iter::from_fn(|| queue.pop_expired(now)).collect();
         assert_eq!(mids(ended), ["b", "c"]);
         queue.push(held("d", 5), &Limits::default()).expect("room");
         assert_eq!(mids(queue.take_all().collect()), ["a", "d"]);
-        assert_eq!((queue.len(), queue.first_end()), (0, None));
+        assert_eq!((queue.len(), queue.next_deadline()), (0, None));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::consensus::{Consensus, Index};
 pub(super) struct ReadPoint {
     /// The index of the latest unapplied put to the get's key, or zero if there is none. The get waits for this put,
     /// because a follower may already have acknowledged it to a client.
-    through: Index,
+    last_put: Index,
     /// The index of the first entry appended after the get arrived. A leader without a lease must commit and apply this
     /// entry before answering, to prove that it was still the leader when the get arrived.
     barrier: Index,
@@ -33,7 +33,7 @@ impl ReadPoint {
         options: &Options,
     ) -> ReadPoint {
         ReadPoint {
-            through: key(get, options).map_or(Index::ZERO, |key| replies.needed_for_get(key)),
+            last_put: key(get, options).map_or(Index::ZERO, |key| replies.needed_for_get(key)),
             barrier: consensus.log().last_index().next(),
         }
     }
@@ -44,13 +44,13 @@ impl ReadPoint {
         self,
         get: &Request,
         applied: Index,
-        is_leased: bool,
+        has_lease: bool,
         replies: &Replies,
         options: &Options,
     ) -> bool {
-        (is_leased || self.barrier <= applied)
-            && self.through <= applied
-            && !key(get, options).is_some_and(|key| replies.is_own_open(get.client, key))
+        (has_lease || self.barrier <= applied)
+            && self.last_put <= applied
+            && !key(get, options).is_some_and(|key| replies.has_unsettled_put(get.client, key))
     }
 }
 

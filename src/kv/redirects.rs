@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::client::{Operation, Request};
 use crate::consensus::Time;
-use crate::consensus::fingerprint::Measure;
+use crate::consensus::fingerprint::TimeScale;
 use crate::id::Id;
 
 /// Each client's last redirect to the current leader, as (time, hash of the request). Only a hash is stored, because
@@ -30,21 +30,26 @@ impl Redirects {
     /// probably could not reach the leader.
     ///
     /// The client's other requests do not count, because it may have sent them before it got the redirect.
-    pub(super) fn is_back(&self, now: Time, request: &Request, window: Duration) -> bool {
+    pub(super) fn was_just_redirected(
+        &self,
+        now: Time,
+        request: &Request,
+        window: Duration,
+    ) -> bool {
         self.0.get(&request.client).is_some_and(|(at, before)| {
             *before == hash(&request.operation) && now.since(*at) < window
         })
     }
 
     /// Forgets all redirects, because the leader has changed.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.0.clear();
     }
 
     /// Hashes the redirects for the model checker.
-    pub(super) fn fingerprint(&self, measure: Measure, window: Duration, hasher: &mut impl Hasher) {
+    pub(super) fn fingerprint(&self, scale: TimeScale, window: Duration, hasher: &mut impl Hasher) {
         for (client, (at, request)) in &self.0 {
-            let left = measure.until(*at + window);
+            let left = scale.until(*at + window);
             if left > 0 {
                 (client, left, request).hash(hasher);
             }

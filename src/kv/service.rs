@@ -13,19 +13,19 @@ use super::mistakes::Mistake;
 use super::options::Options;
 use super::reads::ReadPoint;
 use super::redirects::Redirects;
-use super::replies::{Note, Replies};
+use super::replies::{AnswerReport, Replies};
 use super::store::Store;
 use super::waiting::Waiting;
-use crate::consensus::fingerprint::Measure;
+use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::log::Log;
-use crate::consensus::snapshot::State;
+use crate::consensus::snapshot::SnapshotState;
 use crate::consensus::{Compactor, Consensus, Index, Term, Time};
 use crate::id::Id;
 use crate::routes::Routes;
 
 /// The maximum number of entries to apply in one step. Applying this many takes 1 to 2 ms. The limit matters only when
 /// a replica has a backlog, for example after a restart.
-const MOST_AT_ONCE: u64 = 512;
+const MAX_APPLIED_PER_STEP: u64 = 512;
 
 /// One replica's store, and its state for serving clients.
 #[derive(Clone, Debug)]
@@ -34,27 +34,27 @@ pub struct Service {
     store: Store,
     compactor: Compactor<Store>,
     /// A snapshot that has been taken but not yet handed to Raft, as (last applied index, copy of the store).
-    next_snapshot: Option<(Index, Arc<dyn State>)>,
+    next_snapshot: Option<(Index, Arc<dyn SnapshotState>)>,
     /// The index of the last entry that has been applied to the store.
     applied: Index,
-    /// Whether the last step hit the limit `MOST_AT_ONCE` and left committed entries unapplied. If so, the next step
-    /// must run immediately.
-    is_behind: bool,
+    /// Whether the last step hit the limit `MAX_APPLIED_PER_STEP` and left committed entries unapplied. If so, the next
+    /// step must run immediately.
+    has_apply_backlog: bool,
     /// The commit index as of the last search for puts that another leader has overwritten. Only a new commit can make
     /// such a put fail for good, so the search is skipped until the commit index changes.
-    decided: Index,
+    checked_commit: Index,
     replies: Replies,
     /// Requests that have arrived since the last step.
-    asked: Vec<Request>,
+    inbox: Vec<Request>,
     waiting: Waiting,
     redirects: Redirects,
-    stance: Stance,
+    leadership: Leadership,
     answers: Vec<Answer>,
 }
 
 /// This replica's relation to the leader: it leads, follows, or knows no leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Stance {
+enum Leadership {
     Leading(Term),
     Following(Id),
     Leaderless,
@@ -67,21 +67,21 @@ impl Service {
     ///
     /// If the options are inconsistent ([`Options::check`]).
     pub fn new(id: Id, options: Options, now: Time) -> Service {
-        if let Err(relation) = options.check() {
-            panic!("the options do not fit together: {relation}");
+        if let Err(constraint) = options.check() {
+            panic!("the options do not fit together: {constraint}");
         }
         Service {
             store: Store::new(options.limits.max_remembered_puts),
             compactor: Compactor::default(),
             next_snapshot: None,
             applied: Index::ZERO,
-            is_behind: false,
-            decided: Index::ZERO,
+            has_apply_backlog: false,
+            checked_commit: Index::ZERO,
             replies: Replies::new(id),
-            asked: Vec::new(),
+            inbox: Vec::new(),
             waiting: Waiting::new(now),
             redirects: Redirects::default(),
-            stance: Stance::Leaderless,
+            leadership: Leadership::Leaderless,
             answers: Vec::new(),
             options,
         }
@@ -108,31 +108,31 @@ impl Service {
         let base = log.base().index;
         service.store = store;
         service.applied = base;
-        service.decided = base;
+        service.checked_commit = base;
         let replies = &mut service.replies;
         if !service.options.makes(Mistake::AnswerAgain) {
-            replies.start_again(log.last_index(), settled);
+            replies.note_restart(log.last_index(), settled);
         }
         if base > Index::ZERO {
-            replies.installed(log);
+            replies.on_snapshot_installed(log);
         }
         service
     }
 
     /// Handles a peer's report on which puts have been answered. Replicas exchange these reports because followers
     /// answer clients too.
-    pub fn hear(&mut self, from: Id, note: Note) {
-        self.replies.hear(from, note);
+    pub fn receive_report(&mut self, from: Id, report: AnswerReport) {
+        self.replies.receive_report(from, report);
     }
 
     /// Returns a report on which puts have been answered. Peers need it because followers answer clients too. The
     /// caller should attach it to every message to a peer.
-    pub fn note(&self) -> Note {
-        self.replies.note()
+    pub fn report(&self) -> AnswerReport {
+        self.replies.report()
     }
 
     /// Takes the answers to send to clients, in order.
-    pub fn answers(&mut self) -> std::vec::Drain<'_, Answer> {
+    pub fn drain_answers(&mut self) -> std::vec::Drain<'_, Answer> {
         self.answers.drain(..)
     }
 
@@ -140,9 +140,9 @@ impl Service {
     ///
     /// Queueing lets the replica read its peers' messages first. If the process was paused, those messages may announce
     /// a new leader.
-    pub fn ask(&mut self, request: Request) {
-        if self.asked.len() < self.options.limits.max_held_requests {
-            return self.asked.push(request);
+    pub fn submit(&mut self, request: Request) {
+        if self.inbox.len() < self.options.limits.max_held_requests {
+            return self.inbox.push(request);
         }
         self.answer(request.client, request.mid, Id::UNKNOWN, Outcome::Fail);
     }
@@ -155,22 +155,22 @@ impl Service {
         if self.compactor.install(consensus, &mut self.store).is_some() {
             self.next_snapshot = None;
             self.applied = consensus.snapshot_last().index;
-            self.replies.installed(consensus.log());
+            self.replies.on_snapshot_installed(consensus.log());
         }
-        self.follow(consensus, routes);
+        self.sync_with_consensus(consensus, routes);
         self.apply(consensus);
         self.redirect_overwritten(consensus);
-        let mut asked = std::mem::take(&mut self.asked);
-        for request in asked.drain(..) {
-            self.request(consensus, routes, request);
+        let mut inbox = std::mem::take(&mut self.inbox);
+        for request in inbox.drain(..) {
+            self.handle_request(consensus, routes, request);
         }
-        self.asked = asked;
-        if consensus.leads() {
+        self.inbox = inbox;
+        if consensus.is_leader() {
             self.take_over(consensus, routes);
             self.serve_reads(consensus);
             self.admit_puts(consensus, routes);
-            self.follow(consensus, routes);
-            let awaited = self.replies.awaited(consensus, routes);
+            self.sync_with_consensus(consensus, routes);
+            let awaited = self.replies.awaited_answerer(consensus, routes);
             routes.set_awaited(consensus, awaited, self.waiting.reads.len());
         }
         self.assert_invariants(consensus);
@@ -199,58 +199,59 @@ impl Service {
             .next_snapshot
             .take_if(|(through, _)| may_cover(*through))
         {
-            self.compactor.keep(consensus, through, state);
+            self.compactor.set_snapshot(consensus, through, state);
         }
         self.compactor.compact(consensus, limit);
     }
 
     /// Reacts to changes in the Raft state, such as a new leader or a truncated log.
-    fn follow(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes) {
+    fn sync_with_consensus(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes) {
         let truncated_after = consensus.take_truncation();
-        self.replies.follow(consensus, truncated_after);
-        let stance = match consensus.leader() {
-            Some(_) if consensus.leads() => Stance::Leading(consensus.term()),
-            Some(leader) => Stance::Following(leader),
-            None => Stance::Leaderless,
+        self.replies.sync_with_log(consensus, truncated_after);
+        let leadership = match consensus.leader() {
+            Some(_) if consensus.is_leader() => Leadership::Leading(consensus.term()),
+            Some(leader) => Leadership::Following(leader),
+            None => Leadership::Leaderless,
         };
-        if stance != Stance::Leaderless {
-            self.waiting.led_at = consensus.now();
+        if leadership != Leadership::Leaderless {
+            self.waiting.leader_known_at = consensus.now();
         }
-        let before = std::mem::replace(&mut self.stance, stance);
-        if before == stance {
+        let before = std::mem::replace(&mut self.leadership, leadership);
+        if before == leadership {
             return;
         }
-        self.redirects.forget();
-        match stance {
-            Stance::Leading(_) => {
-                let opening = consensus.log().last_index();
-                self.replies.begin_leading(opening);
+        self.redirects.clear();
+        match leadership {
+            Leadership::Leading(_) => {
+                let term_start = consensus.log().last_index();
+                self.replies.begin_leading(term_start);
                 if !self.waiting.held.is_empty() {
                     info!("serving {} held requests", self.waiting.held.len());
                 }
             }
-            Stance::Following(leader) if !self.waiting.held.is_empty() => {
+            Leadership::Following(leader) if !self.waiting.held.is_empty() => {
                 info!(
                     "redirecting {} held requests to {leader}",
                     self.waiting.held.len()
                 );
             }
-            Stance::Following(_) | Stance::Leaderless => {}
+            Leadership::Following(_) | Leadership::Leaderless => {}
         }
-        if matches!(before, Stance::Leading(_)) && self.options.makes(Mistake::RedirectInLimbo) {
-            self.redirect_taken(consensus);
+        if matches!(before, Leadership::Leading(_)) && self.options.makes(Mistake::RedirectInLimbo)
+        {
+            self.redirect_proposed(consensus);
         }
         // Handle the waiting requests again as if they had just arrived. That is safe because none is in the log yet.
         for request in self.waiting.take_all() {
-            self.request(consensus, routes, request);
+            self.handle_request(consensus, routes, request);
         }
     }
 
     /// An injected bug for tests: a deposed leader redirects the clients of its pending puts, although those puts may
     /// still be committed.
-    fn redirect_taken(&mut self, consensus: &Consensus<Command>) {
-        for put in self.replies.forget_all() {
-            let leader = self.waiting.next_to_try(consensus);
+    fn redirect_proposed(&mut self, consensus: &Consensus<Command>) {
+        for put in self.replies.take_all_proposed() {
+            let leader = self.waiting.next_redirect_target(consensus);
             self.answer(put.client, put.mid.clone(), leader, Outcome::Redirect);
         }
     }
@@ -261,18 +262,20 @@ impl Service {
     fn apply(&mut self, consensus: &Consensus<Command>) {
         // A follower answers the puts assigned to it as it applies them, but a later entry can reassign those puts to
         // the leader. So apply nothing until this replica has caught up with the leader's commit index.
-        if !consensus.is_current() {
-            self.is_behind = false;
+        if !consensus.has_reached_leader_commit() {
+            self.has_apply_backlog = false;
             return;
         }
         let log = consensus.log();
         let before = self.applied;
-        let end = log.commit().min(Index(before.0 + MOST_AT_ONCE));
-        self.is_behind = end < log.commit();
+        let end = log
+            .commit_index()
+            .min(Index(before.0 + MAX_APPLIED_PER_STEP));
+        self.has_apply_backlog = end < log.commit_index();
         while self.applied < end {
             let index = self.applied.next();
-            if self.replies.is_open(log, index) {
-                self.is_behind = false;
+            if self.replies.must_delay_apply(log, index) {
+                self.has_apply_backlog = false;
                 break;
             }
             let entry = log.entry(index).expect("what is committed is in the log");
@@ -281,35 +284,35 @@ impl Service {
                 Some(Command::TakeOver(_)) | None => true,
             };
             self.applied = index;
-            for put in self.replies.applied(log, index) {
+            for put in self.replies.on_applied(log, index) {
                 if took_effect {
                     self.answer_put(consensus, &put);
                 }
             }
         }
         if self.applied > before {
-            self.replies.follow(consensus, None);
+            self.replies.sync_with_log(consensus, None);
         }
     }
 
     /// Finds puts that this replica appended as leader but that can no longer be committed. Redirects their clients, so
     /// that they retry.
     fn redirect_overwritten(&mut self, consensus: &Consensus<Command>) {
-        let commit = consensus.log().commit();
-        if std::mem::replace(&mut self.decided, commit) == commit {
+        let commit = consensus.log().commit_index();
+        if std::mem::replace(&mut self.checked_commit, commit) == commit {
             return;
         }
-        for put in self.replies.overwritten(consensus.log()) {
+        for put in self.replies.take_overwritten(consensus.log()) {
             let leader = match consensus.leader() {
                 Some(leader) => leader,
-                None => self.waiting.next_to_try(consensus),
+                None => self.waiting.next_redirect_target(consensus),
             };
             self.answer(put.client, put.mid.clone(), leader, Outcome::Redirect);
         }
     }
 
     /// Answers, holds or redirects a request.
-    fn request(
+    fn handle_request(
         &mut self,
         consensus: &mut Consensus<Command>,
         routes: &mut Routes,
@@ -321,15 +324,15 @@ impl Service {
             return self.answer_get(consensus, request);
         }
         match consensus.leader() {
-            Some(_) if consensus.leads() => match request.operation {
+            Some(_) if consensus.is_leader() => match request.operation {
                 Operation::Get { .. } => self.serve_get(consensus, request),
                 Operation::Put { .. } => self.serve_put(consensus, routes, request),
             },
-            Some(leader) if self.is_back(consensus.now(), &request) => {
+            Some(leader) if self.was_just_redirected(consensus.now(), &request) => {
                 let client = request.client;
                 info!("client {client} was sent to leader {leader} and is back: suspecting it");
                 consensus.suspect_leader();
-                self.follow(consensus, routes);
+                self.sync_with_consensus(consensus, routes);
                 self.hold(consensus, request);
             }
             Some(leader) => self.redirect(consensus.now(), request, leader),
@@ -337,9 +340,9 @@ impl Service {
         }
     }
 
-    fn is_back(&self, now: Time, request: &Request) -> bool {
+    fn was_just_redirected(&self, now: Time, request: &Request) -> bool {
         let window = self.options.timing.suspicion_window;
-        self.redirects.is_back(now, request, window)
+        self.redirects.was_just_redirected(now, request, window)
     }
 
     fn redirect(&mut self, now: Time, request: Request, leader: Id) {
@@ -350,13 +353,13 @@ impl Service {
 
     /// Holds a request until there is a leader.
     fn hold(&mut self, consensus: &mut Consensus<Command>, request: Request) {
-        if self.wait(consensus, request, None) {
+        if self.enqueue(consensus, request, None) {
             consensus.hurry_election();
         }
     }
 
     /// Queues a request. If the queue is full, answers the request with `fail` and returns `false`.
-    fn wait(
+    fn enqueue(
         &mut self,
         consensus: &Consensus<Command>,
         request: Request,
@@ -368,43 +371,45 @@ impl Service {
         else {
             return true;
         };
-        self.answer_here(consensus, *request, Outcome::Fail);
+        self.answer_request(consensus, *request, Outcome::Fail);
         false
     }
 
     fn serve_get(&mut self, consensus: &mut Consensus<Command>, get: Request) {
         let (replies, options) = (&self.replies, &self.options);
         let point = ReadPoint::new(&get, consensus, replies, options);
-        let is_leased = consensus.lease_left().is_some();
-        if !self.is_behind && point.is_reached(&get, self.applied, is_leased, replies, options) {
+        let has_lease = consensus.lease_left().is_some();
+        if !self.has_apply_backlog
+            && point.is_reached(&get, self.applied, has_lease, replies, options)
+        {
             self.answer_get(consensus, get);
-        } else if self.wait(consensus, get, Some(point)) {
-            self.seek_lease(consensus);
+        } else if self.enqueue(consensus, get, Some(point)) {
+            self.renew_lease_for_reads(consensus);
         }
     }
 
     /// Answers the waiting gets that can be answered now.
     fn serve_reads(&mut self, consensus: &mut Consensus<Command>) {
         // While there is a backlog of committed entries to apply, a get could return a stale value.
-        if self.waiting.reads.is_empty() || self.is_behind {
+        if self.waiting.reads.is_empty() || self.has_apply_backlog {
             return;
         }
         let (replies, options) = (&self.replies, &self.options);
-        let is_leased = consensus.lease_left().is_some();
+        let has_lease = consensus.lease_left().is_some();
         let ready = self.waiting.reads.take_ready(|held| {
-            held.more
-                .is_reached(&held.request, self.applied, is_leased, replies, options)
+            held.extra
+                .is_reached(&held.request, self.applied, has_lease, replies, options)
         });
         for held in ready {
             self.answer_get(consensus, held.request);
         }
-        self.seek_lease(consensus);
+        self.renew_lease_for_reads(consensus);
     }
 
     /// If reads are waiting and the leader has no lease, starts to renew the lease by replicating an entry.
-    fn seek_lease(&mut self, consensus: &mut Consensus<Command>) {
+    fn renew_lease_for_reads(&mut self, consensus: &mut Consensus<Command>) {
         if consensus.lease_left().is_none() && !self.waiting.reads.is_empty() {
-            consensus.seek_lease().expect("only a leader serves gets");
+            consensus.renew_lease().expect("only a leader serves gets");
         }
     }
 
@@ -418,26 +423,26 @@ impl Service {
             unreachable!("a put is served as a put");
         };
         if text_size_bound([key, value, &request.mid]) > self.options.limits.max_put_bytes {
-            return self.answer_here(consensus, request, Outcome::Fail);
+            return self.answer_request(consensus, request, Outcome::Fail);
         }
-        if self.takes_puts(consensus, routes) {
+        if self.accepts_puts(consensus, routes) {
             return self.propose(consensus, routes, request);
         }
-        self.wait(consensus, request, None);
+        self.enqueue(consensus, request, None);
     }
 
     /// Whether the leader may append a put now.
     ///
     /// A leader that seems to have lost its quorum keeps new puts out of the log, so that it can still redirect their
     /// clients. Redirecting is unsafe once a put is in the log, because the put might yet be committed.
-    fn takes_puts(&self, consensus: &Consensus<Command>, routes: &Routes) -> bool {
-        let open = self.replies.count_open();
+    fn accepts_puts(&self, consensus: &Consensus<Command>, routes: &Routes) -> bool {
+        let open = self.replies.count_unsettled();
         !routes.doubts_quorum(consensus) && open < self.options.limits.max_unsettled
     }
 
     /// Adds waiting puts to the log, in the order of arrival.
     fn admit_puts(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes) {
-        while !self.waiting.held.is_empty() && self.takes_puts(consensus, routes) {
+        while !self.waiting.held.is_empty() && self.accepts_puts(consensus, routes) {
             if let Some(held) = self.waiting.held.pop_first() {
                 self.propose(consensus, routes, held.request);
             }
@@ -470,32 +475,32 @@ impl Service {
         let at = consensus
             .propose(Command::Put(Arc::clone(&put)))
             .expect("only a leader takes puts in");
-        self.replies.follow(consensus, None);
+        self.replies.sync_with_log(consensus, None);
         if self.options.makes(Mistake::AnswerBeforeQuorum) {
             return self.answer_put(consensus, &put);
         }
-        self.replies.took_in(at, &put);
+        self.replies.note_proposed(at, &put);
     }
 
     /// Proposes a `TakeOver` entry for each follower that has the job of answering puts but seems to have failed. Once
     /// that entry is committed, the leader answers those puts itself.
     fn take_over(&mut self, consensus: &mut Consensus<Command>, routes: &Routes) {
-        while let Some(take_over) = self.replies.take_over(consensus, routes, &self.options) {
+        while let Some(take_over) = self.replies.due_take_over(consensus, routes, &self.options) {
             consensus
                 .propose(Command::TakeOver(take_over))
                 .expect("only a leader takes over");
-            self.replies.follow(consensus, None);
+            self.replies.sync_with_log(consensus, None);
         }
     }
 
     /// Redirects clients that have waited too long: this replica may be partitioned, so they should try another one. A
     /// leader does this only if it suspects that it has lost its quorum.
-    pub fn pass_on_overdue(&mut self, consensus: &Consensus<Command>, routes: &Routes) {
-        if consensus.leads() && !routes.doubts_quorum(consensus) {
+    pub fn redirect_overdue(&mut self, consensus: &Consensus<Command>, routes: &Routes) {
+        if consensus.is_leader() && !routes.doubts_quorum(consensus) {
             return;
         }
         while let Some(request) = self.waiting.take_overdue(consensus, &self.options) {
-            let to = self.waiting.next_to_try(consensus);
+            let to = self.waiting.next_redirect_target(consensus);
             info!("no leader: passing client {} on to {to}", request.client);
             self.answer(request.client, request.mid, to, Outcome::Redirect);
         }
@@ -503,16 +508,17 @@ impl Service {
 
     /// The time at which the service next has work to do, even if no message arrives; `None` if there is no such time.
     pub fn deadline(&self, consensus: &Consensus<Command>, routes: &Routes) -> Option<Time> {
-        if self.is_behind {
+        if self.has_apply_backlog {
             return Some(consensus.now());
         }
-        let first_end = self.waiting.first_end();
-        if !consensus.leads() {
-            return first_end;
+        let next_deadline = self.waiting.next_deadline();
+        if !consensus.is_leader() {
+            return next_deadline;
         }
-        let passes_on_at = first_end.and_then(|end| Some(end.max(routes.doubts_from(consensus)?)));
+        let redirects_at =
+            next_deadline.and_then(|end| Some(end.max(routes.doubts_quorum_at(consensus)?)));
         let takes_over_at = self.replies.take_over_at(consensus, routes, &self.options);
-        [passes_on_at, takes_over_at].into_iter().flatten().min()
+        [redirects_at, takes_over_at].into_iter().flatten().min()
     }
 
     fn answer_get(&mut self, consensus: &Consensus<Command>, request: Request) {
@@ -520,7 +526,7 @@ impl Service {
             unreachable!("only gets are answered from the store");
         };
         let value = self.store.get(key).unwrap_or_default().to_owned();
-        self.answer_here(consensus, request, Outcome::Value(value));
+        self.answer_request(consensus, request, Outcome::Value(value));
     }
 
     fn answer_put(&mut self, consensus: &Consensus<Command>, put: &Put) {
@@ -529,7 +535,12 @@ impl Service {
     }
 
     /// Answers a request, naming the leader that this replica knows.
-    fn answer_here(&mut self, consensus: &Consensus<Command>, request: Request, outcome: Outcome) {
+    fn answer_request(
+        &mut self,
+        consensus: &Consensus<Command>,
+        request: Request,
+        outcome: Outcome,
+    ) {
         let leader = consensus.leader().unwrap_or(Id::UNKNOWN);
         self.answer(request.client, request.mid, leader, outcome);
     }
@@ -544,14 +555,14 @@ impl Service {
     }
 
     fn assert_invariants(&self, consensus: &Consensus<Command>) {
-        assert!(self.applied <= consensus.log().commit());
-        match self.stance {
-            Stance::Leading(_) => {}
-            Stance::Following(_) => assert!(
+        assert!(self.applied <= consensus.log().commit_index());
+        match self.leadership {
+            Leadership::Leading(_) => {}
+            Leadership::Following(_) => assert!(
                 self.waiting.len() == 0,
                 "requests are held although there is a leader to send them to"
             ),
-            Stance::Leaderless => {
+            Leadership::Leaderless => {
                 assert!(self.waiting.reads.is_empty(), "gets wait at leaders only")
             }
         }
@@ -569,12 +580,12 @@ impl Service {
 
     /// The number of puts that this replica proposed as leader and that are still pending. A put is pending until the
     /// replica applies it or finds it overwritten.
-    pub fn owed(&self) -> usize {
-        self.replies.owed()
+    pub fn pending_proposals(&self) -> usize {
+        self.replies.pending_proposals()
     }
 
     /// The number of requests that are waiting for a leader, a quorum or a lease. Puts already in the log do not count.
-    pub fn waiting(&self) -> usize {
+    pub fn waiting_count(&self) -> usize {
         self.waiting.len()
     }
 
@@ -585,23 +596,31 @@ impl Service {
 
     /// Hashes the state for the model checker. The hash deliberately ignores one detail: where clients are redirected
     /// while there is no leader.
-    pub fn fingerprint(&self, measure: Measure, hasher: &mut impl Hasher) {
+    pub fn fingerprint(&self, scale: TimeScale, hasher: &mut impl Hasher) {
         let Service {
             options,
             store,
             compactor,
             next_snapshot,
             applied,
-            is_behind,
-            decided,
+            has_apply_backlog,
+            checked_commit,
             replies,
-            asked,
+            inbox,
             waiting,
             redirects,
-            stance,
+            leadership,
             answers,
         } = self;
-        (applied, is_behind, decided, stance, asked, answers).hash(hasher);
+        (
+            applied,
+            has_apply_backlog,
+            checked_commit,
+            leadership,
+            inbox,
+            answers,
+        )
+            .hash(hasher);
         store.fingerprint(hasher);
         next_snapshot
             .as_ref()
@@ -611,9 +630,9 @@ impl Service {
         if let Some(received) = compactor.received() {
             received.fingerprint(hasher);
         }
-        replies.fingerprint(matches!(stance, Stance::Leading(_)), hasher);
+        replies.fingerprint(matches!(leadership, Leadership::Leading(_)), hasher);
         let timing = &options.timing;
-        waiting.fingerprint(measure, timing, hasher);
-        redirects.fingerprint(measure, timing.suspicion_window, hasher);
+        waiting.fingerprint(scale, timing, hasher);
+        redirects.fingerprint(scale, timing.suspicion_window, hasher);
     }
 }

@@ -4,26 +4,26 @@ use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use super::chunks::Chunks;
+use super::chunks::ChunkMap;
 use super::command::Put;
-use super::frozen::{Frozen, Item, items};
-use super::hash::{Hashes, hash};
-use crate::consensus::snapshot::{Restorable, State};
+use super::frozen::{FrozenStore, Item, parse_items};
+use super::hash::{PrehashedSet, hash};
+use crate::consensus::snapshot::{Restorable, SnapshotState};
 
 /// The key-value store. Replicas that have applied the same entries have equal stores.
 #[derive(Clone, Debug)]
 pub struct Store {
     /// The latest put to each key.
-    latest: Chunks,
-    recent: Recent,
+    latest: ChunkMap,
+    recent: RecentPuts,
 }
 
 impl Store {
     /// An empty store. To detect duplicates, it remembers the last `max_remembered_puts` puts.
     pub fn new(max_remembered_puts: usize) -> Store {
         Store {
-            latest: Chunks::default(),
-            recent: Recent::new(max_remembered_puts),
+            latest: ChunkMap::default(),
+            recent: RecentPuts::new(max_remembered_puts),
         }
     }
 
@@ -51,7 +51,7 @@ impl Store {
         if !self.recent.add(hash(put.client.0, &put.mid)) {
             return false;
         }
-        self.latest.replace(put);
+        self.latest.insert(put);
         true
     }
 
@@ -60,14 +60,17 @@ impl Store {
     /// # Errors
     ///
     /// If the snapshot cannot be parsed.
-    pub fn of(state: &dyn State, max_remembered_puts: usize) -> Result<Store, String> {
+    pub fn from_snapshot(
+        state: &dyn SnapshotState,
+        max_remembered_puts: usize,
+    ) -> Result<Store, String> {
         /// The snapshot is read in chunks of this many bytes. Any size works.
         const PART_BYTES: usize = 1 << 16;
         let mut store = Store::new(max_remembered_puts);
         let mut start = 0;
-        while start < state.items() {
-            let (items, end) = state.part(start, PART_BYTES);
-            store.take_in(&items)?;
+        while start < state.item_count() {
+            let (items, end) = state.encode_part(start, PART_BYTES);
+            store.load_part(&items)?;
             start = end;
         }
         Ok(store)
@@ -76,7 +79,7 @@ impl Store {
     /// Hashes the store's content, for the model checker and for checks that compare replicas.
     pub fn fingerprint(&self, hasher: &mut impl Hasher) {
         let Store { latest, recent } = self;
-        for put in latest.from(0) {
+        for put in latest.iter_from(0) {
             (&put.key, &put.value).hash(hasher);
         }
         (latest.len(), &recent.order).hash(hasher);
@@ -84,20 +87,23 @@ impl Store {
 }
 
 impl Restorable for Store {
-    fn state(&self) -> Arc<dyn State> {
-        Arc::new(Frozen::new(&self.latest, self.recent.order.iter().copied()))
+    fn snapshot_state(&self) -> Arc<dyn SnapshotState> {
+        Arc::new(FrozenStore::new(
+            &self.latest,
+            self.recent.order.iter().copied(),
+        ))
     }
 
     fn empty(&self) -> Store {
         Store::new(self.recent.limit)
     }
 
-    fn take_in(&mut self, part: &[u8]) -> Result<(), String> {
+    fn load_part(&mut self, part: &[u8]) -> Result<(), String> {
         let text = str::from_utf8(part).map_err(|error| format!("no text: {error}"))?;
-        for item in items(text) {
+        for item in parse_items(text) {
             match item? {
-                Item::Attempt(attempt) => {
-                    self.recent.add(attempt);
+                Item::RequestHash(request_hash) => {
+                    self.recent.add(request_hash);
                 }
                 Item::Pair(key, value) => self.latest.push_last(Put::restored(key, value))?,
             }
@@ -109,28 +115,28 @@ impl Restorable for Store {
 /// Detects duplicate puts. Holds a hash of `(client, message ID)` for each recently applied put. All replicas hold the
 /// same hashes.
 #[derive(Clone, Debug)]
-struct Recent {
+struct RecentPuts {
     limit: usize,
     /// The hashes of the recently applied puts, oldest first.
     order: VecDeque<u64>,
-    known: Hashes,
+    known: PrehashedSet,
 }
 
-impl Recent {
-    fn new(limit: usize) -> Recent {
-        Recent {
+impl RecentPuts {
+    fn new(limit: usize) -> RecentPuts {
+        RecentPuts {
             limit,
             order: VecDeque::new(),
-            known: Hashes::default(),
+            known: PrehashedSet::default(),
         }
     }
 
     /// Records a put's hash, and evicts the oldest hash if there are too many. Returns `false` for a duplicate.
-    fn add(&mut self, attempt: u64) -> bool {
-        if !self.known.insert(attempt) {
+    fn add(&mut self, request_hash: u64) -> bool {
+        if !self.known.insert(request_hash) {
             return false;
         }
-        self.order.push_back(attempt);
+        self.order.push_back(request_hash);
         if self.order.len() > self.limit
             && let Some(oldest) = self.order.pop_front()
         {
@@ -178,7 +184,7 @@ mod tests {
                 ..(*put(&number.to_string(), "\"one\"")).clone()
             }));
         }
-        let frozen = store.state();
+        let frozen = store.snapshot_state();
         for key in &all {
             let value = Arc::new(Put {
                 key: key.clone(),
@@ -189,11 +195,11 @@ mod tests {
         let mut copy = Store::new(3);
         let mut start = 0;
         let mut parts = 0;
-        while start < frozen.items() {
-            let (part, end) = frozen.part(start, 5_000);
+        while start < frozen.item_count() {
+            let (part, end) = frozen.encode_part(start, 5_000);
             let text = str::from_utf8(&part).expect("a text");
             assert!(escaped_size_bound(text) <= 5_000);
-            copy.take_in(&part).expect("well-formed");
+            copy.load_part(&part).expect("well-formed");
             (start, parts) = (end, parts + 1);
         }
         assert!(parts > 5);
@@ -207,7 +213,7 @@ mod tests {
     #[test]
     fn what_is_no_item_is_refused() {
         let good = ["a0123456789abcdef", "p1:1:kv", "p2:0:kk"].concat();
-        assert_eq!(Store::new(9).take_in(good.as_bytes()), Ok(()));
+        assert_eq!(Store::new(9).load_part(good.as_bytes()), Ok(()));
         for bad in [
             "x",
             "a12",
@@ -220,7 +226,7 @@ mod tests {
             "p2:0:kkp1:1:kv",
             "a00000000000000ö",
         ] {
-            assert!(Store::new(9).take_in(bad.as_bytes()).is_err(), "{bad}");
+            assert!(Store::new(9).load_part(bad.as_bytes()).is_err(), "{bad}");
         }
     }
 }

@@ -9,7 +9,7 @@ use super::command::Command;
 use super::options::{Options, Timing};
 use super::queue::{Held, Queue};
 use super::reads::ReadPoint;
-use crate::consensus::fingerprint::Measure;
+use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::{Consensus, Time};
 use crate::id::Id;
 
@@ -22,9 +22,9 @@ pub(super) struct Waiting {
     /// Gets that wait until this replica, as the leader, can rule out a stale read.
     pub reads: Queue<ReadPoint>,
     /// The last time at which this replica knew who the leader was.
-    pub led_at: Time,
+    pub leader_known_at: Time,
     /// A round-robin counter. It selects the peer to redirect a client to while no leader is known.
-    passed_on: usize,
+    redirect_counter: usize,
 }
 
 impl Waiting {
@@ -32,8 +32,8 @@ impl Waiting {
         Waiting {
             held: Queue::default(),
             reads: Queue::default(),
-            led_at: now,
-            passed_on: 0,
+            leader_known_at: now,
+            redirect_counter: 0,
         }
     }
 
@@ -54,7 +54,8 @@ impl Waiting {
         options: &Options,
     ) -> Result<(), Box<Request>> {
         let (timing, limits) = (&options.timing, &options.limits);
-        let wait = (now.since(self.led_at) / 8).clamp(timing.client_hold, timing.client_hold_max);
+        let wait =
+            (now.since(self.leader_known_at) / 8).clamp(timing.client_hold, timing.client_hold_max);
         match point {
             Some(point) => self
                 .reads
@@ -71,8 +72,8 @@ impl Waiting {
     }
 
     /// The time at which the next request times out; `None` if none is waiting.
-    pub(super) fn first_end(&self) -> Option<Time> {
-        let ends = [self.held.first_end(), self.reads.first_end()];
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        let ends = [self.held.next_deadline(), self.reads.next_deadline()];
         ends.into_iter().flatten().min()
     }
 
@@ -86,50 +87,50 @@ impl Waiting {
         options: &Options,
     ) -> Option<Request> {
         let now = consensus.now();
-        while let Some(mut held) = self.held.pop_ended(now) {
+        while let Some(mut held) = self.held.pop_expired(now) {
             let longest = held.since + options.timing.client_hold_max;
-            if consensus.leads() || now >= longest || !hears_quorum(consensus) {
+            if consensus.is_leader() || now >= longest || !hears_quorum(consensus) {
                 return Some(held.request);
             }
             held.until = longest.min(now + options.timing.client_hold);
             let back = self.held.push(held, &options.limits);
             back.expect("there was room for it just now");
         }
-        Some(self.reads.pop_ended(now)?.request)
+        Some(self.reads.pop_expired(now)?.request)
     }
 
     /// Picks a peer to redirect a client to while no leader is known, in round-robin order. Prefers peers that this
     /// replica has not heard from lately, because the leader may be on the other side of a partition.
-    pub(super) fn next_to_try(&mut self, consensus: &Consensus<Command>) -> Id {
+    pub(super) fn next_redirect_target(&mut self, consensus: &Consensus<Command>) -> Id {
         let peers = consensus.members().peers();
         let unheard = peers.iter().copied();
         let unheard: Vec<Id> = unheard
             .filter(|peer| !heard_lately(consensus, *peer))
             .collect();
         let candidates = if unheard.is_empty() { peers } else { &unheard };
-        self.passed_on = self.passed_on.wrapping_add(1);
+        self.redirect_counter = self.redirect_counter.wrapping_add(1);
         match candidates.len() {
-            0 => consensus.members().own(),
-            count => candidates[self.passed_on % count],
+            0 => consensus.members().own_id(),
+            count => candidates[self.redirect_counter % count],
         }
     }
 
     /// Hashes the waiting requests for the model checker.
-    pub(super) fn fingerprint(&self, measure: Measure, timing: &Timing, hasher: &mut impl Hasher) {
+    pub(super) fn fingerprint(&self, scale: TimeScale, timing: &Timing, hasher: &mut impl Hasher) {
         let Waiting {
             held,
             reads,
-            led_at,
+            leader_known_at,
             // Not hashed: this counter only selects the target of a redirect, which does not affect safety.
-            passed_on: _,
+            redirect_counter: _,
         } = self;
-        held.fingerprint(measure, timing, hasher);
-        reads.fingerprint(measure, timing, hasher);
+        held.fingerprint(scale, timing, hasher);
+        reads.fingerprint(scale, timing, hasher);
         // Request timeouts grow with the time spent without a leader. If the options leave them no room to grow, that
         // time has no effect and need not be hashed.
         if timing.client_hold < timing.client_hold_max {
-            measure
-                .age(*led_at, 8 * timing.client_hold_max)
+            scale
+                .age(*leader_known_at, 8 * timing.client_hold_max)
                 .hash(hasher);
         }
     }

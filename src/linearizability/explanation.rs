@@ -6,14 +6,14 @@
 use std::collections::HashMap;
 
 use super::operation::{Kind, Operation};
-use super::picture::Names;
+use super::picture::ValueLabels;
 
 /// Explains in one sentence why these operations are not linearizable.
 pub(super) fn explain(operations: &[Operation]) -> String {
-    let names = Names::of(operations);
+    let names = ValueLabels::of(operations);
     let by_value = Uses::by_value(operations);
-    nothing_put_it(operations, &names, &by_value)
-        .or_else(|| stale(operations, &names, &by_value))
+    unwritten_value(operations, &names, &by_value)
+        .or_else(|| stale_read(operations, &names, &by_value))
         .or_else(|| contradiction(operations, &names, &by_value))
         .unwrap_or_else(|| {
             "no order of these operations, each placed within its time, lets every get return the \
@@ -50,9 +50,9 @@ fn is_before(one: &Operation, other: &Operation) -> bool {
 }
 
 /// Explains the violation if a get returned a value that no put had written; otherwise `None`.
-fn nothing_put_it(
+fn unwritten_value(
     operations: &[Operation],
-    names: &Names,
+    names: &ValueLabels,
     by_value: &HashMap<&str, Uses<'_>>,
 ) -> Option<String> {
     let mut gets = operations
@@ -71,20 +71,20 @@ fn nothing_put_it(
 }
 
 /// Explains the violation if a get returned a value that was overwritten before the get began; otherwise `None`.
-fn stale(
+fn stale_read(
     operations: &[Operation],
-    names: &Names,
+    names: &ValueLabels,
     by_value: &HashMap<&str, Uses<'_>>,
 ) -> Option<String> {
     let gets = || operations.iter().filter(|o| o.kind == Kind::Get);
     let puts = || operations.iter().filter(|o| o.kind == Kind::Put);
     for get in gets() {
         let origins = &by_value[&*get.value].puts;
-        let is_over = |by: &Operation| origins.iter().all(|put| is_before(put, by));
+        let is_overwritten_by = |by: &Operation| origins.iter().all(|put| is_before(put, by));
         let said = names.sentence(get);
         let value = names.value(get);
         let newer = puts()
-            .filter(|put| put.value != get.value && is_before(put, get) && is_over(put))
+            .filter(|put| put.value != get.value && is_before(put, get) && is_overwritten_by(put))
             .max_by_key(|put| put.invoked_ns);
         if let Some(newer) = newer {
             return Some(format!(
@@ -98,7 +98,7 @@ fn stale(
             other.value != get.value
                 && is_before(other, get)
                 && !other.value.is_empty()
-                && puts.iter().all(|put| is_over(put))
+                && puts.iter().all(|put| is_overwritten_by(put))
         });
         if let Some(seen) = seen {
             return Some(format!(
@@ -114,7 +114,7 @@ fn stale(
 /// once are considered. Returns the explanation, or `None` if there is no such pair.
 fn contradiction(
     operations: &[Operation],
-    names: &Names,
+    names: &ValueLabels,
     by_value: &HashMap<&str, Uses<'_>>,
 ) -> Option<String> {
     let mut values: Vec<&str> = operations.iter().map(|o| &*o.value).collect();

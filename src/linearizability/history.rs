@@ -29,7 +29,7 @@ use crate::text::Lines;
 /// a history takes about 2 GB of memory.
 pub const MAX_ATTEMPTS: usize = 10_000_000;
 /// The maximum length of an error message, in characters. The message may quote the invalid line.
-const MAX_SAID_CHARACTERS: usize = 200;
+const MAX_MESSAGE_CHARACTERS: usize = 200;
 
 /// The clients' gets and puts, as read from a history file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,7 +131,7 @@ struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// The outcome of one transmission of a client's request.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum AttemptOutcome {
     Open,
     Done,
     WithoutEffect,
@@ -141,7 +141,7 @@ enum Fate {
 struct Reader {
     operations: Vec<Operation>,
     /// The outcome of each operation, in the order of `operations`.
-    fates: Vec<Fate>,
+    outcomes: Vec<AttemptOutcome>,
     /// The index in `operations` for each message ID (`mid`).
     attempts: HashMap<Box<str>, usize>,
     /// The interned keys and values. Equal strings share one allocation.
@@ -152,7 +152,8 @@ struct Reader {
 impl Reader {
     /// Parses one non-blank line of the history file, and records its event.
     fn line(&mut self, line: &[u8]) -> Result<(), String> {
-        let event: Event<'_> = serde_json::from_slice(line).map_err(|error| said(&error))?;
+        let event: Event<'_> =
+            serde_json::from_slice(line).map_err(|error| describe_json_error(&error))?;
         if line[0] != b'{' {
             return Err("not a JSON object".to_owned());
         }
@@ -164,7 +165,7 @@ impl Reader {
             ));
         }
         self.now_ns = event.time_ns;
-        let (carries_value, place) = match (event.event, event.op) {
+        let (carries_value, event_name) = match (event.event, event.op) {
             (EventName::Invoke, Op::Put) => (true, "a put's `invoke`"),
             (EventName::Ok, Op::Get) => (true, "a get's `ok`"),
             (EventName::Invoke, Op::Get) => (false, "a get's `invoke`"),
@@ -174,16 +175,18 @@ impl Reader {
         };
         let may_be_null = (event.event, event.op) == (EventName::Ok, Op::Get);
         if event.value == Some(None) && !may_be_null {
-            return Err(format!("{place} has `value` null"));
+            return Err(format!("{event_name} has `value` null"));
         }
         if event.value.is_some() != carries_value {
             let needs = if carries_value { "needs" } else { "has no" };
-            return Err(format!("{place} {needs} `value`"));
+            return Err(format!("{event_name} {needs} `value`"));
         }
         match event.event {
             EventName::Invoke => self.invoke(&event),
-            EventName::Ok => self.close(&event, Fate::Done),
-            EventName::Fail | EventName::Redirect => self.close(&event, Fate::WithoutEffect),
+            EventName::Ok => self.close(&event, AttemptOutcome::Done),
+            EventName::Fail | EventName::Redirect => {
+                self.close(&event, AttemptOutcome::WithoutEffect)
+            }
         }
     }
 
@@ -196,15 +199,15 @@ impl Reader {
             return Err(format!("more than {MAX_ATTEMPTS} attempts"));
         }
         self.attempts.insert(mid.into(), self.operations.len());
-        let key = self.text(&event.key);
-        let value = self.text(
+        let key = self.intern(&event.key);
+        let value = self.intern(
             event
                 .value
                 .as_ref()
                 .and_then(Option::as_deref)
                 .unwrap_or(""),
         );
-        self.fates.push(Fate::Open);
+        self.outcomes.push(AttemptOutcome::Open);
         self.operations.push(Operation {
             client: event.client,
             request: event.request,
@@ -217,12 +220,12 @@ impl Reader {
         Ok(())
     }
 
-    fn close(&mut self, event: &Event<'_>, fate: Fate) -> Result<(), String> {
+    fn close(&mut self, event: &Event<'_>, outcome: AttemptOutcome) -> Result<(), String> {
         let mid = event.mid.as_ref();
         let Some(&index) = self.attempts.get(mid) else {
             return Err(format!("`mid` {mid:?} was not invoked"));
         };
-        if self.fates[index] != Fate::Open {
+        if self.outcomes[index] != AttemptOutcome::Open {
             return Err(format!("`mid` {mid:?} was closed before"));
         }
         let operation = &self.operations[index];
@@ -235,11 +238,11 @@ impl Reader {
         if let Some((field, _)) = differs.into_iter().find(|&(_, differs)| differs) {
             return Err(format!("`{field}` is not that of the `invoke` of {mid:?}"));
         }
-        self.fates[index] = fate;
-        if fate == Fate::Done {
+        self.outcomes[index] = outcome;
+        if outcome == AttemptOutcome::Done {
             // A get that returns `null` has read a key that was never written. Treat that as the empty string.
             let returned = event.value.as_ref();
-            let returned = returned.map(|value| self.text(value.as_deref().unwrap_or("")));
+            let returned = returned.map(|value| self.intern(value.as_deref().unwrap_or("")));
             let operation = &mut self.operations[index];
             operation.returned_ns = Some(event.time_ns);
             if let Some(value) = returned {
@@ -249,7 +252,7 @@ impl Reader {
         Ok(())
     }
 
-    fn text(&mut self, text: &str) -> Arc<str> {
+    fn intern(&mut self, text: &str) -> Arc<str> {
         if let Some(known) = self.texts.get(text) {
             return Arc::clone(known);
         }
@@ -259,12 +262,12 @@ impl Reader {
     }
 
     fn finish(self) -> History {
-        let fates = self.fates.into_iter();
-        let operations = self.operations.into_iter().zip(fates);
-        let counts = |(operation, fate): &(Operation, Fate)| match fate {
-            Fate::Open => operation.kind == Kind::Put,
-            Fate::Done => true,
-            Fate::WithoutEffect => false,
+        let outcomes = self.outcomes.into_iter();
+        let operations = self.operations.into_iter().zip(outcomes);
+        let counts = |(operation, fate): &(Operation, AttemptOutcome)| match fate {
+            AttemptOutcome::Open => operation.kind == Kind::Put,
+            AttemptOutcome::Done => true,
+            AttemptOutcome::WithoutEffect => false,
         };
         History {
             operations: operations.filter(counts).map(|(one, _)| one).collect(),
@@ -282,7 +285,7 @@ impl From<Op> for Kind {
 }
 
 /// Formats a JSON error with its column. The caller adds the line number.
-fn said(error: &serde_json::Error) -> String {
+fn describe_json_error(error: &serde_json::Error) -> String {
     let text = error.to_string();
     let end = text.rfind(" at line ").unwrap_or(text.len());
     let (what, column) = (&text[..end], error.column());
@@ -297,7 +300,7 @@ fn said(error: &serde_json::Error) -> String {
 /// Makes a text fit into a one-line error message: truncates it, and replaces control characters with spaces.
 fn on_one_line(text: &str) -> String {
     let mut characters = text.chars();
-    let mut short: String = characters.by_ref().take(MAX_SAID_CHARACTERS).collect();
+    let mut short: String = characters.by_ref().take(MAX_MESSAGE_CHARACTERS).collect();
     short = short.replace(char::is_control, " ");
     if characters.next().is_some() {
         short.push('…');

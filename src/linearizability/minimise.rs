@@ -19,21 +19,21 @@ pub(super) fn minimise(history: &[RegisterOperation], search: &mut Search) -> Ve
     let mut minimiser = Minimiser {
         history,
         search,
-        start: (0..history.len()).collect(),
+        prefix: (0..history.len()).collect(),
         states_left: MAX_STATES,
         operations_left: MAX_OPERATIONS,
     };
-    minimiser.start = minimiser.first_violation();
-    let mut smallest = minimiser.start.clone();
+    minimiser.prefix = minimiser.first_violation();
+    let mut smallest = minimiser.prefix.clone();
     // Removing operations oldest first or newest first can give different results. Try both, and keep the smaller.
     for latest_first in [false, true] {
-        let kept = minimiser.leave_out(minimiser.start.clone(), false, latest_first);
+        let kept = minimiser.leave_out(minimiser.prefix.clone(), false, latest_first);
         let kept = minimiser.leave_out(kept, true, latest_first);
         if kept.len() < smallest.len() {
             smallest = kept;
         }
     }
-    minimiser.add_origins(&mut smallest);
+    minimiser.add_source_puts(&mut smallest);
     smallest
 }
 
@@ -41,7 +41,7 @@ struct Minimiser<'a> {
     history: &'a [RegisterOperation],
     search: &'a mut Search,
     /// The operations to be shrunk, as indices into `history`. They form a prefix that contains the violation.
-    start: Vec<usize>,
+    prefix: Vec<usize>,
     states_left: u64,
     operations_left: u64,
 }
@@ -60,16 +60,17 @@ impl Minimiser<'_> {
         instants.dedup();
         // Binary search works because extending a prefix never repairs a violation: a put that starts later cannot
         // explain a value that a get has already returned.
-        let first = instants.partition_point(|&instant| !self.is_violation(&self.until(instant)));
+        let first =
+            instants.partition_point(|&instant| !self.is_violation(&self.prefix_until(instant)));
         let last = instants.get(first).or(instants.last());
-        match last.map(|&instant| self.until(instant)) {
+        match last.map(|&instant| self.prefix_until(instant)) {
             Some(kept) if first < instants.len() => kept,
             _ => (0..self.history.len()).collect(),
         }
     }
 
     /// The prefix of the history up to `instant_ns`. A put is included once it has begun, a get once it has returned.
-    fn until(&self, instant_ns: u64) -> Vec<usize> {
+    fn prefix_until(&self, instant_ns: u64) -> Vec<usize> {
         let is_in = |operation: &RegisterOperation| match operation.returned_ns {
             Some(returned) if !operation.is_put => returned <= instant_ns,
             _ => operation.invoked_ns <= instant_ns,
@@ -118,8 +119,10 @@ impl Minimiser<'_> {
     }
 
     fn is_proof(&mut self, kept: &[usize]) -> bool {
-        self.operations_left = self.operations_left.saturating_sub(self.start.len() as u64);
-        self.is_closed(kept) && self.is_violation(kept)
+        self.operations_left = self
+            .operations_left
+            .saturating_sub(self.prefix.len() as u64);
+        self.has_all_source_puts(kept) && self.is_violation(kept)
     }
 
     fn is_violation(&mut self, kept: &[usize]) -> bool {
@@ -131,7 +134,7 @@ impl Minimiser<'_> {
     }
 
     /// Whether, for each get in `kept`, all puts that could have written its value are in `kept` too.
-    fn is_closed(&self, kept: &[usize]) -> bool {
+    fn has_all_source_puts(&self, kept: &[usize]) -> bool {
         let kept_operations = || kept.iter().map(|&index| &self.history[index]);
         // Build a table of pairs `(a, b)`, each meaning: by time `a`, every value written before time `b` has been
         // overwritten. For example, a put that runs from time 5 to time 8 gives `(8, 5)`.
@@ -154,7 +157,7 @@ impl Minimiser<'_> {
             gets.entry(get.value).or_default().push((since, until));
         }
         let mut kept = kept.iter().copied().peekable();
-        self.start.iter().all(|&index| {
+        self.prefix.iter().all(|&index| {
             if kept.next_if_eq(&index).is_some() {
                 return true;
             }
@@ -170,7 +173,7 @@ impl Minimiser<'_> {
 
     /// Makes the report easier to read: for each get in `kept`, adds the put that probably wrote its value, unless such
     /// a put is already there. These puts are not needed to prove the violation.
-    fn add_origins(&self, kept: &mut Vec<usize>) {
+    fn add_source_puts(&self, kept: &mut Vec<usize>) {
         let (puts, gets): (Vec<usize>, Vec<usize>) =
             kept.iter().partition(|&&index| self.history[index].is_put);
         let mut has_put: HashSet<u32> = puts.iter().map(|&put| self.history[put].value).collect();

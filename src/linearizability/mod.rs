@@ -88,8 +88,8 @@ pub fn check_within(operations: &[Operation], max_states_per_key: u64) -> Outcom
 
 /// The indices of the operations, grouped by key. The keys are in the order of their first operation.
 struct Groups {
-    members: Vec<usize>,
-    /// The end offset of each key's group in `members`.
+    indices: Vec<usize>,
+    /// The end offset of each key's group in `indices`.
     ends: Vec<usize>,
 }
 
@@ -113,18 +113,18 @@ impl Groups {
             total += *end;
             *end = total;
         }
-        let mut members = vec![0; operations.len()];
+        let mut indices = vec![0; operations.len()];
         for (index, number) in number_of.into_iter().enumerate() {
-            members[next[number]] = index;
+            indices[next[number]] = index;
             next[number] += 1;
         }
-        Groups { members, ends }
+        Groups { indices, ends }
     }
 
     fn iter(&self) -> impl Iterator<Item = &[usize]> {
         let mut start = 0;
         self.ends.iter().map(move |&end| {
-            let group = &self.members[start..end];
+            let group = &self.indices[start..end];
             start = end;
             group
         })
@@ -141,13 +141,13 @@ struct Register<'a> {
 }
 
 impl<'a> Register<'a> {
-    /// Loads one key's operations. `members` holds their indices in `history`. Gets that never returned are skipped.
-    fn load(&mut self, history: &'a [Operation], members: &[usize]) {
+    /// Loads one key's operations. `indices` holds their indices in `history`. Gets that never returned are skipped.
+    fn load(&mut self, history: &'a [Operation], indices: &[usize]) {
         self.operations.clear();
         self.origins.clear();
         self.numbers.clear();
         self.numbers.insert("", register::INITIAL);
-        for &index in members {
+        for &index in indices {
             let operation = &history[index];
             let is_put = operation.kind == Kind::Put;
             if !is_put && operation.returned_ns.is_none() {

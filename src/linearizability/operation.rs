@@ -33,9 +33,7 @@ pub struct Operation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Every key is linearizable.
-    Linearizable {
-        keys: usize,
-    },
+    Linearizable { keys: usize },
     /// At least one key is not linearizable.
     Violation(Violation),
     /// No violation was found, but some keys took too long to decide.

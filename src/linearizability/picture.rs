@@ -17,11 +17,11 @@ const KEY_CHARACTERS: usize = 80;
 const MAX_LANES: usize = 60;
 
 /// A short, unique label for each value in the drawing. Labels contain only printable ASCII and `…`.
-pub(super) struct Names {
+pub(super) struct ValueLabels {
     names: HashMap<Box<str>, String>,
 }
 
-impl Names {
+impl ValueLabels {
     /// Assigns a short, unique label to each value in `operations`.
     pub(super) fn of(operations: &[Operation]) -> Self {
         let mut names = HashMap::new();
@@ -39,7 +39,7 @@ impl Names {
             };
             names.insert(operation.value.as_ref().into(), name);
         }
-        Names { names }
+        ValueLabels { names }
     }
 
     /// The short label that stands for `value` in the drawing, with quotation marks.
@@ -100,7 +100,7 @@ fn draw(violation: &Violation, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         "{} operations that no order explains (drawn in the order of time, not to scale)\n",
         operations.len()
     )?;
-    let names = Names::of(operations);
+    let names = ValueLabels::of(operations);
     let drawn = &operations[..operations.len().min(MAX_LANES)];
     let rows: Vec<[String; 5]> = drawn.iter().map(|o| row(o, &names)).collect();
     let header = ["client", "request", "operation", "from ms", "to ms"];
@@ -132,7 +132,7 @@ fn draw(violation: &Violation, f: &mut fmt::Formatter<'_>) -> fmt::Result {
 }
 
 /// The text columns to the left of an operation's bar in the drawing.
-fn row(operation: &Operation, names: &Names) -> [String; 5] {
+fn row(operation: &Operation, names: &ValueLabels) -> [String; 5] {
     let value = names.value(operation);
     [
         operation.client.to_string(),

@@ -39,7 +39,7 @@ pub(super) const INITIAL: u32 = 0;
 
 /// The search first makes a quick pass that keeps at most this many states at a time. That is enough for most
 /// linearizable histories. Tests use a tiny value, so that small histories also reach the exhaustive second pass.
-const NARROW: usize = if cfg!(test) { 2 } else { 256 };
+const FIRST_PASS_WIDTH: usize = if cfg!(test) { 2 } else { 256 };
 /// The memory limit for search states, in 64-bit words (128 MiB). The search gives up beyond it.
 const MAX_WORDS: usize = 1 << 24;
 /// When the search prunes redundant states, it compares each state with at most this many others. Missing a redundant
@@ -113,7 +113,7 @@ pub(super) struct Search {
     /// The values that the in-flight gets will return, according to the history.
     awaited: Vec<usize>,
     /// A bitmask that selects the in-flight puts in a search state.
-    puts_under_way: Vec<u64>,
+    puts_in_flight: Vec<u64>,
     /// The length of each bitset in a search state, in 64-bit words. A bitset has one bit per in-flight operation.
     words: usize,
     states: Vec<u64>,
@@ -127,7 +127,7 @@ pub(super) struct Search {
 }
 
 /// The error for a search that has reached a limit.
-struct TooMany;
+struct LimitReached;
 
 impl Search {
     /// Decides whether the operations are linearizable. Gives up after exploring more than `max_states` search states,
@@ -135,11 +135,11 @@ impl Search {
     pub(super) fn decide(&mut self, operations: &[RegisterOperation], max_states: u64) -> Decision {
         self.seen = 0;
         self.max_seen = max_states;
-        for max_width in [NARROW, usize::MAX] {
+        for max_width in [FIRST_PASS_WIDTH, usize::MAX] {
             self.max_width = max_width;
             self.is_narrowed = false;
-            match self.follow(operations) {
-                Err(TooMany) => break,
+            match self.run_pass(operations) {
+                Err(LimitReached) => break,
                 Ok(true) => return Decision::Linearizable,
                 Ok(false) if !self.is_narrowed => return Decision::NotLinearizable,
                 // The quick first pass skipped some states, so it may have missed a valid order. Go on to the full
@@ -151,7 +151,7 @@ impl Search {
     }
 
     /// Runs the search over all invocations and returns, in time order. Returns whether it found a linearization.
-    fn follow(&mut self, operations: &[RegisterOperation]) -> Result<bool, TooMany> {
+    fn run_pass(&mut self, operations: &[RegisterOperation]) -> Result<bool, LimitReached> {
         self.prepare(operations);
         for position in 0..self.events.len() {
             let (_, kind, index) = self.events[position];
@@ -221,8 +221,8 @@ impl Search {
         }
         self.words = slots.div_ceil(64);
         self.awaited.clear();
-        self.puts_under_way.clear();
-        self.puts_under_way.resize(self.words, 0);
+        self.puts_in_flight.clear();
+        self.puts_in_flight.resize(self.words, 0);
         self.states.clear();
         self.states.resize(1 + 2 * self.words, 0);
         self.states[0] = u64::from(INITIAL);
@@ -258,9 +258,9 @@ impl Search {
         let words = self.words;
         let value = &mut self.values[value];
         value.puts_to_come -= 1;
-        let place = value.puts.partition_point(|&(other, _)| other < end);
-        value.puts.insert(place, (end, slot));
-        set(&mut self.puts_under_way, slot);
+        let position = value.puts.partition_point(|&(other, _)| other < end);
+        value.puts.insert(position, (end, slot));
+        set(&mut self.puts_in_flight, slot);
         for state in self.states.chunks_exact_mut(1 + 2 * words) {
             let (_, open, settled) = parts(state, words);
             set(open, slot);
@@ -287,7 +287,7 @@ impl Search {
     }
 
     /// Updates all search states when an operation returns, or when a put that never returned stops being tracked.
-    fn end(&mut self, value: usize, slot: usize, is_put: bool) -> Result<(), TooMany> {
+    fn end(&mut self, value: usize, slot: usize, is_put: bool) -> Result<(), LimitReached> {
         let states = std::mem::take(&mut self.states);
         self.next.clear();
         for state in states.chunks_exact(1 + 2 * self.words) {
@@ -297,7 +297,7 @@ impl Search {
                 // This get or put is already linearized, so the state stays as it is.
                 (false, true, _) | (true, false, _) => self.next.extend_from_slice(state),
                 // The operation is returning, so it must be linearized now.
-                (false, false, _) | (true, true, false) => self.place(state, value)?,
+                (false, false, _) | (true, true, false) => self.linearize_put(state, value)?,
                 (true, true, true) => self.end_settled_put(state, value)?,
             }
         }
@@ -306,7 +306,7 @@ impl Search {
         let known = &mut self.values[value];
         if is_put {
             known.puts.retain(|&(_, other)| other != slot);
-            clear(&mut self.puts_under_way, slot);
+            clear(&mut self.puts_in_flight, slot);
         } else {
             known.gets.retain(|&other| other != slot);
             if known.gets.is_empty() {
@@ -319,18 +319,18 @@ impl Search {
             clear(first, slot);
             clear(second, slot);
         }
-        self.keep_the_best()
+        self.prune_states()
     }
 
     /// Handles the end of a *settled* put: one that the search may skip, because it may have had no visible effect.
     /// Depending on what the remaining gets read, the search skips the put, linearizes it now, or tries both.
-    fn end_settled_put(&mut self, state: &[u64], value: usize) -> Result<(), TooMany> {
+    fn end_settled_put(&mut self, state: &[u64], value: usize) -> Result<(), LimitReached> {
         let current = state[0] as usize;
         if self.values[value].gets_to_come == 0 && !self.is_awaited(state, value) {
             self.next.extend_from_slice(state);
             return Ok(());
         }
-        self.place(state, value)?;
+        self.linearize_put(state, value)?;
         let can_be_replaced = value == current || self.can_be_written_again(state, value, 1);
         if can_be_replaced && self.values[current].gets_to_come > 0 {
             self.next.extend_from_slice(state);
@@ -340,7 +340,7 @@ impl Search {
 
     /// Linearizes an in-flight put of `value`, choosing the one that ends first. Other in-flight operations may be
     /// ordered before that put, so there can be several resulting states. They are added to `self.next`.
-    fn place(&mut self, state: &[u64], value: usize) -> Result<(), TooMany> {
+    fn linearize_put(&mut self, state: &[u64], value: usize) -> Result<(), LimitReached> {
         let words = self.words;
         let size = 1 + 2 * words;
         let Some(put) = self.open_puts(state, value).next() else {
@@ -371,7 +371,7 @@ impl Search {
                 next.extend_from_within(first..);
                 if next.len() > MAX_WORDS {
                     self.seen += (next.len() / size) as u64;
-                    return Err(TooMany);
+                    return Err(LimitReached);
                 }
             }
             for state in next[first..last].chunks_exact_mut(size) {
@@ -392,7 +392,7 @@ impl Search {
                 .gets
                 .iter()
                 .for_each(|&get| set(bits, get));
-            for (settled, puts) in settled.iter_mut().zip(&self.puts_under_way) {
+            for (settled, puts) in settled.iter_mut().zip(&self.puts_in_flight) {
                 *settled |= puts;
             }
         }
@@ -420,12 +420,12 @@ impl Search {
     }
 
     /// Moves the search states from `self.next` to `self.states`, pruning the redundant ones.
-    fn keep_the_best(&mut self) -> Result<(), TooMany> {
+    fn prune_states(&mut self) -> Result<(), LimitReached> {
         let size = 1 + 2 * self.words;
         let count = self.next.len() / size;
         self.seen += count as u64;
         if self.seen > self.max_seen || self.next.len() > MAX_WORDS {
-            return Err(TooMany);
+            return Err(LimitReached);
         }
         if count <= 1 {
             std::mem::swap(&mut self.states, &mut self.next);

@@ -18,14 +18,14 @@ pub struct Clock {
 
 impl Clock {
     /// Reads the clock. `now` is the simulated time since the start of the run.
-    pub fn shows(&self, now: Duration) -> Time {
-        Time::from_epoch(self.start + shown_after(now, self.rate_ppb))
+    pub fn read(&self, now: Duration) -> Time {
+        Time::from_epoch(self.start + to_clock_duration(now, self.rate_ppb))
     }
 
-    /// Converts a reading of this clock to the simulated time since the start of the run. The inverse of `shows`.
-    pub fn reached(&self, time: Time) -> Duration {
+    /// Converts a reading of this clock to the simulated time since the start of the run. The inverse of `read`.
+    pub fn true_time_at(&self, time: Time) -> Duration {
         let shown = time.since_epoch().saturating_sub(self.start);
-        passed_until(shown, self.rate_ppb)
+        to_true_duration(shown, self.rate_ppb)
     }
 }
 
@@ -41,13 +41,13 @@ impl TimeOfDay {
     pub const START_MS: u64 = 1_800_000_000_000;
 
     /// Reads the clock, in milliseconds since 1970. `now` is the simulated time since the start of the run.
-    pub fn shows(&self, now: Duration) -> u64 {
+    pub fn read(&self, now: Duration) -> u64 {
         (TimeOfDay::START_MS + now.as_millis() as u64).saturating_add_signed(self.ahead_ms)
     }
 }
 
 /// Converts a true duration to the duration that a clock with this rate measures.
-fn shown_after(passed: Duration, rate_ppb: u64) -> Duration {
+fn to_clock_duration(passed: Duration, rate_ppb: u64) -> Duration {
     if rate_ppb == TRUE_RATE_PPB {
         return passed;
     }
@@ -56,7 +56,7 @@ fn shown_after(passed: Duration, rate_ppb: u64) -> Duration {
 }
 
 /// Returns how much true time passes while a clock with the rate `rate_ppb` advances by `shown`.
-fn passed_until(shown: Duration, rate_ppb: u64) -> Duration {
+fn to_true_duration(shown: Duration, rate_ppb: u64) -> Duration {
     if rate_ppb == TRUE_RATE_PPB {
         return shown;
     }
@@ -71,14 +71,14 @@ mod tests {
     #[test]
     fn a_clock_reaches_what_it_shows_just_when_that_much_has_passed() {
         let nanos = Duration::from_nanos;
-        assert_eq!(shown_after(nanos(1_000), 1_500_000_000), nanos(1_500));
-        assert_eq!(shown_after(nanos(1_000), 400_000_000), nanos(400));
+        assert_eq!(to_clock_duration(nanos(1_000), 1_500_000_000), nanos(1_500));
+        assert_eq!(to_clock_duration(nanos(1_000), 400_000_000), nanos(400));
         for rate in [100_000_000, 999_000_001, TRUE_RATE_PPB, 1_000_999_999] {
             for shown in [0, 1, 7, 999_999_999, 86_400_000_000_001] {
-                let passed = passed_until(nanos(shown), rate);
-                assert!(shown_after(passed, rate) >= nanos(shown));
+                let passed = to_true_duration(nanos(shown), rate);
+                assert!(to_clock_duration(passed, rate) >= nanos(shown));
                 let before = passed.checked_sub(nanos(1));
-                assert!(before.is_none_or(|before| shown_after(before, rate) < nanos(shown)));
+                assert!(before.is_none_or(|before| to_clock_duration(before, rate) < nanos(shown)));
             }
         }
     }

@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use rand::{Rng, RngExt};
 
-use crate::consensus::image::Image;
+use crate::consensus::image::StorageImage;
 use crate::consensus::snapshot::Snapshot;
 use crate::consensus::{Members, Restored, Write};
 use crate::disk::simulated::{Faults, SimulatedDisk};
 use crate::disk::{
-    About, Batch, Directory, DirectoryOwner, Failure, Job, OpenError, Settings, ValidLog,
+    Batch, Directory, DirectoryOwner, Failure, Job, OpenError, Settings, SnapshotMeta, ValidLog,
 };
-use crate::stored::codec::Recorded;
+use crate::stored::codec::Storable;
 use crate::stored::jobs;
-use crate::stored::opening::{self, Memory, Rebuilt, Starting};
+use crate::stored::opening::{self, Recoverable, Recovered, RecoveryOptions};
 
 type Millis = std::ops::RangeInclusive<f64>;
 
@@ -33,14 +33,14 @@ const SLOW_SYNC: Millis = 5.0..=60.0;
 const STUCK_SYNC: Millis = 1_000.0..=4_000.0;
 /// The delay before a replica is restarted after a fatal disk fault, in milliseconds. It simulates a process
 /// supervisor.
-const STARTS_AGAIN: Millis = 100.0..=500.0;
+const RESTART_DELAY: Millis = 100.0..=500.0;
 /// The range of log segment sizes, in bytes. The sizes are small, so that even a short run rotates segments often.
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 2_000..=60_000;
 /// How many bytes of committed entries a restarted replica keeps in its log. Older entries are compacted during
 /// recovery. The value is small, so that simulations exercise this compaction.
 const LOG_BYTES: usize = 500;
 /// The probability that a replica crashes again during recovery.
-const INTERRUPTED: f64 = 0.1;
+const RECOVERY_CRASH_PROBABILITY: f64 = 0.1;
 
 /// The probabilities of simulated disk faults. Each applies to one sync or to one startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -59,15 +59,15 @@ pub struct DiskFaults {
 
 /// A queued disk operation.
 #[derive(Clone, Debug)]
-pub enum Work<C> {
+pub enum DiskOp<C> {
     /// A write of Raft state, with the caller's own metadata (such as an encoded commit index).
     Write(Write<C>, Vec<u8>),
     /// A write of a snapshot that the replica took of its own state. Log entries at higher indexes are kept.
-    Copy(Snapshot),
+    Snapshot(Snapshot),
     /// Caller-defined metadata to store in the directory, as key-value pairs.
-    Keep(BTreeMap<u8, Vec<u8>>),
+    Metadata(BTreeMap<u8, Vec<u8>>),
     /// An upgrade of the data directory to this format version.
-    Raise(u32),
+    RaiseFormat(u32),
 }
 
 /// A simulated disk that holds one replica's data directory.
@@ -82,31 +82,31 @@ pub struct Disk<C> {
     /// The replica's directory, while the replica runs.
     directory: Option<Directory<SimulatedDisk>>,
     /// The time at which the replica will restart, if it has exited because of a disk fault.
-    starts_at: Option<Duration>,
+    restart_at: Option<Duration>,
     /// The sync in progress: when it will finish, and the writes that it makes durable.
-    under_way: Option<(Duration, Vec<Work<C>>)>,
-    waiting: Vec<Work<C>>,
+    in_flight: Option<(Duration, Vec<DiskOp<C>>)>,
+    waiting: Vec<DiskOp<C>>,
     /// The highest on-disk format version that the replica has requested since it started.
     format: u32,
     /// The data that is certainly durable.
-    sure: Image<C>,
+    durable: StorageImage<C>,
     /// The writes that were pending at the last crash. Any prefix of this list may have reached the disk.
-    perhaps: Vec<Work<C>>,
+    maybe_durable: Vec<DiskOp<C>>,
 }
 
 /// A backup of a replica's data directory, used to simulate a restore of outdated data.
 #[derive(Clone, Debug)]
 pub struct OldCopy<C> {
     files: SimulatedDisk,
-    sure: Image<C>,
-    perhaps: Vec<Work<C>>,
+    durable: StorageImage<C>,
+    maybe_durable: Vec<DiskOp<C>>,
 }
 
 /// The result of reading the directory when a replica starts.
 #[derive(Debug)]
-pub enum Found<C, S> {
-    /// `Memory(state, metadata)`: recovery succeeded. `state` is `None` if the replica had stored no Raft state.
-    Memory(Option<Box<Memory<C, S>>>, BTreeMap<u8, Vec<u8>>),
+pub enum StartOutcome<C, S> {
+    /// `Recovered(state, metadata)`: recovery succeeded. `state` is `None` if the replica had stored no Raft state.
+    Recovered(Option<Box<Recovered<C, S>>>, BTreeMap<u8, Vec<u8>>),
     /// Opening the directory failed with this error message. The replica cannot start this time.
     Refused(String),
     /// Recovery revealed a bug: it lost durable data, found data that was never written, or failed although no read
@@ -114,7 +114,7 @@ pub enum Found<C, S> {
     Broken(String),
 }
 
-impl<C: Recorded> Disk<C> {
+impl<C: Storable> Disk<C> {
     /// Creates a disk with a new data directory. If `settings` is `None`, log segments are small, so that the run
     /// exercises segment rotation.
     pub fn new(
@@ -133,12 +133,12 @@ impl<C: Recorded> Disk<C> {
             faults,
             sync_ms: SYNC,
             directory: None,
-            starts_at: None,
-            under_way: None,
+            restart_at: None,
+            in_flight: None,
             waiting: Vec::new(),
             format: 0,
-            sure: Image::default(),
-            perhaps: Vec::new(),
+            durable: StorageImage::default(),
+            maybe_durable: Vec::new(),
         };
         let opened = disk.open_directory();
         disk.directory = Some(opened.expect("an empty disk can be used").0);
@@ -147,17 +147,17 @@ impl<C: Recorded> Disk<C> {
 
     fn open_directory(
         &self,
-    ) -> Result<(Directory<SimulatedDisk>, crate::disk::Recovered), OpenError> {
+    ) -> Result<(Directory<SimulatedDisk>, crate::disk::RecoveredMetadata), OpenError> {
         let (files, settings) = (self.files.clone(), self.settings.clone());
-        Directory::open_in(files, self.whose(), settings, |_| Ok(()))
+        Directory::open_in(files, self.owner(), settings, |_| Ok(()))
     }
 
-    fn whose(&self) -> DirectoryOwner {
-        opening::whose(self.members.own(), self.members.peers())
+    fn owner(&self) -> DirectoryOwner {
+        opening::directory_owner(self.members.own_id(), self.members.peers())
     }
 
     /// Disables all faults and slow syncs from now on.
-    pub fn calm(&mut self) {
+    pub fn clear_faults(&mut self) {
         self.faults = DiskFaults::default();
         self.sync_ms = SYNC;
     }
@@ -168,14 +168,14 @@ impl<C: Recorded> Disk<C> {
     }
 
     /// Sets the duration of a normal sync to `sync`, with 20 % jitter either way.
-    pub fn slow_down(&mut self, sync: Duration) {
+    pub fn set_sync_duration(&mut self, sync: Duration) {
         let ms = sync.as_secs_f64() * 1e3;
         self.sync_ms = ms * 0.8..=ms * 1.2;
     }
 
     /// Queues `write` and the result of `snapshot()` for the next sync. The bytes in `write` are the caller's metadata,
     /// such as a commit index. `snapshot` is not called while an earlier snapshot is still being saved.
-    pub fn take(
+    pub fn submit(
         &mut self,
         now: Duration,
         write: Option<(Write<C>, Vec<u8>)>,
@@ -183,31 +183,36 @@ impl<C: Recorded> Disk<C> {
         rng: &mut impl Rng,
     ) {
         self.waiting
-            .extend(write.map(|(write, beside)| Work::Write(write, beside)));
-        let is_copying = |work: &Work<C>| matches!(work, Work::Copy(_));
-        let under_way = self.under_way.iter().flat_map(|(_, works)| works);
-        if !under_way.chain(&self.waiting).any(is_copying) {
-            self.waiting.extend(snapshot().map(Work::Copy));
+            .extend(write.map(|(write, attachment)| DiskOp::Write(write, attachment)));
+        let is_copying = |work: &DiskOp<C>| matches!(work, DiskOp::Snapshot(_));
+        let in_flight = self.in_flight.iter().flat_map(|(_, works)| works);
+        if !in_flight.chain(&self.waiting).any(is_copying) {
+            self.waiting.extend(snapshot().map(DiskOp::Snapshot));
         }
-        self.sync(now, rng);
+        self.start_sync(now, rng);
     }
 
     /// Queues an upgrade of the data directory's format version. It takes effect before any write that is queued later.
     pub fn raise_format(&mut self, format: u32) {
         if format > self.format {
             self.format = format;
-            self.waiting.push(Work::Raise(format));
+            self.waiting.push(DiskOp::RaiseFormat(format));
         }
     }
 
     /// Queues caller-defined metadata for the next sync. Each value overwrites the one stored under the same key.
-    pub fn keep(&mut self, now: Duration, values: BTreeMap<u8, Vec<u8>>, rng: &mut impl Rng) {
-        self.waiting.push(Work::Keep(values));
-        self.sync(now, rng);
+    pub fn store_metadata(
+        &mut self,
+        now: Duration,
+        values: BTreeMap<u8, Vec<u8>>,
+        rng: &mut impl Rng,
+    ) {
+        self.waiting.push(DiskOp::Metadata(values));
+        self.start_sync(now, rng);
     }
 
-    fn sync(&mut self, now: Duration, rng: &mut impl Rng) {
-        if self.under_way.is_some() || self.waiting.is_empty() || self.directory.is_none() {
+    fn start_sync(&mut self, now: Duration, rng: &mut impl Rng) {
+        if self.in_flight.is_some() || self.waiting.is_empty() || self.directory.is_none() {
             return;
         }
         let takes = match rng.random::<f64>() {
@@ -215,20 +220,20 @@ impl<C: Recorded> Disk<C> {
             chance if chance < self.faults.stuck + self.faults.slow => SLOW_SYNC,
             _ => self.sync_ms.clone(),
         };
-        let works = std::mem::take(&mut self.waiting);
-        self.under_way = Some((now + draw(takes, rng), works));
+        let ops = std::mem::take(&mut self.waiting);
+        self.in_flight = Some((now + draw(takes, rng), ops));
     }
 
     /// The time of the next event: the end of the current sync, or the replica's restart. [`Duration::MAX`] if there is
     /// none.
-    pub fn next_at(&self) -> Duration {
-        let ends_at = self.under_way.as_ref().map(|(at, _)| *at);
-        ends_at.or(self.starts_at).unwrap_or(Duration::MAX)
+    pub fn next_event_at(&self) -> Duration {
+        let ends_at = self.in_flight.as_ref().map(|(at, _)| *at);
+        ends_at.or(self.restart_at).unwrap_or(Duration::MAX)
     }
 
     /// Whether the replica has exited because of a disk fault, and is waiting for its automatic restart.
-    pub fn is_to_start(&self) -> bool {
-        self.starts_at.is_some()
+    pub fn is_awaiting_restart(&self) -> bool {
+        self.restart_at.is_some()
     }
 
     /// Completes the current sync. Returns the writes that it has made durable.
@@ -236,49 +241,53 @@ impl<C: Recorded> Disk<C> {
     /// # Errors
     ///
     /// If the disk has failed. The replica must then exit.
-    pub fn end_sync(&mut self, now: Duration, rng: &mut impl Rng) -> Result<Vec<Work<C>>, Failure> {
-        let (_, works) = self.under_way.take().unwrap_or_default();
+    pub fn end_sync(
+        &mut self,
+        now: Duration,
+        rng: &mut impl Rng,
+    ) -> Result<Vec<DiskOp<C>>, Failure> {
+        let (_, ops) = self.in_flight.take().unwrap_or_default();
         let mut faults = Faults::default();
-        let chance: f64 = rng.random();
-        if chance < self.faults.fail {
+        let roll: f64 = rng.random();
+        if roll < self.faults.fail {
             faults.fail_at = Some(rng.random_range(1..=3));
-        } else if chance < self.faults.fail + self.faults.full {
+        } else if roll < self.faults.fail + self.faults.full {
             faults.capacity_bytes = Some(self.files.used() + rng.random_range(0..200));
         }
         self.files.set_faults(faults);
-        let result = self.carry_out(&works);
+        let result = self.execute(&ops);
         self.files.set_faults(Faults::default());
         if let Err(failure) = result {
-            self.perhaps = works;
-            self.perhaps.append(&mut self.waiting);
-            self.leave(rng);
-            self.starts_at = Some(now + draw(STARTS_AGAIN, rng));
+            self.maybe_durable = ops;
+            self.maybe_durable.append(&mut self.waiting);
+            self.close_abruptly(rng);
+            self.restart_at = Some(now + draw(RESTART_DELAY, rng));
             return Err(failure);
         }
-        note(&mut self.sure, &works);
-        self.sync(now, rng);
-        Ok(works)
+        apply_to_image(&mut self.durable, &ops);
+        self.start_sync(now, rng);
+        Ok(ops)
     }
 
-    /// Executes the disk operations `works`. Adjacent writes are combined into one batch.
-    fn carry_out(&mut self, works: &[Work<C>]) -> Result<(), Failure> {
+    /// Executes the disk operations `ops`. Adjacent writes are combined into one batch.
+    fn execute(&mut self, ops: &[DiskOp<C>]) -> Result<(), Failure> {
         let directory = self.directory.as_mut().expect("its replica runs");
         let mut batches: Vec<Batch> = Vec::new();
-        for work in works {
-            let jobs = match work {
-                Work::Write(write, beside) => jobs::jobs(write, beside),
-                Work::Keep(values) => values
+        for op in ops {
+            let jobs = match op {
+                DiskOp::Write(write, attachment) => jobs::jobs(write, attachment),
+                DiskOp::Metadata(values) => values
                     .iter()
-                    .map(|(number, value)| jobs::keep(*number, value))
+                    .map(|(number, value)| jobs::set_metadata(*number, value))
                     .collect(),
-                Work::Raise(format) => vec![Job::RaiseFormat(*format)],
-                Work::Copy(snapshot) => {
+                DiskOp::RaiseFormat(format) => vec![Job::RaiseFormat(*format)],
+                DiskOp::Snapshot(snapshot) => {
                     write_all(directory, &mut batches)?;
-                    copy(
+                    write_snapshot(
                         directory,
-                        &jobs::about(snapshot),
+                        &jobs::snapshot_meta(snapshot),
                         jobs::pieces(snapshot),
-                        ValidLog::EntriesBehind,
+                        ValidLog::EntriesAfter,
                     )?;
                     continue;
                 }
@@ -289,8 +298,8 @@ impl<C: Recorded> Disk<C> {
                 }
                 match job {
                     Job::Write(batch) => batches.push(batch),
-                    Job::Replace(about, pieces) => {
-                        copy(directory, &about, pieces, ValidLog::Nothing)?
+                    Job::InstallSnapshot(about, pieces) => {
+                        write_snapshot(directory, &about, pieces, ValidLog::Nothing)?
                     }
                     Job::RaiseFormat(format) => directory.raise_format(format)?,
                 }
@@ -300,40 +309,40 @@ impl<C: Recorded> Disk<C> {
     }
 
     /// Simulates a clean shutdown of the replica. Returns the writes that were still pending, which are now durable.
-    pub fn end_all(&mut self) -> Vec<Work<C>> {
-        let (_, mut works) = self.under_way.take().unwrap_or_default();
-        works.append(&mut self.waiting);
-        self.starts_at = None;
+    pub fn shut_down(&mut self) -> Vec<DiskOp<C>> {
+        let (_, mut ops) = self.in_flight.take().unwrap_or_default();
+        ops.append(&mut self.waiting);
+        self.restart_at = None;
         if self.directory.is_some() {
-            self.carry_out(&works).expect("nothing fails here");
-            note(&mut self.sure, &works);
+            self.execute(&ops).expect("nothing fails here");
+            apply_to_image(&mut self.durable, &ops);
         }
         self.directory = None;
         self.files.kill();
-        works
+        ops
     }
 
     /// Simulates a crash: at random, either the process is killed or the power fails. Any prefix of the pending writes
     /// may survive.
     pub fn crash(&mut self, rng: &mut impl Rng) {
-        self.starts_at = None;
-        let (_, mut works) = self.under_way.take().unwrap_or_default();
-        works.append(&mut self.waiting);
+        self.restart_at = None;
+        let (_, mut ops) = self.in_flight.take().unwrap_or_default();
+        ops.append(&mut self.waiting);
         if self.directory.is_some() {
-            let calls = 4 * works.len().min(4) as u64 + 2;
+            let calls = 4 * ops.len().min(4) as u64 + 2;
             self.files.set_faults(Faults {
                 stop_at: Some(rng.random_range(1..=calls)),
                 ..Faults::default()
             });
             // An error is expected here: the simulated crash may interrupt these writes.
-            let _ = self.carry_out(&works);
-            self.perhaps = works;
+            let _ = self.execute(&ops);
+            self.maybe_durable = ops;
         }
-        self.leave(rng);
+        self.close_abruptly(rng);
     }
 
     /// Closes the directory abruptly. Half of the time this also simulates a power loss, which may lose unsynced data.
-    fn leave(&mut self, rng: &mut impl Rng) {
+    fn close_abruptly(&mut self, rng: &mut impl Rng) {
         self.directory = None;
         match rng.random() {
             true => self.files.lose_power(),
@@ -344,52 +353,52 @@ impl<C: Recorded> Disk<C> {
     /// Empties the directory.
     pub fn wipe(&mut self, rng: &mut impl Rng) {
         self.files = SimulatedDisk::new(rng.random());
-        self.sure = Image::default();
-        self.perhaps.clear();
+        self.durable = StorageImage::default();
+        self.maybe_durable.clear();
     }
 
     /// Copies the directory. The replica must not be running.
     pub fn copy(&self, rng: &mut impl Rng) -> OldCopy<C> {
         OldCopy {
             files: self.files.copy(rng.random()),
-            sure: self.sure.clone(),
-            perhaps: self.perhaps.clone(),
+            durable: self.durable.clone(),
+            maybe_durable: self.maybe_durable.clone(),
         }
     }
 
     /// Replaces the directory by an old copy. The replica must not be running.
-    pub fn put_back(&mut self, copy: OldCopy<C>) {
+    pub fn restore(&mut self, copy: OldCopy<C>) {
         OldCopy {
             files: self.files,
-            sure: self.sure,
-            perhaps: self.perhaps,
+            durable: self.durable,
+            maybe_durable: self.maybe_durable,
         } = copy;
     }
 
     /// Recovers the replica's state from its data directory, and rebuilds the state machine in `store`, which must be
     /// empty. Sometimes simulates a crash during recovery, and then recovers again.
-    pub fn start<S: Rebuilt<C>>(
+    pub fn start<S: Recoverable<C>>(
         &mut self,
         now: Duration,
         store: S,
         rng: &mut impl Rng,
-    ) -> Found<C, S> {
-        self.starts_at = None;
+    ) -> StartOutcome<C, S> {
+        self.restart_at = None;
         self.format = 0;
-        while rng.random_bool(INTERRUPTED) {
+        while rng.random_bool(RECOVERY_CRASH_PROBABILITY) {
             self.files.set_faults(Faults {
                 stop_at: Some(rng.random_range(1..=6)),
                 ..Faults::default()
             });
             let _ = self.open_directory();
-            self.leave(rng);
+            self.close_abruptly(rng);
         }
         let may_be_misread = rng.random_bool(self.faults.flip);
         if may_be_misread {
             self.files.flip_a_read(rng.random_range(0..4));
         }
-        let starting = Starting {
-            whose: self.whose(),
+        let starting = RecoveryOptions {
+            owner: self.owner(),
             members: self.members.clone(),
             store,
             log_bytes: LOG_BYTES,
@@ -398,31 +407,31 @@ impl<C: Recorded> Disk<C> {
         let (directory, contents) = match opened {
             Ok(opened) => opened,
             // No read error was injected, so this failure is a bug: recovery must succeed after any crash.
-            Err(problem) if !may_be_misread => return Found::Broken(problem),
+            Err(problem) if !may_be_misread => return StartOutcome::Broken(problem),
             Err(problem) => {
                 self.files.kill();
-                self.starts_at = Some(now + draw(STARTS_AGAIN, rng));
-                return Found::Refused(problem);
+                self.restart_at = Some(now + draw(RESTART_DELAY, rng));
+                return StartOutcome::Refused(problem);
             }
         };
         self.files.set_faults(Faults::default());
         self.directory = Some(directory);
-        let found = contents.memory.as_ref().map(|it| it.consensus.clone());
-        let mut image = self.sure.clone();
-        let perhaps = std::mem::take(&mut self.perhaps);
-        let mut rest = perhaps.iter();
+        let found = contents.recovered.as_ref().map(|it| it.consensus.clone());
+        let mut image = self.durable.clone();
+        let maybe_durable = std::mem::take(&mut self.maybe_durable);
+        let mut rest = maybe_durable.iter();
         while !is_same(&image, found.as_ref()) {
             match rest.next() {
-                Some(work) => note(&mut image, std::slice::from_ref(work)),
-                None => return Found::Broken(self.difference(found.as_ref())),
+                Some(op) => apply_to_image(&mut image, std::slice::from_ref(op)),
+                None => return StartOutcome::Broken(self.difference(found.as_ref())),
             }
         }
-        self.sure = image;
-        Found::Memory(contents.memory.map(Box::new), contents.kept)
+        self.durable = image;
+        StartOutcome::Recovered(contents.recovered.map(Box::new), contents.metadata)
     }
 
     fn difference(&self, found: Option<&Restored<C>>) -> String {
-        let sure = self.sure.restored();
+        let durable = self.durable.restored();
         let shown = |it: Option<&Restored<C>>| match it {
             Some(it) => format!(
                 "{:?}, a log from {} through {}",
@@ -434,9 +443,9 @@ impl<C: Recorded> Disk<C> {
         };
         format!(
             "{} starts with {}, and {} was durable",
-            self.members.own(),
+            self.members.own_id(),
             shown(found),
-            shown(sure.as_ref())
+            shown(durable.as_ref())
         )
     }
 }
@@ -457,13 +466,13 @@ fn write_all(
     result
 }
 
-fn copy(
+fn write_snapshot(
     directory: &mut Directory<SimulatedDisk>,
-    about: &About,
+    meta: &SnapshotMeta,
     pieces: impl Iterator<Item = Vec<u8>>,
     valid: ValidLog,
 ) -> Result<(), Failure> {
-    directory.begin_snapshot(about)?;
+    directory.begin_snapshot(meta)?;
     for piece in pieces {
         directory.add_piece(&piece)?;
     }
@@ -471,7 +480,7 @@ fn copy(
 }
 
 /// Whether the recovered state `found` equals the expected state `image`, ignoring any log compaction done by recovery.
-fn is_same<C: Recorded>(image: &Image<C>, found: Option<&Restored<C>>) -> bool {
+fn is_same<C: Storable>(image: &StorageImage<C>, found: Option<&Restored<C>>) -> bool {
     let mut image = image.clone();
     if let Some(snapshot) = found.and_then(|found| found.snapshot.as_ref())
         && snapshot.last.index > image.base()
@@ -482,13 +491,13 @@ fn is_same<C: Recorded>(image: &Image<C>, found: Option<&Restored<C>>) -> bool {
     image.restored().as_ref() == found
 }
 
-/// Applies the disk operations `works` to `image`, a model of what the disk should contain.
-fn note<C: Recorded>(image: &mut Image<C>, works: &[Work<C>]) {
-    for work in works {
-        match work {
-            Work::Write(write, _) => image.store(write),
-            Work::Copy(snapshot) => image.store_snapshot(snapshot),
-            Work::Keep(_) | Work::Raise(_) => {}
+/// Applies the disk operations `ops` to `image`, a model of what the disk should contain.
+fn apply_to_image<C: Storable>(image: &mut StorageImage<C>, ops: &[DiskOp<C>]) {
+    for op in ops {
+        match op {
+            DiskOp::Write(write, _) => image.store(write),
+            DiskOp::Snapshot(snapshot) => image.store_snapshot(snapshot),
+            DiskOp::Metadata(_) | DiskOp::RaiseFormat(_) => {}
         }
     }
 }

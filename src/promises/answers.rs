@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
-use super::raft::{Checked, broken};
+use super::raft::{CheckResult, broken};
 use crate::consensus::Index;
 use crate::id::Id;
 use crate::kv::{Answer, Outcome};
@@ -33,13 +33,13 @@ pub(super) struct Answers {
     /// that seems to have failed. The answerer may still be alive, so an earlier put may be answered by both.
     last_take_over: Index,
     /// The replicas that have restarted without their stored state, one bit for each.
-    forgetful: u64,
+    lost_state: u64,
 }
 
 impl Answers {
     /// Records that the put with message ID `mid` is committed, as seen on replica `id`. Fails if the client was told
     /// that the put had no effect.
-    pub(super) fn committed(&mut self, id: Id, index: Index, mid: &str) -> Checked {
+    pub(super) fn note_committed(&mut self, id: Id, index: Index, mid: &str) -> CheckResult {
         let attempt = self.attempt(mid);
         attempt.committed_at.get_or_insert(index);
         match attempt.is_refused {
@@ -54,31 +54,31 @@ impl Answers {
     }
 
     /// Records that a replica has restarted without its stored state. From now on, it is allowed to repeat answers.
-    pub(super) fn forget(&mut self, id: Id) {
-        self.forgetful |= 1 << id.0;
+    pub(super) fn note_state_lost(&mut self, id: Id) {
+        self.lost_state |= 1 << id.0;
     }
 
     /// Records that a `TakeOver` entry is committed at `index`. From now on, an earlier put may be answered twice: by
     /// its answerer, and by the leader that has taken over.
-    pub(super) fn taken_over(&mut self, index: Index) {
+    pub(super) fn note_take_over(&mut self, index: Index) {
         self.last_take_over = self.last_take_over.max(index);
     }
 
     /// Checks a replica's answer to a client.
-    pub(super) fn check(&mut self, id: Id, answer: &Answer) -> Checked {
+    pub(super) fn check(&mut self, id: Id, answer: &Answer) -> CheckResult {
         let mid = &answer.mid;
         let last_take_over = self.last_take_over;
-        let forgetful = self.forgetful;
+        let lost_state = self.lost_state;
         let attempt = self.attempt(mid);
         let bit = 1 << id.0;
-        if attempt.answered_by & bit & !forgetful != 0 {
+        if attempt.answered_by & bit & !lost_state != 0 {
             return broken(
                 "one answer an attempt",
                 format!("{id} answers {mid} a second time"),
             );
         }
         attempt.answered_by |= bit;
-        let was_stored = attempt.is_stored && bit & forgetful == 0;
+        let was_stored = attempt.is_stored && bit & lost_state == 0;
         attempt.is_stored |= answer.outcome == Outcome::Stored;
         attempt.is_refused |= matches!(answer.outcome, Outcome::Redirect | Outcome::Fail);
         match (&answer.outcome, attempt.committed_at) {
@@ -108,6 +108,6 @@ impl Answers {
     /// Hashes the recorded answers for the model checker.
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
         let sorted: BTreeMap<_, _> = self.attempts.iter().collect();
-        (sorted, self.last_take_over, self.forgetful).hash(hasher);
+        (sorted, self.last_take_over, self.lost_state).hash(hasher);
     }
 }

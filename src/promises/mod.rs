@@ -25,7 +25,7 @@ use crate::replica::{Output, View};
 
 use answers::Answers;
 pub use raft::Broken;
-use raft::{Checked, Raft, broken};
+use raft::{CheckResult, RaftChecker, broken};
 
 /// The result of one step, in which a replica processes its inputs and produces outputs.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +43,7 @@ pub struct Step<'a> {
 #[derive(Clone, Copy, Debug)]
 struct Before {
     /// The replica's term before the step, if it was the leader then.
-    led: Option<Term>,
+    leader_term: Option<Term>,
     commit: Index,
     time: Duration,
     /// When the replica's lease expires, in simulation time; `None` without a lease. Despite the struct's name, this is
@@ -54,7 +54,7 @@ struct Before {
 /// The state of all checks during a run.
 #[derive(Clone, Debug)]
 pub struct Promises {
-    raft: Raft<Command>,
+    raft: RaftChecker<Command>,
     answers: Answers,
     /// For each replica, the highest index that it has ever applied, across restarts. An answerer answers a put when it
     /// applies the put, so a replica owes no answers up to this index.
@@ -68,7 +68,7 @@ impl Promises {
     ///
     /// If there are more than 64 replicas.
     pub fn new(replicas: usize) -> Promises {
-        Promises::of(Raft::new(replicas), replicas)
+        Promises::of(RaftChecker::new(replicas), replicas)
     }
 
     /// Creates an invariant checker for a new cluster whose replicas have disks. The disks start empty.
@@ -77,10 +77,10 @@ impl Promises {
     ///
     /// If there are more than 64 replicas.
     pub fn with_disks(replicas: usize) -> Promises {
-        Promises::of(Raft::with_disks(replicas), replicas)
+        Promises::of(RaftChecker::with_disks(replicas), replicas)
     }
 
-    fn of(raft: Raft<Command>, replicas: usize) -> Promises {
+    fn of(raft: RaftChecker<Command>, replicas: usize) -> Promises {
         Promises {
             raft: raft.with_names(|command| match command {
                 Command::Put(put) => Some(format!("{}'s put {}", put.client, put.mid)),
@@ -97,8 +97,8 @@ impl Promises {
     }
 
     /// Returns (log compactions, installed snapshots), counted over all replicas.
-    pub fn snapshots(&self) -> (u64, u64) {
-        self.raft.snapshots()
+    pub fn snapshot_counts(&self) -> (u64, u64) {
+        self.raft.snapshot_counts()
     }
 
     /// Checks all guarantees after a step.
@@ -106,19 +106,19 @@ impl Promises {
     /// # Errors
     ///
     /// The first violation found.
-    pub fn check(&mut self, step: &Step<'_>) -> Checked {
+    pub fn check(&mut self, step: &Step<'_>) -> CheckResult {
         let view = &step.view;
         let (id, consensus) = (view.id(), view.consensus());
         // Within one step, a leader may answer a get and then step down. So `check_get` also needs the state from
         // before the step.
-        let (led, commit) = self.raft.last_seen(id);
+        let (leader_term, commit) = self.raft.last_seen(id);
         let before = Before {
-            led,
+            leader_term,
             commit,
             time: step.time,
             lease_end: step.lease_end,
         };
-        let (committed, (_, installs)) = (self.committed(), self.snapshots());
+        let (committed, (_, installs)) = (self.committed(), self.snapshot_counts());
         self.raft.check(&raft::Step {
             time: step.time,
             consensus,
@@ -126,7 +126,7 @@ impl Promises {
             lease_end: step.lease_end,
         })?;
         self.follow_commits(id, committed)?;
-        if self.snapshots().1 > installs {
+        if self.snapshot_counts().1 > installs {
             self.check_installed(view)?;
         }
         let answered = &mut self.answered[usize::from(id.0)];
@@ -139,8 +139,9 @@ impl Promises {
                         self.check_get(view, &answer.mid, before)?;
                     }
                 }
-                Output::Send { to, letter } => {
-                    self.raft.check_message(consensus, *to, &letter.message)?;
+                Output::Send { to, peer_message } => {
+                    self.raft
+                        .check_message(consensus, *to, &peer_message.message)?;
                 }
             }
         }
@@ -148,12 +149,12 @@ impl Promises {
     }
 
     /// Records the entries that replica `id` has just committed. `before` is the cluster's previous commit index.
-    fn follow_commits(&mut self, id: Id, before: Index) -> Checked {
+    fn follow_commits(&mut self, id: Id, before: Index) -> CheckResult {
         for index in (before.next().0..=self.committed().0).map(Index) {
             let entry = self.raft.committed_entry(index);
             match entry.and_then(|entry| entry.command()) {
-                Some(Command::Put(put)) => self.answers.committed(id, index, &put.mid)?,
-                Some(Command::TakeOver(_)) => self.answers.taken_over(index),
+                Some(Command::Put(put)) => self.answers.note_committed(id, index, &put.mid)?,
+                Some(Command::TakeOver(_)) => self.answers.note_take_over(index),
                 None => {}
             }
         }
@@ -162,9 +163,9 @@ impl Promises {
 
     /// Checks that a replica was allowed to answer a get. Only a leader may do so. A read under a lease also requires
     /// that the lease has not expired, and that no newer leader has committed an entry.
-    fn check_get(&self, view: &View<'_>, mid: &str, before: Before) -> Checked {
+    fn check_get(&self, view: &View<'_>, mid: &str, before: Before) -> CheckResult {
         let id = view.id();
-        if view.role() != RoleName::Leader && before.led.is_none() {
+        if view.role() != RoleName::Leader && before.leader_term.is_none() {
             let what = format!("{id} answers {mid}, but does not lead");
             return broken("gets from the leader alone", what);
         }
@@ -174,16 +175,16 @@ impl Promises {
                 format!("{id} answers {mid} under a lease that has been over for {over:.3} ms");
             return broken("lease", what);
         }
-        let term = before.led.unwrap_or(view.term());
+        let term = before.leader_term.unwrap_or(view.term());
         // The leader has answered a get. Without a lease, it may do so only in a step that commits an entry, which
         // proves that it still leads. So treat an answer in any other step as a read under a lease.
-        let is_leased = view.lease_left().is_some() || view.commit() == before.commit;
-        match is_leased && term < self.raft.committing_term() {
+        let is_leased = view.lease_left().is_some() || view.commit_index() == before.commit;
+        match is_leased && term < self.raft.last_commit_term() {
             true => broken(
                 "lease",
                 format!(
                     "{id} answers {mid} under its lease of term {term}, but {}",
-                    self.raft.last_commit()
+                    self.raft.describe_last_commit()
                 ),
             ),
             false => Ok(()),
@@ -206,7 +207,7 @@ impl Promises {
     /// # Errors
     ///
     /// If a durable term or vote is lost, the log violates Log Matching, or the snapshot is wrong.
-    pub fn restarted(&mut self, view: &View<'_>, restored: &Restored<Command>) -> Checked {
+    pub fn restarted(&mut self, view: &View<'_>, restored: &Restored<Command>) -> CheckResult {
         self.raft.restarted(view.consensus(), restored)?;
         match restored.snapshot {
             Some(_) => self.check_installed(view),
@@ -216,9 +217,9 @@ impl Promises {
 
     /// Records that replica `id` has lost its stored state, including its record of answered requests. Answering one of
     /// those requests again is then no violation.
-    pub fn forget(&mut self, id: Id) {
-        self.raft.forget(id);
-        self.answers.forget(id);
+    pub fn note_state_lost(&mut self, id: Id) {
+        self.raft.note_state_lost(id);
+        self.answers.note_state_lost(id);
     }
 
     /// Hashes the state of these checks for the model checker. To keep the state space small, the hash omits data that

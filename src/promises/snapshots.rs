@@ -4,7 +4,7 @@
 use std::hash::{DefaultHasher, Hasher};
 
 use super::Promises;
-use super::raft::{Checked, broken};
+use super::raft::{CheckResult, broken};
 use crate::consensus::Index;
 use crate::kv::store::Store;
 use crate::kv::{Command, TakeOver};
@@ -13,7 +13,7 @@ use crate::replica::View;
 impl Promises {
     /// Checks a replica that has just installed a snapshot: its store must match the committed log, and it must not
     /// have skipped an answer that it owes to a client.
-    pub(super) fn check_installed(&mut self, view: &View<'_>) -> Checked {
+    pub(super) fn check_installed(&mut self, view: &View<'_>) -> CheckResult {
         let (id, base) = (view.id(), view.log().base());
         // Build the expected store from the committed puts. Go up to the applied index, because the replica may already
         // have applied entries on top of the snapshot.
@@ -24,7 +24,7 @@ impl Promises {
                 expected.apply(put);
             }
         }
-        if sum(&expected) != sum(view.service().store()) {
+        if store_hash(&expected) != store_hash(view.service().store()) {
             return broken(
                 "a snapshot is the state that its entries make",
                 format!("{id} has installed another one through {base}"),
@@ -37,7 +37,7 @@ impl Promises {
     ///
     /// For each put, one designated replica answers the client, at the moment when it applies the put. If that replica
     /// installs a snapshot instead, it never applies the put, and the client gets no answer from anyone.
-    fn check_unanswered(&self, view: &View<'_>) -> Checked {
+    fn check_unanswered(&self, view: &View<'_>) -> CheckResult {
         let (id, base) = (view.id(), view.log().base().index);
         let answered = self.answered[usize::from(id.0)];
         for index in (answered.next().0..=base.0).map(Index) {
@@ -70,7 +70,7 @@ impl Promises {
     }
 }
 
-fn sum(store: &Store) -> u64 {
+fn store_hash(store: &Store) -> u64 {
     let mut hasher = DefaultHasher::new();
     store.fingerprint(&mut hasher);
     hasher.finish()

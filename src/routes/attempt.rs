@@ -8,9 +8,9 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use super::options::Options;
-use super::worth::{Offer, Unanswered};
+use super::worth::{RetryEstimate, RetryModel};
 use crate::consensus::Time;
-use crate::consensus::fingerprint::Measure;
+use crate::consensus::fingerprint::TimeScale;
 
 /// The leader's retry state while it waits for a quorum to acknowledge entries. One such state covers all outstanding
 /// entries, and is reset whenever a quorum acknowledges some of them.
@@ -35,10 +35,10 @@ pub(crate) struct Attempt {
 
 /// The leader's decision when an acknowledgement is overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum RetryDecision {
     /// Retry in full: resend the unacknowledged entries. If a quorum has them all, ask the follower that answers the
     /// clients how far it has applied the log.
-    Again,
+    Retry,
     /// Retry cheaply, by sending the unacknowledged entries to a single follower. The caller must then ask for the next
     /// decision at once, because further retries may be due.
     Copy,
@@ -47,13 +47,13 @@ pub(crate) enum Next {
 }
 
 impl Attempt {
-    /// Starts an attempt at `now`. `patience` is the timeout for the followers' responses.
-    pub(crate) fn new(now: Time, patience: Duration) -> Attempt {
+    /// Starts an attempt at `now`. `timeout` is the timeout for the followers' responses.
+    pub(crate) fn new(now: Time, timeout: Duration) -> Attempt {
         Attempt {
             began: now,
             sent_at: now,
-            retry_at: now + patience,
-            delay: patience,
+            retry_at: now + timeout,
+            delay: timeout,
             failures: 0,
             copies: 0,
             has_failed: false,
@@ -63,49 +63,49 @@ impl Attempt {
     /// Decides whether the leader resends entries whose acknowledgement is overdue. Returns the decision and the
     /// updated retry state.
     ///
-    /// - `again`: the cost and benefit of a full retry.
+    /// - `retry`: the cost and benefit of a full retry.
     /// - `copy`: the cost and benefit of resending to a single follower.
     /// - `price`: how much client waiting time a message must save to be worth sending.
-    /// - `patience`: the minimum wait before the next decision.
-    pub(crate) fn look_again(
+    /// - `timeout`: the minimum wait before the next decision.
+    pub(crate) fn decide_retry(
         &self,
         now: Time,
-        facts: &Unanswered,
-        again: Offer,
-        copy: Option<Offer>,
+        model: &RetryModel,
+        retry: RetryEstimate,
+        copy: Option<RetryEstimate>,
         price: Duration,
-        patience: Duration,
-    ) -> (Next, Attempt) {
-        let worth_from = |offer| self.began + facts.pays_from(offer, price);
-        let expected = self.began + facts.wait(now.since(self.began));
-        let again_from = worth_from(again);
+        timeout: Duration,
+    ) -> (RetryDecision, Attempt) {
+        let worth_from = |estimate| self.began + model.break_even_wait(estimate, price);
+        let expected = self.began + model.expected_wait(now.since(self.began));
+        let retry_from = worth_from(retry);
         let copy_from = copy.map(worth_from);
         let mut after = *self;
-        if expected < again_from {
+        if expected < retry_from {
             if copy_from.is_some_and(|from| from <= expected) {
                 after.copies = self.copies.saturating_add(1);
-                return (Next::Copy, after);
+                return (RetryDecision::Copy, after);
             }
-            let soonest = copy_from.map_or(again_from, |from| from.min(again_from));
-            after.retry_at = soonest.max(now + patience);
-            return (Next::Wait, after);
+            let soonest = copy_from.map_or(retry_from, |from| from.min(retry_from));
+            after.retry_at = soonest.max(now + timeout);
+            return (RetryDecision::Wait, after);
         }
         after.failures = self.failures.saturating_add(1);
         after.copies = 0;
         after.sent_at = now;
         // Quick retries help against message loss, but not against a dead replica. So back off if one seems dead.
-        if facts.is_death() {
-            after.delay = (4 * self.delay).min(facts.longest);
+        if model.is_probably_dead() {
+            after.delay = (4 * self.delay).min(model.retry_max);
         }
         after.retry_at = now + after.delay;
-        (Next::Again, after)
+        (RetryDecision::Retry, after)
     }
 
     /// Hashes the attempt for the model checker.
     pub(crate) fn fingerprint(
         &self,
-        measure: Measure,
-        patience: Duration,
+        scale: TimeScale,
+        timeout: Duration,
         options: &Options,
         hasher: &mut impl Hasher,
     ) {
@@ -118,12 +118,12 @@ impl Attempt {
             copies,
             has_failed,
         } = self;
-        measure.age(*sent_at, patience).hash(hasher);
-        (measure.until(*retry_at), delay, failures, copies).hash(hasher);
+        scale.age(*sent_at, timeout).hash(hasher);
+        (scale.until(*retry_at), delay, failures, copies).hash(hasher);
         // To save states, the model checker ignores `began` if `message_price` is 0, and `has_failed` if
         // `remembered_attempts` is 0. These fields then have no effect.
-        let is_dear = !options.message_price.is_zero();
-        let waited = is_dear.then(|| measure.age(*began, Duration::MAX));
+        let has_price = !options.message_price.is_zero();
+        let waited = has_price.then(|| scale.age(*began, Duration::MAX));
         let has_failed = *has_failed && options.remembered_attempts > 0;
         (waited, has_failed).hash(hasher);
     }

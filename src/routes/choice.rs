@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::delivery::Delivery;
+use super::delivery::DeliveryRate;
 use crate::consensus::{Index, Progress, Time};
 use crate::id::Id;
 
@@ -11,8 +11,8 @@ use crate::id::Id;
 type Rank = (bool, bool, Reverse<Time>, Time);
 
 /// Whether a follower seems to have failed: it has been silent for longer than message loss is likely to explain.
-pub(super) fn seems_gone(progress: &Progress, delivery: Delivery) -> bool {
-    progress.contact.missing || delivery.is_death(progress.contact.unanswered)
+pub(super) fn seems_dead(progress: &Progress, delivery: DeliveryRate) -> bool {
+    progress.contact.missing || delivery.is_probably_dead(progress.contact.unanswered)
 }
 
 /// Chooses a route for an append: a chain of `count` followers, each of which forwards it to the next. If `end` is
@@ -25,7 +25,7 @@ pub(super) fn route<'a>(
     count: usize,
     end: Option<Id>,
     now: Time,
-    delivery: Delivery,
+    delivery: DeliveryRate,
 ) -> Vec<Id> {
     let mut order: Vec<_> = followers
         .filter(|&(id, _)| Some(id) != end)
@@ -37,9 +37,9 @@ pub(super) fn route<'a>(
     route.chain(end).collect()
 }
 
-fn rank(progress: &Progress, now: Time, delivery: Delivery) -> Rank {
+fn rank(progress: &Progress, now: Time, delivery: DeliveryRate) -> Rank {
     // A follower that is receiving a snapshot cannot store new entries yet, so it ranks like a failed follower.
-    let gone = seems_gone(progress, delivery) || progress.transfer().is_some();
+    let gone = seems_dead(progress, delivery) || progress.transfer().is_some();
     let trusted = has_acknowledged(progress) && !gone;
     // Treat all healthy followers as just heard from, so that this criterion only ranks the doubtful ones.
     let heard_at = if trusted {
@@ -61,10 +61,10 @@ fn has_acknowledged(progress: &Progress) -> bool {
 /// term, are a last resort.
 pub(super) fn next_in_turn<'a>(
     followers: impl Iterator<Item = (Id, &'a Progress)>,
-    delivery: Delivery,
+    delivery: DeliveryRate,
 ) -> Option<Id> {
     let order = followers.map(|(id, progress)| {
-        let doubtful = seems_gone(progress, delivery) || !has_acknowledged(progress);
+        let doubtful = seems_dead(progress, delivery) || !has_acknowledged(progress);
         (doubtful, progress.contact.sent_at, id)
     });
     order.min().map(|(.., id)| id)
@@ -72,14 +72,14 @@ pub(super) fn next_in_turn<'a>(
 
 /// The followers that have not yet acknowledged index `last`. Omits followers that seem dead, unless they are needed to
 /// reach `count` acknowledgements.
-pub(super) fn lacking<'a>(
+pub(super) fn lagging_followers<'a>(
     followers: impl Iterator<Item = (Id, &'a Progress)> + Clone,
     last: Index,
     count: usize,
-    delivery: Delivery,
+    delivery: DeliveryRate,
 ) -> Vec<Id> {
     let lacks = |progress: &Progress| progress.matched < last;
-    let lives = |progress: &Progress| !seems_gone(progress, delivery);
+    let lives = |progress: &Progress| !seems_dead(progress, delivery);
     let useful = followers
         .clone()
         .filter(|(_, progress)| !lacks(progress) || lives(progress));

@@ -7,7 +7,7 @@
 
 /// The assumed probability that a replica is down or disconnected. A silent replica is presumed dead once message loss
 /// is the less likely explanation: the probability that all its missing responses were lost is below this value.
-pub(crate) const DEATH: f64 = 0.003;
+pub(crate) const FAILURE_PRIOR: f64 = 0.003;
 
 /// The leader gives up on a silent follower once the probability that all its missing responses were merely lost is
 /// below this value.
@@ -15,80 +15,80 @@ pub(crate) const DEATH: f64 = 0.003;
 /// The value is very low because of two departures from standard Raft:
 /// - Followers answer some clients. After giving up, the leader answers instead, so a mistake can cause two answers.
 /// - Followers relay appends to each other, so a healthy follower can be silent because another one has failed.
-const NO_CHANCE: f64 = 1e-5;
+const GIVE_UP_PROBABILITY: f64 = 1e-5;
 
 /// The leader's estimate of how often replication succeeds without a retry. It starts as a plain average, and becomes
 /// an exponential moving average once there are enough samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Delivery {
+pub(crate) struct DeliveryRate {
     rate: u32,
     attempts: u32,
 }
 
-const ALWAYS: u32 = 1 << 16;
+const RATE_ONE: u32 = 1 << 16;
 
 /// The success rate that is assumed before anything is measured. It enters the average as the first sample.
-const GUESS: u32 = ALWAYS / 4 * 3;
+const INITIAL_RATE: u32 = RATE_ONE / 4 * 3;
 
-impl Delivery {
-    /// Creates the initial estimate of replication's success rate. `remembered` is the number of results to average
+impl DeliveryRate {
+    /// Creates the initial estimate of replication's success rate. `window` is the number of results to average
     /// over. Pass 0 to turn estimation off and assume that replication always succeeds.
-    pub(crate) fn unknown(remembered: u32) -> Delivery {
-        let rate = match remembered {
-            0 => ALWAYS,
-            _ => GUESS,
+    pub(crate) fn new(window: u32) -> DeliveryRate {
+        let rate = match window {
+            0 => RATE_ONE,
+            _ => INITIAL_RATE,
         };
-        Delivery { rate, attempts: 1 }
+        DeliveryRate { rate, attempts: 1 }
     }
 
     /// Updates the estimated success rate with one result: whether an append was acknowledged without a retry. The
-    /// estimate averages over roughly the last `remembered` results.
-    pub(crate) fn note(&mut self, success: bool, remembered: u32) {
-        if remembered == 0 {
+    /// estimate averages over roughly the last `window` results.
+    pub(crate) fn note(&mut self, success: bool, window: u32) {
+        if window == 0 {
             return;
         }
-        self.attempts = (self.attempts + 1).min(remembered);
+        self.attempts = (self.attempts + 1).min(window);
         self.rate -= self.rate / self.attempts;
         if success {
-            self.rate += ALWAYS / self.attempts;
+            self.rate += RATE_ONE / self.attempts;
         }
     }
 
     /// The probability that a replication attempt succeeds, clamped so that failure detection keeps working. At 0, a
     /// dead replica would look like message loss forever. At 1, one lost message would look like a dead replica.
-    pub(crate) fn success(self) -> f64 {
-        (f64::from(self.rate) / f64::from(ALWAYS)).clamp(0.1, 0.985)
+    pub(crate) fn success_rate(self) -> f64 {
+        (f64::from(self.rate) / f64::from(RATE_ONE)).clamp(0.1, 0.985)
     }
 
     /// Whether more than 3% of the measured replication attempts have failed.
-    pub(crate) fn loses_much(self) -> bool {
+    pub(crate) fn is_lossy(self) -> bool {
         let seen = f64::from(self.attempts - 1);
-        let succeeded = f64::from(self.rate) * f64::from(self.attempts) - f64::from(GUESS);
-        succeeded < 0.97 * f64::from(ALWAYS) * seen
+        let succeeded = f64::from(self.rate) * f64::from(self.attempts) - f64::from(INITIAL_RATE);
+        succeeded < 0.97 * f64::from(RATE_ONE) * seen
     }
 
     /// The probability that message loss alone makes replication fail `attempts` times in a row.
     ///
     /// Unlike in standard Raft, an append usually travels along a chain of followers, so one lost message can silence
     /// them all. The result is therefore about right for any single follower too.
-    pub(crate) fn chance_of_silence(self, attempts: u32) -> f64 {
-        power(1.0 - self.success(), attempts)
+    pub(crate) fn silence_probability(self, attempts: u32) -> f64 {
+        power(1.0 - self.success_rate(), attempts)
     }
 
     /// Whether `attempts` unanswered appends in a row are more likely due to a dead replica than to message loss.
-    pub(crate) fn is_death(self, attempts: u32) -> bool {
-        attempts > 0 && self.chance_of_silence(attempts) < DEATH
+    pub(crate) fn is_probably_dead(self, attempts: u32) -> bool {
+        attempts > 0 && self.silence_probability(attempts) < FAILURE_PRIOR
     }
 
     /// Whether `attempts` unanswered appends in a row are far too many to blame on message loss.
-    pub(crate) fn is_no_chance(self, attempts: u32) -> bool {
-        self.chance_of_silence(attempts) < NO_CHANCE
+    pub(crate) fn is_surely_dead(self, attempts: u32) -> bool {
+        self.silence_probability(attempts) < GIVE_UP_PROBABILITY
     }
 
     /// Estimates the probability `p` that a single message arrives, assuming that replication succeeds only if `hops`
     /// messages all arrive. It solves `p ^ hops = success rate`.
-    pub(crate) fn arrival(self, hops: u32) -> f64 {
-        let success = self.success();
+    pub(crate) fn arrival_probability(self, hops: u32) -> f64 {
+        let success = self.success_rate();
         // Bisection instead of `powf`, because the last bits of `powf` may differ between machines.
         let (mut low, mut high) = (0.0, 1.0);
         for _ in 0..24 {
@@ -102,13 +102,13 @@ impl Delivery {
     }
 }
 
-/// Raises the probability `chance` to the power of `times`. Results below 1e-9 are not exact, and should be treated as
+/// Raises `probability` to the power of `times`. Results below 1e-9 are not exact, and should be treated as
 /// zero.
-pub(crate) fn power(chance: f64, times: u32) -> f64 {
+pub(crate) fn power(probability: f64, times: u32) -> f64 {
     const NEVER: f64 = 1e-9;
     let mut all = 1.0;
     for _ in 0..times {
-        all *= chance;
+        all *= probability;
         if all < NEVER {
             break;
         }
@@ -120,8 +120,8 @@ pub(crate) fn power(chance: f64, times: u32) -> f64 {
 mod tests {
     use super::*;
 
-    fn after(losses_in_ten: u32) -> Delivery {
-        let mut delivery = Delivery::unknown(64);
+    fn after(losses_in_ten: u32) -> DeliveryRate {
+        let mut delivery = DeliveryRate::new(64);
         for attempt in 0..1_000 {
             delivery.note(attempt % 10 >= losses_in_ten, 64);
         }
@@ -130,23 +130,23 @@ mod tests {
 
     #[test]
     fn silence_is_no_chance_after_a_while_and_where_much_gets_lost_later() {
-        let patience = |losses_in_ten| {
+        let timeout = |losses_in_ten| {
             let delivery = after(losses_in_ten);
-            let is_no_chance = |&attempts: &u32| delivery.chance_of_silence(attempts) < 1e-4;
+            let is_no_chance = |&attempts: &u32| delivery.silence_probability(attempts) < 1e-4;
             (1..100).find(is_no_chance).expect("some time")
         };
-        assert_eq!([0, 4, 7].map(patience), [3, 10, 25]);
+        assert_eq!([0, 4, 7].map(timeout), [3, 10, 25]);
         // Even if no message has ever arrived, a long silence eventually counts as a failure.
-        assert_eq!(patience(10), 88);
+        assert_eq!(timeout(10), 88);
     }
 
     #[test]
     fn a_message_arrives_more_often_than_a_whole_attempt() {
-        let arrival = after(4).arrival(3);
+        let arrival = after(4).arrival_probability(3);
         assert!(
             (0.82..0.86).contains(&arrival),
             "{arrival}: 0.6 to the third"
         );
-        assert!((after(4).arrival(1) - after(4).success()).abs() < 1e-6);
+        assert!((after(4).arrival_probability(1) - after(4).success_rate()).abs() < 1e-6);
     }
 }

@@ -18,25 +18,25 @@
 //! | `attempt` | the current attempt: what has been sent and still lacks a quorum |
 //! | `worth` | whether sending again saves enough time for the messages that it costs |
 //! | `delivery` | the estimated rate of lost messages |
-//! | `gaps` | measured intervals between entries |
+//! | `intervals` | measured intervals between entries |
 
 mod attempt;
 mod choice;
 mod delivery;
-mod gaps;
+mod intervals;
 pub mod options;
 mod worth;
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use attempt::{Attempt, Next};
-use delivery::Delivery;
-use gaps::Gaps;
+use attempt::{Attempt, RetryDecision};
+use delivery::DeliveryRate;
+use intervals::EntryIntervals;
 pub use options::{Options, Plan};
-use worth::{Offer, Unanswered};
+use worth::{RetryEstimate, RetryModel};
 
-use crate::consensus::fingerprint::{Measure, hash_order};
+use crate::consensus::fingerprint::{TimeScale, hash_order};
 use crate::consensus::{Body, Command, Consensus, Index, Message, Progress, State, Term, Time};
 use crate::id::Id;
 
@@ -47,7 +47,7 @@ pub struct Routes {
     /// The term that this replica leads; `None` if it does not lead.
     term: Option<Term>,
     /// The last index that a quorum holds, according to the followers' acknowledgements.
-    held: Index,
+    quorum_index: Index,
     /// The time at which a quorum last acknowledged new entries; initially the start of the term.
     progress_at: Time,
     /// The index of the last entry that the leader has sent at least once.
@@ -55,15 +55,15 @@ pub struct Routes {
     /// Whether all followers have been sent the term's first entry.
     is_announced: bool,
     attempt: Option<Attempt>,
-    delivery: Delivery,
+    delivery: DeliveryRate,
     /// The last append that was counted as lost, as (its send time, the value of `delivery` before it was counted). If
     /// its response turns out to be only late, that value is restored.
-    taken_for_lost: Option<(Time, Delivery)>,
-    gaps: Gaps,
+    presumed_lost: Option<(Time, DeliveryRate)>,
+    intervals: EntryIntervals,
     /// The follower to which the leader has delegated answering the pending puts, and the index of the first such put.
-    awaited: Option<(Id, Index)>,
+    awaited_answerer: Option<(Id, Index)>,
     /// The number of reads that wait for a lease or a commit.
-    reads: usize,
+    waiting_reads: usize,
     /// The end of the chain of followers along which the next append will be forwarded; `None` if not chosen yet.
     next_end: Option<Id>,
     /// One tuple for each follower that owes the leader a response: the follower's ID, when the wait began, and whether
@@ -77,24 +77,24 @@ pub struct Silence {
     /// The time since which the follower has owed the leader a response; `None` if it owes none.
     pub since: Option<Time>,
     /// Whether the follower has left more messages unanswered than message loss can explain.
-    pub is_no_chance: bool,
+    pub is_surely_dead: bool,
     /// Whether the follower has not responded to the leader at all, not even during the leader's election.
     pub is_missing: bool,
     /// Whether the network was already lossy before the follower went silent. If so, the follower may be alive, and
     /// only its responses were lost.
-    pub may_have_heard: bool,
+    pub was_lossy: bool,
 }
 
 /// The ways in which the leader can retry after a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum RetryMethod {
     /// Send one append, to be forwarded along a chain of the followers that are most likely to respond.
     Route,
     /// Send the entries directly to each follower that lacks them. The leader does this if it seems to be cut off.
-    Everybody,
+    Direct,
     /// Send no entries, because a quorum has them. Only ask this follower for its applied index. The follower answers
     /// clients as it applies their puts, so the index shows which puts are answered.
-    Ask(Id),
+    Poll(Id),
 }
 
 impl Routes {
@@ -104,8 +104,8 @@ impl Routes {
     ///
     /// If the options are inconsistent ([`Options::check`]).
     pub fn new(options: Options) -> Routes {
-        if let Err(relation) = options.check() {
-            panic!("the options do not fit together: {relation}");
+        if let Err(constraint) = options.check() {
+            panic!("the options do not fit together: {constraint}");
         }
         let remembered = match options.plan {
             Plan::Route => options.remembered_attempts,
@@ -115,16 +115,16 @@ impl Routes {
         Routes {
             options,
             term: None,
-            held: Index::ZERO,
+            quorum_index: Index::ZERO,
             progress_at: Time::ZERO,
             dispatched: Index::ZERO,
             is_announced: false,
             attempt: None,
-            delivery: Delivery::unknown(remembered),
-            taken_for_lost: None,
-            gaps: Gaps::default(),
-            awaited: None,
-            reads: 0,
+            delivery: DeliveryRate::new(remembered),
+            presumed_lost: None,
+            intervals: EntryIntervals::default(),
+            awaited_answerer: None,
+            waiting_reads: 0,
             next_end: None,
             silent: Vec::new(),
         }
@@ -136,8 +136,8 @@ impl Routes {
 
     /// Resets the state if this replica has gained or lost leadership since the last call. Call this before proposing
     /// commands.
-    pub fn follow<C: Command>(&mut self, consensus: &Consensus<C>) {
-        let term = Some(consensus.term()).filter(|_| consensus.leads());
+    pub fn sync_with_consensus<C: Command>(&mut self, consensus: &Consensus<C>) {
+        let term = Some(consensus.term()).filter(|_| consensus.is_leader());
         if term != self.term {
             *self = Routes::new(self.options.clone());
             self.term = term;
@@ -148,9 +148,9 @@ impl Routes {
     }
 
     /// Updates the retry state after an append response. Call it once `consensus` has accepted the response. `sent_at`
-    /// is the send time of the append; see [`responds_to`].
+    /// is the send time of the append; see [`echoed_sent_at`].
     pub fn on_response<C: Command>(&mut self, consensus: &Consensus<C>, sent_at: Time) {
-        self.follow(consensus);
+        self.sync_with_consensus(consensus);
         if self.term.is_none() || self.options.plan == Plan::Star {
             return;
         }
@@ -158,21 +158,21 @@ impl Routes {
             // `failures` counts unanswered appends, and one has just been answered.
             attempt.failures = attempt.failures.saturating_sub(1);
         }
-        let is_it = |(at, _): &mut (Time, _)| *at == sent_at;
-        if let Some((_, known_before)) = self.taken_for_lost.take_if(is_it) {
+        let is_same_append = |(at, _): &mut (Time, _)| *at == sent_at;
+        if let Some((_, known_before)) = self.presumed_lost.take_if(is_same_append) {
             // The append was counted as lost, but its response was only late. Restore the earlier loss estimate.
             self.delivery = known_before;
             if let Some(attempt) = &mut self.attempt {
                 attempt.has_failed = false;
             }
         }
-        let held = consensus.held_by_quorum();
-        if std::mem::replace(&mut self.held, held) < held {
+        let quorum_index = consensus.held_by_quorum();
+        if std::mem::replace(&mut self.quorum_index, quorum_index) < quorum_index {
             let now = consensus.now();
             self.progress_at = now;
             let attempt = self
                 .attempt
-                .replace(Attempt::new(now, consensus.patience()));
+                .replace(Attempt::new(now, consensus.response_timeout()));
             if attempt.is_none_or(|attempt| !attempt.has_failed) {
                 self.delivery.note(true, self.options.remembered_attempts);
             }
@@ -181,48 +181,48 @@ impl Routes {
 
     /// Records which client requests are pending, so that the leader can plan its appends and retries.
     ///
-    /// - `awaited`: the follower to which the leader has delegated answering the pending puts, and the index of the
-    ///   first such put. While this follower seems alive, the leader sends it all new entries and polls its applied
-    ///   index.
-    /// - `reads`: the number of reads that wait for a lease or a commit.
+    /// - `awaited_answerer`: the follower to which the leader has delegated answering the pending puts, and the index
+    ///   of the first such put. While this follower seems alive, the leader sends it all new entries and polls its
+    ///   applied index.
+    /// - `waiting_reads`: the number of reads that wait for a lease or a commit.
     pub fn set_awaited<C: Command>(
         &mut self,
         consensus: &Consensus<C>,
         awaited: Option<(Id, Index)>,
         reads: usize,
     ) {
-        if reads > self.reads
+        if reads > self.waiting_reads
             && let Some(attempt) = &mut self.attempt
         {
             // A new read is waiting, so a retry has become more urgent. If the retry timer was postponed, let it fire
             // as soon as the last append times out.
-            let late = attempt.sent_at + consensus.patience();
+            let late = attempt.sent_at + consensus.response_timeout();
             attempt.retry_at = attempt.retry_at.min(late);
         }
-        (self.awaited, self.reads) = (awaited, reads);
+        (self.awaited_answerer, self.waiting_reads) = (awaited, reads);
     }
 
     /// Returns the replica that will be the first to know that the next entry is committed. If followers forward the
     /// entry along a chain, that is the last follower in the chain. Otherwise it is the leader.
     pub fn end_of_next_route<C: Command>(&mut self, consensus: &Consensus<C>) -> Id {
-        let own = consensus.members().own();
+        let own = consensus.members().own_id();
         if self.options.plan == Plan::Star {
             return own;
         }
         let end = self.next_end.or(self.route_end(consensus));
-        self.next_end = self.choose(consensus, end).last().copied();
+        self.next_end = self.choose_route(consensus, end).last().copied();
         self.next_end.unwrap_or(own)
     }
 
     /// Creates the replica's outgoing messages, such as new appends, retries and heartbeats.
     pub fn flush<C: Command>(&mut self, consensus: &mut Consensus<C>, now: Time) {
-        self.follow(consensus);
+        self.sync_with_consensus(consensus);
         if self.term.is_none() || self.options.plan == Plan::Star {
             return consensus.flush(now);
         }
         consensus.set_clock(now);
         self.catch_up(consensus);
-        self.tell_awaited(consensus);
+        self.send_commit_to_answerer(consensus);
         self.dispatch(consensus);
         self.retry(consensus);
         let in_doubt = self.doubts_quorum(consensus);
@@ -242,22 +242,25 @@ impl Routes {
     /// With `Plan::Route`, this is `None` until two things have happened, which avoids false alarms: more appends have
     /// gone unanswered than message loss explains, and the leader has then retried by sending to the followers
     /// directly.
-    pub fn doubts_from<C: Command>(&self, consensus: &Consensus<C>) -> Option<Time> {
+    pub fn doubts_quorum_at<C: Command>(&self, consensus: &Consensus<C>) -> Option<Time> {
         if self.options.plan == Plan::Star {
-            return consensus.doubts_from();
+            return consensus.doubts_quorum_at();
         }
-        let attempt = self.attempt.as_ref().filter(|_| consensus.leads())?;
-        if !self.delivery.is_death(attempt.failures.saturating_sub(1)) {
+        let attempt = self.attempt.as_ref().filter(|_| consensus.is_leader())?;
+        if !self
+            .delivery
+            .is_probably_dead(attempt.failures.saturating_sub(1))
+        {
             return None;
         }
-        let late = attempt.sent_at + consensus.patience();
+        let late = attempt.sent_at + consensus.response_timeout();
         let quorum_doubt = consensus.options().timing.quorum_doubt;
         Some(late.max(self.stalled_since(consensus)? + quorum_doubt))
     }
 
     /// Whether this replica leads and suspects that it has lost its quorum.
     pub fn doubts_quorum<C: Command>(&self, consensus: &Consensus<C>) -> bool {
-        let from = self.doubts_from(consensus);
+        let from = self.doubts_quorum_at(consensus);
         from.is_some_and(|from| consensus.now() >= from)
     }
 
@@ -266,17 +269,18 @@ impl Routes {
     pub fn silence<C: Command>(&self, consensus: &Consensus<C>, follower: Id) -> Option<Silence> {
         let progress = consensus.replicator()?.find(follower)?;
         Some(Silence {
-            since: progress.contact.awaiting,
-            is_no_chance: self.delivery.is_no_chance(progress.contact.unanswered),
+            since: progress.contact.awaiting_since,
+            is_surely_dead: self.delivery.is_surely_dead(progress.contact.unanswered),
             is_missing: progress.contact.missing,
-            may_have_heard: self.was_lossy(follower, progress),
+            was_lossy: self.was_lossy(follower, progress),
         })
     }
 
     /// Whether the network was already lossy when the follower stopped responding.
     fn was_lossy(&self, id: Id, progress: &Progress) -> bool {
-        let is_it = |it: &&(Id, Time, bool)| it.0 == id && Some(it.1) == progress.contact.awaiting;
-        self.silent.iter().find(is_it).is_some_and(|it| it.2)
+        let is_same_wait =
+            |it: &&(Id, Time, bool)| it.0 == id && Some(it.1) == progress.contact.awaiting_since;
+        self.silent.iter().find(is_same_wait).is_some_and(|it| it.2)
     }
 
     /// Records which followers owe the leader a response, and whether the network was lossy when each wait began.
@@ -285,9 +289,9 @@ impl Routes {
             return;
         };
         let silent = replicator.followers().filter_map(|(id, progress)| {
-            let since = progress.contact.awaiting?;
+            let since = progress.contact.awaiting_since?;
             let before = self.silent.iter().find(|it| (it.0, it.1) == (id, since));
-            Some(*before.unwrap_or(&(id, since, self.delivery.loses_much())))
+            Some(*before.unwrap_or(&(id, since, self.delivery.is_lossy())))
         });
         self.silent = silent.collect();
     }
@@ -302,17 +306,17 @@ impl Routes {
 
     /// Whether the leader is probably cut off from its followers, because too many of its appends got no response.
     fn seems_cut_off(&self) -> bool {
-        let is_death = |attempt: &Attempt| self.delivery.is_death(attempt.failures);
-        self.attempt.as_ref().is_some_and(is_death)
+        let is_probably_dead = |attempt: &Attempt| self.delivery.is_probably_dead(attempt.failures);
+        self.attempt.as_ref().is_some_and(is_probably_dead)
     }
 
     /// The follower that should come last when an append is forwarded along a chain: the one that has the job of
     /// answering the pending puts. A follower that is receiving a snapshot or seems to have failed does not qualify.
     fn route_end<C: Command>(&self, consensus: &Consensus<C>) -> Option<Id> {
-        let (awaited, _) = self.awaited?;
+        let (awaited, _) = self.awaited_answerer?;
         let progress = consensus.replicator()?.find(awaited)?;
         let can_hold = progress.transfer().is_none();
-        (can_hold && self.is_worth_asking(awaited, progress)).then_some(awaited)
+        (can_hold && self.is_worth_polling(awaited, progress)).then_some(awaited)
     }
 
     /// Whether to keep polling a silent answerer, that is, asking it for its applied index to learn which puts it has
@@ -321,15 +325,15 @@ impl Routes {
     /// Giving up risks duplicate answers, because the leader then answers those clients itself. So polling normally
     /// continues until a crash is almost certain. It stops sooner if the network was lossy or the follower has never
     /// responded.
-    fn is_worth_asking(&self, id: Id, progress: &Progress) -> bool {
+    fn is_worth_polling(&self, id: Id, progress: &Progress) -> bool {
         match progress.contact.missing || self.was_lossy(id, progress) {
-            true => !choice::seems_gone(progress, self.delivery),
-            false => !self.delivery.is_no_chance(progress.contact.unanswered),
+            true => !choice::seems_dead(progress, self.delivery),
+            false => !self.delivery.is_surely_dead(progress.contact.unanswered),
         }
     }
 
     /// Chooses the chain of followers along which to forward the next append. If `end` is given, the chain ends there.
-    fn choose<C: Command>(&self, consensus: &Consensus<C>, end: Option<Id>) -> Vec<Id> {
+    fn choose_route<C: Command>(&self, consensus: &Consensus<C>, end: Option<Id>) -> Vec<Id> {
         let Some(replicator) = consensus.replicator() else {
             return Vec::new();
         };
@@ -344,23 +348,23 @@ impl Routes {
     }
 
     fn send_route<C: Command>(&self, consensus: &mut Consensus<C>, end: Option<Id>) {
-        let route = self.choose(consensus, end);
+        let route = self.choose_route(consensus, end);
         self.send(consensus, &route, true);
     }
 
-    fn send_to_all_lacking<C: Command>(&self, consensus: &mut Consensus<C>) {
-        for id in self.lacking(consensus) {
+    fn send_to_lagging<C: Command>(&self, consensus: &mut Consensus<C>) {
+        for id in self.lagging_followers(consensus) {
             self.send(consensus, &[id], true);
         }
     }
 
-    fn lacking<C: Command>(&self, consensus: &Consensus<C>) -> Vec<Id> {
+    fn lagging_followers<C: Command>(&self, consensus: &Consensus<C>) -> Vec<Id> {
         let Some(replicator) = consensus.replicator() else {
             return Vec::new();
         };
         let count = consensus.members().quorum() - 1;
         let last = consensus.log().last_index();
-        choice::lacking(replicator.followers(), last, count, self.delivery)
+        choice::lagging_followers(replicator.followers(), last, count, self.delivery)
     }
 
     /// Sends the next batch of entries to each lagging follower that has responded to its previous batch.
@@ -375,7 +379,7 @@ impl Routes {
             State::Probe { is_refused } => {
                 is_refused && (lacks_quorum || consensus.is_far_behind(progress))
             }
-            State::Replicate => progress.backlog && progress.contact.awaiting.is_none(),
+            State::Replicate => progress.has_backlog && progress.contact.awaiting_since.is_none(),
             State::Snapshot(_) => false,
         };
         let due = replicator.followers().filter(|(_, it)| is_due(it));
@@ -387,22 +391,22 @@ impl Routes {
 
     /// If a follower has the job of answering clients, keeps its commit index up to date. The follower can answer a put
     /// only when it knows that the put is committed.
-    fn tell_awaited<C: Command>(&mut self, consensus: &mut Consensus<C>) {
-        let commit = consensus.log().commit();
-        let Some((awaited, _)) = self.awaited.filter(|(_, from)| *from <= commit) else {
+    fn send_commit_to_answerer<C: Command>(&mut self, consensus: &mut Consensus<C>) {
+        let commit = consensus.log().commit_index();
+        let Some((awaited, _)) = self.awaited_answerer.filter(|(_, from)| *from <= commit) else {
             return;
         };
         let replicator = consensus.replicator();
         let progress = replicator.and_then(|replicator| replicator.find(awaited));
         // A follower that is receiving a snapshot gets the commit index from the snapshot.
-        let lacks_it = |it: &Progress| it.told < commit && it.transfer().is_none();
+        let lacks_it = |it: &Progress| it.sent_commit < commit && it.transfer().is_none();
         if !progress.is_some_and(lacks_it) {
             return;
         }
-        let (now, patience) = (consensus.now(), consensus.patience());
-        let attempt = self.attempt.get_or_insert(Attempt::new(now, patience));
-        attempt.delay = patience;
-        attempt.retry_at = now + patience;
+        let (now, timeout) = (consensus.now(), consensus.response_timeout());
+        let attempt = self.attempt.get_or_insert(Attempt::new(now, timeout));
+        attempt.delay = timeout;
+        attempt.retry_at = now + timeout;
         self.send(consensus, &[awaited], true);
     }
 
@@ -418,26 +422,26 @@ impl Routes {
         }
         let count = last.0 - self.dispatched.0;
         self.dispatched = last;
-        let (now, patience) = (consensus.now(), consensus.patience());
-        self.gaps.note(now);
+        let (now, timeout) = (consensus.now(), consensus.response_timeout());
+        self.intervals.note(now);
         let began = self.stalled_since(consensus).unwrap_or(now);
         // The new append doubles as a retry, because it repeats all entries that have not reached a quorum. So restart
         // the retry timer, unless those entries are overdue. Without that exception, the timer would never fire under
         // steady load.
         let seems_cut_off = self.seems_cut_off();
-        let is_overdue = now.since(began) >= consensus.options().timing.overdue();
-        let attempt = self.attempt.get_or_insert(Attempt::new(now, patience));
+        let is_overdue = now.since(began) >= consensus.options().timing.max_response_timeout();
+        let attempt = self.attempt.get_or_insert(Attempt::new(now, timeout));
         attempt.began = began;
         attempt.failures = attempt.failures.saturating_add(1);
         attempt.copies = 0;
         attempt.sent_at = now;
-        attempt.delay = patience;
+        attempt.delay = timeout;
         attempt.retry_at = match is_overdue {
-            true => attempt.retry_at.min(now + patience),
-            false => now + patience,
+            true => attempt.retry_at.min(now + timeout),
+            false => now + timeout,
         };
         match seems_cut_off {
-            true => self.send_to_all_lacking(consensus),
+            true => self.send_to_lagging(consensus),
             false => {
                 let end = self.next_end.take().or(self.route_end(consensus));
                 self.send_route(consensus, end);
@@ -454,7 +458,8 @@ impl Routes {
                 return;
             };
             let others = replicator.followers();
-            let others = others.filter(|(_, progress)| progress.contact.awaiting != Some(now));
+            let others =
+                others.filter(|(_, progress)| progress.contact.awaiting_since != Some(now));
             let others: Vec<Id> = others.map(|(id, _)| id).collect();
             for id in others {
                 self.send(consensus, &[id], false);
@@ -466,7 +471,7 @@ impl Routes {
     fn has_unserved<C: Command>(&self, consensus: &Consensus<C>) -> bool {
         let is_unserved = |progress: &Progress| {
             progress.contact.sent_at != consensus.now()
-                && !choice::seems_gone(progress, self.delivery)
+                && !choice::seems_dead(progress, self.delivery)
         };
         let replicator = consensus.replicator();
         replicator.is_some_and(|it| it.followers().any(|(_, progress)| is_unserved(progress)))
@@ -483,7 +488,7 @@ impl Routes {
         let awaited = self.route_end(consensus);
         let may_commit = |now| {
             let replicator = consensus.replicator();
-            replicator.is_some_and(|replicator| now >= replicator.commits_from())
+            replicator.is_some_and(|replicator| now >= replicator.earliest_commit_time())
         };
         let now = consensus.now();
         let lacks_report = awaited.is_some() && may_commit(now);
@@ -491,35 +496,35 @@ impl Routes {
             self.attempt = None;
             return;
         }
-        let patience = consensus.patience();
-        let attempt = self.attempt.get_or_insert(Attempt::new(now, patience));
+        let timeout = consensus.response_timeout();
+        let attempt = self.attempt.get_or_insert(Attempt::new(now, timeout));
         if now < attempt.retry_at {
             return;
         }
-        let is_news = !std::mem::replace(&mut attempt.has_failed, true);
+        let is_first_timeout = !std::mem::replace(&mut attempt.has_failed, true);
         let mut attempt = *attempt;
-        if is_news && !self.is_old_silence(consensus, attempt.began) {
-            self.taken_for_lost = Some((attempt.sent_at, self.delivery));
+        if is_first_timeout && !self.is_old_silence(consensus, attempt.began) {
+            self.presumed_lost = Some((attempt.sent_at, self.delivery));
             self.delivery.note(false, self.options.remembered_attempts);
         }
-        let way = match (lacks_quorum, awaited) {
-            (false, Some(awaited)) => Way::Ask(awaited),
-            _ if self.seems_cut_off() => Way::Everybody,
-            _ => Way::Route,
+        let method = match (lacks_quorum, awaited) {
+            (false, Some(awaited)) => RetryMethod::Poll(awaited),
+            _ if self.seems_cut_off() => RetryMethod::Direct,
+            _ => RetryMethod::Route,
         };
         let price = self.options.message_price;
         let followers = consensus.members().peers().len() as u32;
         loop {
-            let unanswered = self.unanswered(consensus, attempt);
-            let again = self.offer(consensus, &unanswered, way);
-            let may_copy = way == Way::Route && attempt.copies < followers;
-            let copy = may_copy.then(|| unanswered.copy());
-            let (next, after) = attempt.look_again(now, &unanswered, again, copy, price, patience);
+            let model = self.retry_model(consensus, attempt);
+            let retry = self.estimate(consensus, &model, method);
+            let may_copy = method == RetryMethod::Route && attempt.copies < followers;
+            let copy = may_copy.then(|| model.estimate_copy());
+            let (next, after) = attempt.decide_retry(now, &model, retry, copy, price, timeout);
             attempt = after;
             match next {
-                Next::Copy => self.send_copy(consensus),
-                Next::Again => break self.send_way(consensus, way),
-                Next::Wait => break,
+                RetryDecision::Copy => self.send_copy(consensus),
+                RetryDecision::Retry => break self.send_retry(consensus, method),
+                RetryDecision::Wait => break,
             }
         }
         self.attempt = Some(attempt);
@@ -528,42 +533,49 @@ impl Routes {
     /// Whether the answerer of the pending puts went silent before `time`, while the network was reliable. Such a
     /// follower has probably crashed, so its timeouts must not count as message loss.
     fn is_old_silence<C: Command>(&self, consensus: &Consensus<C>, time: Time) -> bool {
-        let silence = self.awaited.and_then(|(id, _)| self.silence(consensus, id));
-        silence.is_some_and(|it| !it.may_have_heard && it.since.is_some_and(|since| since < time))
+        let silence = self
+            .awaited_answerer
+            .and_then(|(id, _)| self.silence(consensus, id));
+        silence.is_some_and(|it| !it.was_lossy && it.since.is_some_and(|since| since < time))
     }
 
-    fn unanswered<C: Command>(&self, consensus: &Consensus<C>, attempt: Attempt) -> Unanswered {
+    fn retry_model<C: Command>(&self, consensus: &Consensus<C>, attempt: Attempt) -> RetryModel {
         let log = consensus.log();
-        let uncommitted = log.last_index().0 - log.commit().0;
-        let route = u32::try_from(consensus.members().quorum() - 1).unwrap_or(u32::MAX);
-        Unanswered {
+        let uncommitted = log.last_index().0 - log.commit_index().0;
+        let route_len = u32::try_from(consensus.members().quorum() - 1).unwrap_or(u32::MAX);
+        RetryModel {
             delivery: self.delivery,
-            arrival: self.delivery.arrival(route + 1),
-            route,
+            arrival_probability: self.delivery.arrival_probability(route_len + 1),
+            route_len,
             failures: attempt.failures,
             copies: attempt.copies,
             // The benefit of a retry is estimated from the number of uncommitted entries. Use a minimum of 1: even when
             // everything is committed, it is useful to ask the answerer whether it has answered its puts.
             entries: u32::try_from(uncommitted).unwrap_or(u32::MAX).max(1),
-            reads: u32::try_from(self.reads).unwrap_or(u32::MAX),
-            gap: self.gaps.expected(),
-            longest: consensus.options().timing.retry_max,
+            reads: u32::try_from(self.waiting_reads).unwrap_or(u32::MAX),
+            entry_interval: self.intervals.expected(),
+            retry_max: consensus.options().timing.retry_max,
         }
     }
 
-    fn offer<C: Command>(&self, consensus: &Consensus<C>, facts: &Unanswered, way: Way) -> Offer {
-        match way {
-            Way::Route => facts.route(),
-            Way::Everybody => facts.directly(self.lacking(consensus).len()),
-            Way::Ask(_) => facts.directly(1),
+    fn estimate<C: Command>(
+        &self,
+        consensus: &Consensus<C>,
+        model: &RetryModel,
+        method: RetryMethod,
+    ) -> RetryEstimate {
+        match method {
+            RetryMethod::Route => model.estimate_route(),
+            RetryMethod::Direct => model.estimate_direct(self.lagging_followers(consensus).len()),
+            RetryMethod::Poll(_) => model.estimate_direct(1),
         }
     }
 
-    fn send_way<C: Command>(&self, consensus: &mut Consensus<C>, way: Way) {
-        match way {
-            Way::Route => self.send_route(consensus, self.route_end(consensus)),
-            Way::Everybody => self.send_to_all_lacking(consensus),
-            Way::Ask(awaited) => self.send(consensus, &[awaited], true),
+    fn send_retry<C: Command>(&self, consensus: &mut Consensus<C>, method: RetryMethod) {
+        match method {
+            RetryMethod::Route => self.send_route(consensus, self.route_end(consensus)),
+            RetryMethod::Direct => self.send_to_lagging(consensus),
+            RetryMethod::Poll(awaited) => self.send(consensus, &[awaited], true),
         }
     }
 
@@ -581,14 +593,14 @@ impl Routes {
     pub fn fingerprint<C: Command>(
         &self,
         consensus: &Consensus<C>,
-        measure: Measure,
+        scale: TimeScale,
         hasher: &mut impl Hasher,
     ) {
         let Routes {
             options,
             term,
             // Not hashed: this is derived from the followers' progress, which is hashed with the Raft state.
-            held: _,
+            quorum_index: _,
             progress_at,
             dispatched,
             is_announced,
@@ -596,10 +608,10 @@ impl Routes {
             delivery,
             // Not hashed: this only serves to correct the estimated loss rate, which never changes in the model
             // checker.
-            taken_for_lost: _,
-            gaps,
-            awaited,
-            reads,
+            presumed_lost: _,
+            intervals,
+            awaited_answerer,
+            waiting_reads,
             next_end,
             silent,
         } = self;
@@ -607,20 +619,27 @@ impl Routes {
             return;
         };
         let timing = &consensus.options().timing;
-        let doubt = timing.quorum_doubt.max(timing.overdue());
+        let doubt = timing.quorum_doubt.max(timing.max_response_timeout());
         let lossy = silent.iter().map(|(id, _, is_lossy)| (id, is_lossy));
         lossy.for_each(|it| it.hash(hasher));
-        (term, measure.age(*progress_at, doubt), dispatched).hash(hasher);
-        (is_announced, delivery, awaited, reads, next_end).hash(hasher);
+        (term, scale.age(*progress_at, doubt), dispatched).hash(hasher);
+        (
+            is_announced,
+            delivery,
+            awaited_answerer,
+            waiting_reads,
+            next_end,
+        )
+            .hash(hasher);
         // The intervals between entries only affect how long the leader postpones a retry to save messages. If messages
         // cost nothing, it never postpones, so the intervals need no hashing.
         if !options.message_price.is_zero() {
-            let last = gaps.last().map(|at| measure.age(at, Duration::MAX));
-            (last, gaps.expected()).hash(hasher);
+            let last = intervals.last().map(|at| scale.age(at, Duration::MAX));
+            (last, intervals.expected()).hash(hasher);
         }
         attempt.is_some().hash(hasher);
         if let Some(attempt) = attempt {
-            attempt.fingerprint(measure, consensus.patience(), options, hasher);
+            attempt.fingerprint(scale, consensus.response_timeout(), options, hasher);
         }
         // Hash the order in which the followers were last sent a message, and the order in which they last responded.
         // Both affect which followers get the next append.
@@ -637,7 +656,7 @@ impl Routes {
 }
 
 /// If `message` acknowledges or rejects an append, returns the time at which the leader sent that append.
-pub fn responds_to<C>(message: &Message<C>) -> Option<Time> {
+pub fn echoed_sent_at<C>(message: &Message<C>) -> Option<Time> {
     match &message.body {
         Body::AppendResponse(response) if !response.receipts.is_empty() => Some(response.sent_at),
         _ => None,

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::consensus::configuration::Seat;
+use crate::consensus::configuration::MemberConfig;
 use crate::consensus::snapshot::Snapshot;
-use crate::consensus::spans::Spans;
+use crate::consensus::term_starts::TermStarts;
 use crate::consensus::{
     Command, Configuration, HardState, Incarnation, Index, LogId, Payload, Term,
 };
 use crate::id::Id;
 
 /// A command that can be stored on a disk.
-pub trait Recorded: Command {
+pub trait Storable: Command {
     /// Appends the encoded command to `to`. The encoding has at least one byte.
     fn write(&self, to: &mut Vec<u8>);
 
@@ -30,7 +30,7 @@ pub trait Recorded: Command {
 
 /// The on-disk form of two additions to Raft's persistent state. Both guard against replicas that have lost their data.
 #[derive(Debug, Serialize, Deserialize)]
-struct Others {
+struct DataLossGuard {
     is_newcomer: bool,
     /// The ID and last known incarnation of each peer. An incarnation is a number that changes when a replica restarts
     /// without its state.
@@ -50,9 +50,9 @@ struct StoredConfiguration {
 }
 
 fn write_configuration(configuration: &Configuration, to: &mut Vec<u8>) {
-    let seats = configuration.seats.iter();
+    let members = configuration.seats.iter();
     let stored = StoredConfiguration {
-        seats: seats
+        seats: members
             .map(|(id, it)| (*id, it.address.clone(), it.is_voter, it.ticket))
             .collect(),
         removed: configuration.removed.iter().copied().collect(),
@@ -63,10 +63,10 @@ fn write_configuration(configuration: &Configuration, to: &mut Vec<u8>) {
 
 fn read_configuration(bytes: &[u8]) -> Result<Configuration, String> {
     let stored: StoredConfiguration = read(bytes)?;
-    let seat = |(id, address, is_voter, ticket)| {
+    let member = |(id, address, is_voter, ticket)| {
         (
             id,
-            Seat {
+            MemberConfig {
                 address,
                 is_voter,
                 ticket,
@@ -74,7 +74,7 @@ fn read_configuration(bytes: &[u8]) -> Result<Configuration, String> {
         )
     };
     let configuration = Configuration {
-        seats: stored.seats.into_iter().map(seat).collect(),
+        seats: stored.seats.into_iter().map(member).collect(),
         removed: stored.removed.into_iter().collect(),
         lease: stored.lease,
     };
@@ -83,7 +83,7 @@ fn read_configuration(bytes: &[u8]) -> Result<Configuration, String> {
 }
 
 /// Clears `to`, and encodes an entry's payload into it. For a no-op, `to` stays empty.
-pub fn write_payload<C: Recorded>(payload: &Payload<C>, to: &mut Vec<u8>) {
+pub fn write_payload<C: Storable>(payload: &Payload<C>, to: &mut Vec<u8>) {
     to.clear();
     match payload {
         Payload::Noop => {}
@@ -106,7 +106,7 @@ pub fn write_payload<C: Recorded>(payload: &Payload<C>, to: &mut Vec<u8>) {
 /// # Errors
 ///
 /// If the bytes are not a valid payload.
-pub fn read_payload<C: Recorded>(bytes: &[u8]) -> Result<Payload<C>, String> {
+pub fn read_payload<C: Storable>(bytes: &[u8]) -> Result<Payload<C>, String> {
     match bytes.strip_prefix(CONFIGURATION) {
         Some(rest) => Ok(Payload::Configuration(Box::new(read_configuration(rest)?))),
         None if bytes.is_empty() => Ok(Payload::Noop),
@@ -116,27 +116,27 @@ pub fn read_payload<C: Recorded>(bytes: &[u8]) -> Result<Payload<C>, String> {
 
 /// Encodes the part of the hard state that guards against data loss: whether this replica has yet to catch up after
 /// starting empty, and its peers' incarnations (IDs that change when a peer loses its data).
-pub fn write_others(state: &HardState) -> Vec<u8> {
-    let known = state.known.iter();
+pub fn write_data_loss_guard(state: &HardState) -> Vec<u8> {
+    let known = state.peer_incarnations.iter();
     let mut bytes = Vec::new();
-    let others = Others {
+    let guard = DataLossGuard {
         is_newcomer: state.is_newcomer,
         known: known
             .map(|(id, incarnation)| (id.0, incarnation.0))
             .collect(),
     };
-    write(&others, &mut bytes);
+    write(&guard, &mut bytes);
     bytes
 }
 
-/// Decodes the output of [`write_others`]. Returns whether this replica has yet to catch up after starting empty, and
-/// each peer's incarnation (an ID that changes when the peer loses its data).
+/// Decodes the output of [`write_data_loss_guard`]. Returns whether this replica has yet to catch up after starting
+/// empty, and each peer's incarnation (an ID that changes when the peer loses its data).
 ///
 /// # Errors
 ///
 /// If the bytes are invalid.
-pub fn read_others(bytes: &[u8]) -> Result<(bool, Vec<(Id, Incarnation)>), String> {
-    let Others { is_newcomer, known } = read(bytes)?;
+pub fn read_data_loss_guard(bytes: &[u8]) -> Result<(bool, Vec<(Id, Incarnation)>), String> {
+    let DataLossGuard { is_newcomer, known } = read(bytes)?;
     let known = known.into_iter();
     let known = known.map(|(id, incarnation)| (Id(id), Incarnation(incarnation)));
     Ok((is_newcomer, known.collect()))
@@ -160,7 +160,7 @@ pub fn read_index(bytes: &[u8]) -> Result<Index, String> {
 
 /// Encodes a snapshot's metadata: the index at which each term begins, then the cluster configuration, if any.
 pub fn write_extra(snapshot: &Snapshot) -> Vec<u8> {
-    let firsts = snapshot.spans.firsts().iter();
+    let firsts = snapshot.term_starts.firsts().iter();
     let firsts: Vec<(u64, u64)> = firsts.map(|id| (id.term.0, id.index.0)).collect();
     let mut bytes = Vec::new();
     write(&firsts, &mut bytes);
@@ -175,7 +175,10 @@ pub fn write_extra(snapshot: &Snapshot) -> Vec<u8> {
 /// # Errors
 ///
 /// If the bytes are invalid.
-pub fn read_extra(bytes: &[u8], last: LogId) -> Result<(Spans, Option<Configuration>), String> {
+pub fn read_extra(
+    bytes: &[u8],
+    last: LogId,
+) -> Result<(TermStarts, Option<Configuration>), String> {
     let (firsts, rest): (Vec<(u64, u64)>, _) = take(bytes)?;
     let configuration = (!rest.is_empty()).then(|| read_configuration(rest));
     let firsts = firsts.into_iter().map(|(term, index)| LogId {
@@ -183,7 +186,7 @@ pub fn read_extra(bytes: &[u8], last: LogId) -> Result<(Spans, Option<Configurat
         index: Index(index),
     });
     Ok((
-        Spans::new(firsts.collect(), last)?,
+        TermStarts::new(firsts.collect(), last)?,
         configuration.transpose()?,
     ))
 }
@@ -260,10 +263,10 @@ mod tests {
             voted_for: None,
             incarnation: Incarnation(9),
             is_newcomer: true,
-            known: vec![(Id(7), Incarnation(u32::MAX)), (Id(8), Incarnation(0))],
+            peer_incarnations: vec![(Id(7), Incarnation(u32::MAX)), (Id(8), Incarnation(0))],
         };
-        let read = read_others(&write_others(&state));
-        assert_eq!(read, Ok((true, state.known)));
+        let read = read_data_loss_guard(&write_data_loss_guard(&state));
+        assert_eq!(read, Ok((true, state.peer_incarnations)));
         assert_eq!(read_index(&write_index(Index(300))), Ok(Index(300)));
     }
 }

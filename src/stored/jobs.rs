@@ -2,32 +2,33 @@
 
 use std::sync::Arc;
 
-use super::codec::{self, Recorded};
+use super::codec::{self, Storable};
 use crate::consensus::snapshot::Snapshot;
 use crate::consensus::{HardState, Write};
 use crate::disk::writer::Pieces;
-use crate::disk::{About, Batch, HardState as StoredState, Job};
+use crate::disk::{Batch, HardState as StoredState, Job, SnapshotMeta};
 
 /// The key of the on-disk metadata that guards against lost disks. The value holds each peer's incarnation, and whether
 /// this replica is still catching up after starting empty.
-pub(super) const OTHERS: u8 = 1;
+pub(super) const DATA_LOSS_GUARD_KEY: u8 = 1;
 /// The key of the on-disk metadata that the application attaches to each write, such as the commit index.
-pub(super) const BESIDE: u8 = 2;
-/// The lowest key under which the application may store its own metadata with [`keep`]. Lower keys are reserved.
-pub const FIRST_KEPT: u8 = 3;
+pub(super) const ATTACHMENT_KEY: u8 = 2;
+/// The lowest key under which the application may store its own metadata with [`set_metadata`]. Lower keys are
+/// reserved.
+pub const FIRST_METADATA_KEY: u8 = 3;
 
 /// The size limit for one atomic write to the log (a batch), in bytes. Larger changes are split into several batches,
 /// so a crash may leave only the first few on disk.
 const MAX_BATCH_BYTES: usize = 4 << 20;
 /// Initial capacity for an encoded entry.
-const USUAL_BYTES: usize = 256;
+const INITIAL_CAPACITY: usize = 256;
 /// Snapshots are written in pieces of about this many bytes. A piece is longer only if it holds a single large item of
 /// the store, such as a key with its value.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// Translates a change of the Raft state into jobs for the disk thread. `beside` is application metadata to store with
-/// the change. The last job is always a `Job::Write`, and its completion makes the whole change durable.
-pub fn jobs<C: Recorded>(write: &Write<C>, beside: &[u8]) -> Vec<Job> {
+/// Translates a change of the Raft state into jobs for the disk thread. `attachment` is application metadata to store
+/// with the change. The last job is always a `Job::Write`, and its completion makes the whole change durable.
+pub fn jobs<C: Storable>(write: &Write<C>, attachment: &[u8]) -> Vec<Job> {
     let Write {
         number: _,
         snapshot,
@@ -36,38 +37,38 @@ pub fn jobs<C: Recorded>(write: &Write<C>, beside: &[u8]) -> Vec<Job> {
         entries,
         hard_state,
     } = write;
-    let replace = |snapshot| Job::Replace(about(snapshot), pieces(snapshot));
+    let replace = |snapshot| Job::InstallSnapshot(snapshot_meta(snapshot), pieces(snapshot));
     let mut jobs: Vec<Job> = snapshot.iter().map(replace).collect();
     let mut batch = Batch::new();
     if let Some(index) = truncate_after {
         batch.truncate_after(index.0);
     }
-    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
     for (entry, index) in entries.iter().zip(first.0..) {
         codec::write_payload(&entry.payload, &mut bytes);
         if !batch.is_empty() && batch.bytes() + bytes.len() > MAX_BATCH_BYTES {
             jobs.push(Job::Write(std::mem::take(&mut batch)));
         }
-        batch.entry(index, entry.term.0, &bytes);
+        batch.append_entry(index, entry.term.0, &bytes);
     }
     if let Some(state) = hard_state {
-        batch.hard_state(stored_state(state));
-        batch.keep(OTHERS, &codec::write_others(state));
+        batch.set_hard_state(stored_state(state));
+        batch.set_metadata(DATA_LOSS_GUARD_KEY, &codec::write_data_loss_guard(state));
     }
-    batch.keep(BESIDE, beside);
+    batch.set_metadata(ATTACHMENT_KEY, attachment);
     jobs.push(Job::Write(batch));
     jobs
 }
 
-/// Creates a disk job that stores `bytes` as application metadata under the key `number`, replacing any previous value.
+/// Creates a disk job that stores `bytes` as application metadata under the key `key`, replacing any previous value.
 ///
 /// # Panics
 ///
-/// If the number is below [`FIRST_KEPT`], or the value is longer than [`Batch::MAX_KEPT_BYTES`].
-pub fn keep(number: u8, bytes: &[u8]) -> Job {
-    assert!(number >= FIRST_KEPT, "{number} is reserved for consensus");
+/// If the number is below [`FIRST_METADATA_KEY`], or the value is longer than [`Batch::MAX_METADATA_BYTES`].
+pub fn set_metadata(key: u8, bytes: &[u8]) -> Job {
+    assert!(key >= FIRST_METADATA_KEY, "{key} is reserved for consensus");
     let mut batch = Batch::new();
-    batch.keep(number, bytes);
+    batch.set_metadata(key, bytes);
     Job::Write(batch)
 }
 
@@ -80,9 +81,9 @@ fn stored_state(state: &HardState) -> StoredState {
 }
 
 /// The metadata that is stored with a snapshot, such as its last index and term.
-pub fn about(snapshot: &Snapshot) -> About {
+pub fn snapshot_meta(snapshot: &Snapshot) -> SnapshotMeta {
     let last = snapshot.last;
-    About {
+    SnapshotMeta {
         index: last.index.0,
         term: last.term.0,
         extra: codec::write_extra(snapshot),
@@ -93,7 +94,8 @@ pub fn about(snapshot: &Snapshot) -> About {
 pub fn pieces(snapshot: &Snapshot) -> Box<dyn Pieces> {
     let (state, mut done) = (Arc::clone(&snapshot.state), 0);
     Box::new(std::iter::from_fn(move || {
-        let (items, end) = (done < state.items()).then(|| state.part(done, PIECE_BYTES))?;
+        let (items, end) =
+            (done < state.item_count()).then(|| state.encode_part(done, PIECE_BYTES))?;
         done = end;
         Some(items)
     }))

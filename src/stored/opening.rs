@@ -6,17 +6,18 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
-use super::codec::{self, Recorded};
-use super::jobs::{BESIDE, FIRST_KEPT, OTHERS};
+use super::codec::{self, Storable};
+use super::jobs::{ATTACHMENT_KEY, DATA_LOSS_GUARD_KEY, FIRST_METADATA_KEY};
 use crate::consensus::snapshot::{Restorable, Snapshot};
-use crate::consensus::spans::{MAX_SPANS, Spans};
+use crate::consensus::term_starts::{MAX_TERM_STARTS, TermStarts};
 use crate::consensus::{
     Configuration, Entry, HardState, Incarnation, Index, LogId, Members, Payload, Restored, Term,
 };
-use crate::disk::found::CUT_PIECE_BYTES;
 use crate::disk::real::RealFiles;
+use crate::disk::recovered::LEGACY_PIECE_BYTES;
 use crate::disk::{
-    self, Directory, DirectoryOwner, Files, Found, Recovered, Settings, TornTail, Writer,
+    self, Directory, DirectoryOwner, Files, RecoveredItem, RecoveredMetadata, Settings, TornTail,
+    Writer,
 };
 use crate::id::Id;
 
@@ -28,10 +29,10 @@ pub const LOG_BYTES: usize = 16 << 20;
 #[derive(Debug)]
 pub struct Contents<C, S> {
     /// The replica's state; `None` if the directory holds no Raft state yet.
-    pub memory: Option<Memory<C, S>>,
-    /// Application metadata that was stored with [`keep`](super::jobs::keep) under one-byte keys. Each key has its
-    /// latest value.
-    pub kept: BTreeMap<u8, Vec<u8>>,
+    pub recovered: Option<Recovered<C, S>>,
+    /// Application metadata that was stored with [`set_metadata`](super::jobs::set_metadata) under one-byte keys. Each
+    /// key has its latest value.
+    pub metadata: BTreeMap<u8, Vec<u8>>,
     /// The half-written end of the log, if a crash left one. Recovery has discarded it.
     pub torn: Option<TornTail>,
     /// The size of the snapshot plus all later entries, in bytes. This much must be read at startup.
@@ -40,22 +41,23 @@ pub struct Contents<C, S> {
 
 /// A replica's recovered state: its Raft state, its store, and the caller's own metadata.
 #[derive(Debug)]
-pub struct Memory<C, S> {
+pub struct Recovered<C, S> {
     /// The Raft state: term, vote, snapshot and log.
     pub consensus: Restored<C>,
     /// The store, restored from the snapshot in `consensus`; empty if there is no snapshot.
     pub store: S,
     /// The latest value of the metadata that the application stores with each Raft write, such as a commit index.
-    pub beside: Vec<u8>,
+    pub attachment: Vec<u8>,
 }
 
 /// A state machine that recovery can rebuild from the snapshot and the log on disk.
-pub trait Rebuilt<C>: Restorable {
+pub trait Recoverable<C>: Restorable {
     /// Whether these snapshot bytes end with a complete item, such as a key and its value. Earlier releases split long
-    /// pieces at [`CUT_PIECE_BYTES`], even within an item. So recovery asks this after each piece of exactly that size.
-    fn are_whole(items: &[u8]) -> bool;
+    /// pieces at [`LEGACY_PIECE_BYTES`], even within an item. So recovery asks this after each piece of exactly that
+    /// size.
+    fn ends_with_whole_item(items: &[u8]) -> bool;
 
-    /// Decodes the commit index from `beside`, the application's metadata in a stored write. Recovery may apply the
+    /// Decodes the commit index from `attachment`, the application's metadata in a stored write. Recovery may apply the
     /// entries up to this index and drop them from memory.
     ///
     /// Return `None` to keep recovery from applying any entries. That is necessary if applying has side effects, such
@@ -64,7 +66,7 @@ pub trait Rebuilt<C>: Restorable {
     /// # Errors
     ///
     /// If the bytes are invalid.
-    fn committed(beside: &[u8]) -> Result<Option<Index>, String>;
+    fn commit_index(attachment: &[u8]) -> Result<Option<Index>, String>;
 
     /// Applies a committed command. The command has already been validated.
     fn apply(&mut self, command: &C);
@@ -72,9 +74,9 @@ pub trait Rebuilt<C>: Restorable {
 
 /// The parameters for opening a replica's directory.
 #[derive(Debug)]
-pub struct Starting<S> {
+pub struct RecoveryOptions<S> {
     /// The replica and the cluster that the directory must belong to.
-    pub whose: DirectoryOwner,
+    pub owner: DirectoryOwner,
     /// The cluster's initial members. A configuration in the log overrides them.
     pub members: Members,
     /// An empty store.
@@ -90,13 +92,13 @@ pub struct Starting<S> {
 ///
 /// An error message: the directory belongs to another replica, another process uses it, it is damaged, or the file
 /// system reports an error.
-pub fn open<C: Recorded, S: Rebuilt<C>>(
+pub fn open<C: Storable, S: Recoverable<C>>(
     path: &Path,
-    starting: Starting<S>,
+    options: RecoveryOptions<S>,
     wake: impl Fn() + Send + 'static,
 ) -> Result<(Writer, Contents<C, S>), String> {
     let files = RealFiles::lock(path).map_err(|error| error.to_string())?;
-    let (directory, contents) = read(files, Settings::default(), starting)?;
+    let (directory, contents) = read(files, Settings::default(), options)?;
     if let Some(torn) = &contents.torn {
         log::info!("a crash had left something unfinished, which is cut off: {torn}");
     }
@@ -108,33 +110,33 @@ pub fn open<C: Recorded, S: Rebuilt<C>>(
 /// # Errors
 ///
 /// As for [`open`].
-pub fn read<F: Files, C: Recorded, S: Rebuilt<C>>(
+pub fn read<F: Files, C: Storable, S: Recoverable<C>>(
     files: F,
     settings: Settings,
-    starting: Starting<S>,
+    options: RecoveryOptions<S>,
 ) -> Result<(Directory<F>, Contents<C, S>), String> {
-    let whose = starting.whose;
-    let mut reading = Reading {
-        starting,
-        begun: Vec::new(),
+    let owner = options.owner;
+    let mut recovery = Recovery {
+        options,
+        partial_item: Vec::new(),
         applied: LogId::default(),
-        firsts: Vec::new(),
+        term_starts: Vec::new(),
         configuration: None,
         commit: None,
         entries: VecDeque::new(),
         held_bytes: 0,
         bytes: 0,
     };
-    let place = files.place("");
-    let opened = Directory::open_in(files, whose, settings, |found| reading.take(found));
+    let path = files.display_path("");
+    let opened = Directory::open_in(files, owner, settings, |found| recovery.replay(found));
     let (directory, recovered) = opened.map_err(|error| error.to_string())?;
-    let contents = reading.end(recovered);
-    let contents = contents.map_err(|problem| format!("{place}: {problem}"))?;
+    let contents = recovery.finish(recovered);
+    let contents = contents.map_err(|problem| format!("{path}: {problem}"))?;
     Ok((directory, contents))
 }
 
 /// Returns the cluster ID and replica ID to record in a data directory. The cluster ID is a hash of all member IDs.
-pub fn whose(id: Id, peers: &[Id]) -> DirectoryOwner {
+pub fn directory_owner(id: Id, peers: &[Id]) -> DirectoryOwner {
     const START: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
     let mut members: Vec<Id> = peers.iter().copied().chain([id]).collect();
@@ -152,15 +154,15 @@ pub fn whose(id: Id, peers: &[Id]) -> DirectoryOwner {
 }
 
 /// The state of an unfinished recovery.
-struct Reading<C, S> {
-    starting: Starting<S>,
+struct Recovery<C, S> {
+    options: RecoveryOptions<S>,
     /// Snapshot bytes that cannot be decoded until the next chunk is read. In files from earlier releases, a large
     /// value can span several chunks.
-    begun: Vec<u8>,
+    partial_item: Vec<u8>,
     /// The last entry that was applied to the store.
     applied: LogId,
-    /// The first applied entry of each term. Only the latest `MAX_SPANS` terms are kept.
-    firsts: Vec<LogId>,
+    /// The first applied entry of each term. Only the latest `MAX_TERM_STARTS` terms are kept.
+    term_starts: Vec<LogId>,
     /// The configuration in force at the last applied entry.
     configuration: Option<Configuration>,
     /// The commit index read from disk, up to which recovery may apply entries. `None` if none is known.
@@ -173,20 +175,20 @@ struct Reading<C, S> {
     bytes: usize,
 }
 
-impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
-    fn take(&mut self, found: Found<'_>) -> Result<(), String> {
+impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
+    fn replay(&mut self, found: RecoveredItem<'_>) -> Result<(), String> {
         match found {
-            Found::Snapshot(about) => {
+            RecoveredItem::Snapshot(about) => {
                 self.applied = LogId {
                     term: Term(about.term),
                     index: Index(about.index),
                 };
                 let (spans, configuration) = codec::read_extra(&about.extra, self.applied)?;
                 self.configuration = configuration;
-                self.firsts = spans.firsts().to_vec();
+                self.term_starts = spans.firsts().to_vec();
             }
-            Found::Piece(piece) => self.take_piece(piece)?,
-            Found::Entry(disk::Entry { index, term, bytes }) => {
+            RecoveredItem::Piece(piece) => self.replay_piece(piece)?,
+            RecoveredItem::Entry(disk::Entry { index, term, bytes }) => {
                 self.bytes += bytes.len();
                 self.held_bytes += bytes.len();
                 let payload = codec::read_payload(bytes);
@@ -194,9 +196,9 @@ impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
                 let term = Term(term);
                 self.entries
                     .push_back((Entry { term, payload }, bytes.len()));
-                self.apply(self.starting.log_bytes)?;
+                self.shrink_log_to(self.options.log_bytes)?;
             }
-            Found::TruncateAfter(index) => {
+            RecoveredItem::TruncateAfter(index) => {
                 let kept = index.checked_sub(self.applied.index.0);
                 let kept = kept.ok_or_else(|| {
                     format!("entries behind {index} are cut off, which were committed")
@@ -206,33 +208,35 @@ impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
             }
             // Files from earlier releases have an empty record in place of the commit index. If this replica is the
             // only voter, all its stored entries are committed anyway.
-            Found::Kept(BESIDE, []) if self.starting.members.votes_alone() => {
+            RecoveredItem::Metadata(ATTACHMENT_KEY, []) if self.options.members.is_sole_voter() => {
                 self.commit = Some(Index(u64::MAX));
             }
-            Found::Kept(BESIDE, beside) => self.commit = S::committed(beside)?,
-            Found::Kept(..) => {}
+            RecoveredItem::Metadata(ATTACHMENT_KEY, attachment) => {
+                self.commit = S::commit_index(attachment)?
+            }
+            RecoveredItem::Metadata(..) => {}
         }
         Ok(())
     }
 
-    fn take_piece(&mut self, piece: &[u8]) -> Result<(), String> {
+    fn replay_piece(&mut self, piece: &[u8]) -> Result<(), String> {
         self.bytes += piece.len();
-        let may_go_on = piece.len() == CUT_PIECE_BYTES;
-        if self.begun.is_empty() && !may_go_on {
-            return self.starting.store.take_in(piece);
+        let may_go_on = piece.len() == LEGACY_PIECE_BYTES;
+        if self.partial_item.is_empty() && !may_go_on {
+            return self.options.store.load_part(piece);
         }
-        self.begun.extend_from_slice(piece);
-        if may_go_on && !S::are_whole(&self.begun) {
+        self.partial_item.extend_from_slice(piece);
+        if may_go_on && !S::ends_with_whole_item(&self.partial_item) {
             return Ok(());
         }
-        self.starting
+        self.options
             .store
-            .take_in(&std::mem::take(&mut self.begun))
+            .load_part(&std::mem::take(&mut self.partial_item))
     }
 
     /// Shrinks the in-memory log to the given size, as far as possible, by applying and dropping its oldest committed
     /// entries.
-    fn apply(&mut self, held_bytes: usize) -> Result<(), String> {
+    fn shrink_log_to(&mut self, held_bytes: usize) -> Result<(), String> {
         while self.held_bytes > held_bytes
             && self.commit > Some(self.applied.index)
             && let Some((entry, bytes)) = self.entries.pop_front()
@@ -244,78 +248,89 @@ impl<C: Recorded, S: Rebuilt<C>> Reading<C, S> {
                 return Err(wrong(format!("it is of {term}, behind {}", self.applied)));
             }
             self.applied = LogId { term, index };
-            if self.firsts.last().is_none_or(|first| first.term < term) {
-                if self.firsts.len() == MAX_SPANS {
-                    self.firsts.remove(0);
+            if self
+                .term_starts
+                .last()
+                .is_none_or(|first| first.term < term)
+            {
+                if self.term_starts.len() == MAX_TERM_STARTS {
+                    self.term_starts.remove(0);
                 }
-                self.firsts.push(self.applied);
+                self.term_starts.push(self.applied);
             }
-            entry.check(index, &self.starting.members).map_err(wrong)?;
+            entry.check(index, &self.options.members).map_err(wrong)?;
             match entry.payload {
                 Payload::Noop => {}
-                Payload::Command(command) => self.starting.store.apply(&command),
+                Payload::Command(command) => self.options.store.apply(&command),
                 Payload::Configuration(configuration) => self.configuration = Some(*configuration),
             }
         }
         Ok(())
     }
 
-    fn end(self, recovered: Recovered) -> Result<Contents<C, S>, String> {
-        let Recovered {
+    fn finish(self, stored: RecoveredMetadata) -> Result<Contents<C, S>, String> {
+        let RecoveredMetadata {
             hard_state,
-            mut kept,
+            metadata: mut kept,
             torn,
-        } = recovered;
-        let (others, beside) = (kept.remove(&OTHERS), kept.remove(&BESIDE));
-        kept.retain(|&number, _| number >= FIRST_KEPT);
+        } = stored;
+        let (guard, attachment) = (
+            kept.remove(&DATA_LOSS_GUARD_KEY),
+            kept.remove(&ATTACHMENT_KEY),
+        );
+        kept.retain(|&number, _| number >= FIRST_METADATA_KEY);
         let bytes = self.bytes;
-        let memory = match hard_state {
+        let recovered = match hard_state {
             None => None,
             Some(state) => {
-                let others = others.ok_or("the stored hard state lacks the peers' lives")?;
-                let (is_newcomer, known) = codec::read_others(&others)
+                let guard = guard.ok_or("the stored hard state lacks the peers' lives")?;
+                let (is_newcomer, peer_incarnations) = codec::read_data_loss_guard(&guard)
                     .map_err(|problem| format!("the stored lives of the peers: {problem}"))?;
                 let hard_state = HardState {
                     term: Term(state.term),
                     voted_for: state.vote.map(Id),
                     incarnation: Incarnation(state.incarnation),
                     is_newcomer,
-                    known,
+                    peer_incarnations,
                 };
-                let beside = beside.ok_or("the stored hard state stands alone")?;
-                Some(self.memory(hard_state, beside)?)
+                let attachment = attachment.ok_or("the stored hard state stands alone")?;
+                Some(self.into_recovered(hard_state, attachment)?)
             }
         };
         Ok(Contents {
-            memory,
-            kept,
+            recovered,
+            metadata: kept,
             torn,
             bytes,
         })
     }
 
-    fn memory(self, hard_state: HardState, beside: Vec<u8>) -> Result<Memory<C, S>, String> {
+    fn into_recovered(
+        self,
+        hard_state: HardState,
+        attachment: Vec<u8>,
+    ) -> Result<Recovered<C, S>, String> {
         let last = self.applied;
-        if !self.begun.is_empty() {
+        if !self.partial_item.is_empty() {
             return Err("the stored snapshot ends within an item".to_owned());
         }
         let snapshot = match last.index {
             Index::ZERO => None,
             _ => Some(Snapshot {
                 last,
-                spans: Spans::new(self.firsts, last)?,
+                term_starts: TermStarts::new(self.term_starts, last)?,
                 configuration: self.configuration,
-                state: self.starting.store.state(),
+                state: self.options.store.snapshot_state(),
             }),
         };
-        Ok(Memory {
+        Ok(Recovered {
             consensus: Restored {
                 hard_state,
                 snapshot,
                 entries: self.entries.into_iter().map(|(entry, _)| entry).collect(),
             },
-            store: self.starting.store,
-            beside,
+            store: self.options.store,
+            attachment,
         })
     }
 }

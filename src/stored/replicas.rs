@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::codec::{self, Recorded};
-use super::jobs::{about, jobs, pieces};
-use super::opening::{self, LOG_BYTES, Memory, Rebuilt, Starting};
+use super::codec::{self, Storable};
+use super::jobs::{jobs, pieces, snapshot_meta};
+use super::opening::{self, LOG_BYTES, Recoverable, Recovered, RecoveryOptions};
 use crate::consensus::{Index, Members};
 use crate::disk::{Job, Writer};
 use crate::id::Id;
@@ -33,7 +33,7 @@ enum Stored<'a> {
     },
 }
 
-impl Recorded for Command {
+impl Storable for Command {
     fn write(&self, to: &mut Vec<u8>) {
         let stored = match self {
             Command::Put(put) => Stored::Put {
@@ -76,13 +76,13 @@ impl Recorded for Command {
     }
 }
 
-impl Rebuilt<Command> for Store {
-    fn are_whole(_: &[u8]) -> bool {
+impl Recoverable<Command> for Store {
+    fn ends_with_whole_item(_: &[u8]) -> bool {
         // A put is under 64 KiB, too small to be split across snapshot chunks.
         true
     }
 
-    fn committed(_: &[u8]) -> Result<Option<Index>, String> {
+    fn commit_index(_: &[u8]) -> Result<Option<Index>, String> {
         // Apply no entries during recovery. An answerer answers a put when it applies the put, but recovery cannot send
         // answers. Clients may still be waiting, so the running replica applies the entries later.
         Ok(None)
@@ -103,13 +103,13 @@ pub fn jobs_of(write: &Write) -> Vec<Job> {
 /// Submits the replica's pending changes to the disk writer. Also submits a new snapshot, if there is one and the
 /// writer has finished the previous snapshot. Returns whether a snapshot was submitted.
 pub fn store(replica: &mut Replica, writer: &Writer) -> bool {
-    if let Some(write) = replica.writes() {
+    if let Some(write) = replica.take_write() {
         writer.submit(write.consensus.number, jobs_of(&write));
     }
-    if !writer.progress().is_copying
+    if !writer.progress().is_compacting
         && let Some(snapshot) = replica.snapshot_to_store()
     {
-        writer.copy(about(&snapshot), pieces(&snapshot));
+        writer.compact(snapshot_meta(&snapshot), pieces(&snapshot));
         return true;
     }
     false
@@ -127,17 +127,17 @@ pub fn open(
     options: &Options,
     wake: impl Fn() + Send + 'static,
 ) -> Result<(Writer, Option<Restored>), String> {
-    let starting = Starting {
-        whose: opening::whose(id, peers),
+    let recovery_options = RecoveryOptions {
+        owner: opening::directory_owner(id, peers),
         members: Members::new(id, peers),
         store: empty_store(options),
         log_bytes: LOG_BYTES,
     };
-    let (writer, contents) = opening::open(path, starting, wake)?;
-    let memory = contents.memory.map(restored).transpose();
+    let (writer, contents) = opening::open(path, recovery_options, wake)?;
+    let recovered = contents.recovered.map(restored).transpose();
     Ok((
         writer,
-        memory.map_err(|problem| format!("{}: {problem}", path.display()))?,
+        recovered.map_err(|problem| format!("{}: {problem}", path.display()))?,
     ))
 }
 
@@ -150,12 +150,12 @@ pub fn empty_store(options: &Options) -> Store {
 /// # Errors
 ///
 /// If the stored state is invalid.
-pub fn restored(found: Memory<Command, Store>) -> Result<Restored, String> {
-    let settled = codec::read_index(&found.beside)
+pub fn restored(recovered: Recovered<Command, Store>) -> Result<Restored, String> {
+    let settled = codec::read_index(&recovered.attachment)
         .map_err(|problem| format!("the stored index through which puts are settled: {problem}"))?;
     Ok(Restored {
-        consensus: found.consensus,
-        store: found.store,
+        consensus: recovered.consensus,
+        store: recovered.store,
         settled,
     })
 }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 pub(crate) const CLIENT: &str = "0020";
 
 /// A timeout that is long enough for the slowest machine. Only a failing test reaches it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A cluster of replica processes, with one UDP socket per replica through which the test relays its messages.
 pub(crate) struct Net {
@@ -27,7 +27,7 @@ pub(crate) struct Net {
     /// The replica to which no messages are forwarded; `None` if all receive theirs.
     pub(crate) cut_off: Option<String>,
     addresses: HashMap<String, (usize, SocketAddr)>,
-    asked: usize,
+    request_count: usize,
 }
 
 impl Net {
@@ -42,7 +42,7 @@ impl Net {
             term: 0,
             cut_off: None,
             addresses: HashMap::new(),
-            asked: 0,
+            request_count: 0,
         };
         for id in &ids {
             let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
@@ -60,7 +60,7 @@ impl Net {
                 .spawn()
                 .expect("the replica is built");
             net.replicas.push(replica);
-            socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+            socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
             let mut bytes = [0; 65_536];
             let (length, from) = socket.recv_from(&mut bytes).expect("a hello");
             let hello: Value = serde_json::from_slice(&bytes[..length]).expect("JSON");
@@ -77,8 +77,8 @@ impl Net {
 
     /// Sends a datagram to a replica, as the simulator would. If the socket's buffer is full, the datagram is lost.
     pub(crate) fn send(&self, to: &str, bytes: &[u8]) {
-        let (place, address) = self.addresses[to];
-        match self.sockets[place].send_to(bytes, address) {
+        let (position, address) = self.addresses[to];
+        match self.sockets[position].send_to(bytes, address) {
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) => panic!("sending {} bytes to {to}: {error}", bytes.len()),
@@ -113,19 +113,19 @@ impl Net {
 
     /// Sends a request, follows redirects, and returns the `ok` answer. Resends after a timeout, because a full socket
     /// buffer may have dropped the request.
-    pub(crate) fn ask(&mut self, mut request: Value) -> Value {
-        let deadline = Instant::now() + PATIENCE;
+    pub(crate) fn submit(&mut self, mut request: Value) -> Value {
+        let deadline = Instant::now() + TIMEOUT;
         let mut to = "0000".to_owned();
         'attempt: while Instant::now() < deadline {
-            self.asked += 1;
-            let mid = format!("MID{:013}", self.asked);
+            self.request_count += 1;
+            let mid = format!("MID{:013}", self.request_count);
             request["src"] = json!(CLIENT);
             request["dst"] = json!(to);
             request["leader"] = json!("FFFF");
             request["MID"] = json!(mid);
             self.send(&to, request.to_string().as_bytes());
-            let patience = deadline.min(Instant::now() + Duration::from_secs(3));
-            while Instant::now() < patience {
+            let resend_at = deadline.min(Instant::now() + Duration::from_secs(3));
+            while Instant::now() < resend_at {
                 let answers = self.route().into_iter();
                 if let Some(answer) = answers.rev().find(|answer| answer["MID"] == json!(mid)) {
                     if answer["type"] == "ok" {
@@ -140,15 +140,15 @@ impl Net {
                 std::thread::sleep(Duration::from_micros(200));
             }
         }
-        panic!("no ok within {PATIENCE:?} for {}", request["type"]);
+        panic!("no ok within {TIMEOUT:?} for {}", request["type"]);
     }
 
     pub(crate) fn put(&mut self, key: &str, value: &str) {
-        self.ask(json!({"type": "put", "key": key, "value": value}));
+        self.submit(json!({"type": "put", "key": key, "value": value}));
     }
 
     pub(crate) fn get(&mut self, key: &str) -> String {
-        let answer = self.ask(json!({"type": "get", "key": key}));
+        let answer = self.submit(json!({"type": "get", "key": key}));
         answer["value"].as_str().expect("a value").to_owned()
     }
 }

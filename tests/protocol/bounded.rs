@@ -7,8 +7,8 @@ use leasekv::id::Id;
 use leasekv::kv::{Operation, Request};
 use leasekv::replica::Replica;
 
-use crate::cluster::{Clock, Cluster, Parcel};
-use crate::machine::ask;
+use crate::cluster::{Clock, Cluster, Event};
+use crate::machine::submit;
 use crate::pinned;
 
 const HOP: Duration = Duration::from_micros(100);
@@ -17,14 +17,14 @@ const HOP: Duration = Duration::from_micros(100);
 fn cluster(options: &str) -> Cluster<Replica> {
     let clock = Clock {
         start: Duration::ZERO,
-        fast_ppm: 0,
+        drift_ppm: 0,
     };
     let mut all = pinned::replica();
     all.set_from_text(options).expect("well-formed");
     let mut cluster = Cluster::new(&[clock; 3], &all, Box::new(|_, _| vec![HOP]));
     cluster.time_out(Id(0));
     let step = cluster.advance(Id(0));
-    cluster.send(Id(0), step.outputs.letters);
+    cluster.send(Id(0), step.outputs.peer_messages);
     run(&mut cluster, Duration::from_secs(1));
     cluster
 }
@@ -32,7 +32,7 @@ fn cluster(options: &str) -> Cluster<Replica> {
 fn run(cluster: &mut Cluster<Replica>, time: Duration) {
     let end = cluster.now + time;
     while let Some(step) = cluster.next(end, &mut |_, _, _, _| true) {
-        cluster.send(step.id, step.outputs.letters);
+        cluster.send(step.id, step.outputs.peer_messages);
     }
 }
 
@@ -45,8 +45,8 @@ fn put(cluster: &mut Cluster<Replica>, number: usize, keys: usize) {
             value: format!("value {number}"),
         },
     };
-    let ask = move |replica: &mut Replica, now| ask(replica, now, request);
-    cluster.post(Duration::ZERO, Id(0), Parcel::Call(Box::new(ask)));
+    let ask = move |replica: &mut Replica, now| submit(replica, now, request);
+    cluster.schedule(Duration::ZERO, Id(0), Event::Call(Box::new(ask)));
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn the_log_and_what_is_told_of_it_stay_as_small_as_the_options_say() {
         put(&mut cluster, number, 100);
         run(&mut cluster, 4 * HOP);
         for (node, watch) in cluster.nodes.values().zip(&mut watches) {
-            while watch.change(&node.machine.view()).is_some() {}
+            while watch.next_change(&node.machine.view()).is_some() {}
             let log = node.machine.view().log();
             longest = longest.max(log.bytes());
             most_entries = most_entries.max(log.entries().count());
@@ -70,7 +70,7 @@ fn the_log_and_what_is_told_of_it_stay_as_small_as_the_options_say() {
     assert!(most_entries < 400, "{most_entries} entries");
     for (node, watch) in cluster.nodes.values().zip(&watches) {
         let view = node.machine.view();
-        assert!(view.commit().0 > 3_900 && view.log().base().index.0 > 3_500);
+        assert!(view.commit_index().0 > 3_900 && view.log().base().index.0 > 3_500);
         assert_eq!(view.service().store().len(), 100);
         assert!(watch.remembered() <= most_entries);
     }
@@ -84,10 +84,10 @@ fn a_snapshot_that_came_in_hundreds_of_parts_makes_the_same_store() {
         put(&mut cluster, number, 2_000);
         run(&mut cluster, 4 * HOP);
     }
-    cluster.cut.clear();
+    cluster.cut_links.clear();
     run(&mut cluster, Duration::from_secs(5));
     let [leader, follower] = [0, 2].map(|id| cluster.nodes[&Id(id)].machine.view());
-    assert_eq!(follower.commit(), leader.commit());
+    assert_eq!(follower.commit_index(), leader.commit_index());
     assert_eq!(follower.service().store().len(), 2_000);
     for number in 0..2_000 {
         let key = format!("key {number}");

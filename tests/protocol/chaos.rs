@@ -19,8 +19,8 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
-use crate::cluster::{Clock, Cluster, Parcel, Step};
-use crate::machine::ask;
+use crate::cluster::{Clock, Cluster, Event, Step};
+use crate::machine::submit;
 
 const SEEDS: u64 = 25;
 const RUN: Duration = Duration::from_secs(20);
@@ -31,11 +31,11 @@ const CLIENTS: u16 = 6;
 
 #[test]
 fn promises_hold_whatever_happens() {
-    let mut answered = Answered::default();
+    let mut answered = AnswerCounts::default();
     for seed in 0..SEEDS {
         answered.add(&play(seed, Plan::Route));
     }
-    answered.is_plausible(SEEDS as usize);
+    answered.assert_plausible(SEEDS as usize);
     // After a fault, two replicas may answer the same request. Allow that for less than 0.5 % of the requests. The
     // limit is generous, because the rate over a few seeds can be three times the long-run average.
     assert!(
@@ -44,7 +44,7 @@ fn promises_hold_whatever_happens() {
     );
     // Fewer than 1 in 20,000 requests may go unanswered. Requests to replicas that died do not count.
     assert!(
-        answered.silent * 20_000 < answered.ok,
+        answered.unanswered * 20_000 < answered.ok,
         "too many were never answered: {answered:?}"
     );
     println!("{answered:?}");
@@ -52,15 +52,15 @@ fn promises_hold_whatever_happens() {
 
 #[test]
 fn promises_hold_with_a_star() {
-    let mut answered = Answered::default();
+    let mut answered = AnswerCounts::default();
     for seed in 0..SEEDS / 3 {
         answered.add(&play(seed, Plan::Star));
     }
-    answered.is_plausible(SEEDS as usize / 3);
+    answered.assert_plausible(SEEDS as usize / 3);
     println!("{answered:?}");
 }
 
-fn play(seed: u64, plan: Plan) -> Answered {
+fn play(seed: u64, plan: Plan) -> AnswerCounts {
     let mut chaos = Chaos::new(seed, plan);
     chaos.run();
     chaos.check_history();
@@ -68,26 +68,26 @@ fn play(seed: u64, plan: Plan) -> Answered {
 }
 
 #[derive(Debug, Default)]
-struct Answered {
+struct AnswerCounts {
     ok: usize,
     redirects: usize,
     fails: usize,
     duplicates: usize,
     /// The number of requests that never got an answer. Requests to replicas that died do not count.
-    silent: usize,
+    unanswered: usize,
 }
 
-impl Answered {
-    fn add(&mut self, other: &Answered) {
+impl AnswerCounts {
+    fn add(&mut self, other: &AnswerCounts) {
         self.ok += other.ok;
         self.redirects += other.redirects;
         self.fails += other.fails;
         self.duplicates += other.duplicates;
-        self.silent += other.silent;
+        self.unanswered += other.unanswered;
     }
 
     /// Checks that enough requests were answered, because otherwise the other checks prove little.
-    fn is_plausible(&self, seeds: usize) {
+    fn assert_plausible(&self, seeds: usize) {
         assert!(self.ok > seeds * 100 && self.redirects > seeds, "{self:?}");
     }
 }
@@ -97,7 +97,7 @@ struct Attempt {
     client: Id,
     request: u32,
     operation: Operation,
-    asked: Id,
+    sent_to: Id,
     invoked: Duration,
     outcome: Option<(Duration, Outcome)>,
 }
@@ -109,7 +109,7 @@ struct NetworkFaults {
 }
 
 impl NetworkFaults {
-    fn fate(&mut self) -> Vec<Duration> {
+    fn delivery_delays(&mut self) -> Vec<Duration> {
         if self.rng.random_bool(self.loss) {
             return Vec::new();
         }
@@ -131,9 +131,9 @@ struct Chaos {
     network_faults: Rc<RefCell<NetworkFaults>>,
     promises: Promises,
     attempts: BTreeMap<String, Attempt>,
-    asked: usize,
+    attempt_count: usize,
     requests: u32,
-    answered: Answered,
+    answered: AnswerCounts,
 }
 
 impl Chaos {
@@ -152,7 +152,7 @@ impl Chaos {
         let clocks: Vec<Clock> = (0..size)
             .map(|_| Clock {
                 start: Duration::from_secs(rng.random_range(0..100_000)),
-                fast_ppm: rng.random_range(-drift..=drift),
+                drift_ppm: rng.random_range(-drift..=drift),
             })
             .collect();
         let losses = [0.0, 0.05, 0.15, 0.3];
@@ -161,18 +161,18 @@ impl Chaos {
             is_slow: rng.random_bool(0.3),
             rng: Xoshiro256PlusPlus::seed_from_u64(rng.random()),
         }));
-        let weather = Rc::clone(&network_faults);
-        let weather = Box::new(move |_, _| weather.borrow_mut().fate());
+        let network_model = Rc::clone(&network_faults);
+        let network_model = Box::new(move |_, _| network_model.borrow_mut().delivery_delays());
         Chaos {
             seed,
             rng,
-            cluster: Cluster::new(&clocks, &options, weather),
+            cluster: Cluster::new(&clocks, &options, network_model),
             network_faults,
             promises: Promises::new(usize::from(size)),
             attempts: BTreeMap::new(),
-            asked: 0,
+            attempt_count: 0,
             requests: 0,
-            answered: Answered::default(),
+            answered: AnswerCounts::default(),
         }
     }
 
@@ -183,15 +183,15 @@ impl Chaos {
             self.run_until(next_request.min(next_fault).min(RUN));
             let now = self.cluster.now;
             if now >= next_request {
-                self.ask_somebody();
+                self.submit_random_request();
                 next_request = now + Duration::from_millis(self.rng.random_range(1..30));
             }
             if now >= next_fault {
-                self.strike();
+                self.change_faults();
                 next_fault = now + Duration::from_millis(self.rng.random_range(20..3_000));
             }
         }
-        self.cluster.cut.clear();
+        self.cluster.cut_links.clear();
         {
             let mut network_faults = self.network_faults.borrow_mut();
             (network_faults.loss, network_faults.is_slow) = (0.0, false);
@@ -199,8 +199,8 @@ impl Chaos {
         self.run_until(RUN + CALM);
         let alive: BTreeSet<Id> = self.cluster.living().into_iter().collect();
         let silent = self.attempts.values();
-        self.answered.silent = silent
-            .filter(|attempt| attempt.outcome.is_none() && alive.contains(&attempt.asked))
+        self.answered.unanswered = silent
+            .filter(|attempt| attempt.outcome.is_none() && alive.contains(&attempt.sent_to))
             .count();
     }
 
@@ -211,7 +211,7 @@ impl Chaos {
     }
 
     /// Begins or ends a fault.
-    fn strike(&mut self) {
+    fn change_faults(&mut self) {
         let ids: Vec<Id> = self.cluster.nodes.keys().copied().collect();
         let living = self.cluster.living();
         let victim = *living.choose(&mut self.rng).expect("a quorum lives");
@@ -229,14 +229,14 @@ impl Chaos {
             }
             // Messages are lost in one direction only.
             6 => {
-                self.cluster.cut.clear();
-                self.cluster.deafen(victim);
+                self.cluster.cut_links.clear();
+                self.cluster.cut_incoming(victim);
             }
-            _ => self.cluster.cut.clear(),
+            _ => self.cluster.cut_links.clear(),
         }
     }
 
-    fn ask_somebody(&mut self) {
+    fn submit_random_request(&mut self) {
         let client = Id(0x100 + self.rng.random_range(0..CLIENTS));
         self.requests += 1;
         let key = self.rng.random_range(0..CLIENTS).to_string();
@@ -258,17 +258,17 @@ impl Chaos {
             .living()
             .choose(&mut self.rng)
             .expect("a quorum lives");
-        self.ask(client, self.requests, operation, to);
+        self.submit(client, self.requests, operation, to);
     }
 
-    fn ask(&mut self, client: Id, request: u32, operation: Operation, to: Id) {
-        self.asked += 1;
-        let mid = format!("m{}", self.asked);
+    fn submit(&mut self, client: Id, request: u32, operation: Operation, to: Id) {
+        self.attempt_count += 1;
+        let mid = format!("m{}", self.attempt_count);
         let attempt = Attempt {
             client,
             request,
             operation: operation.clone(),
-            asked: to,
+            sent_to: to,
             invoked: self.cluster.now,
             outcome: None,
         };
@@ -278,9 +278,9 @@ impl Chaos {
             mid,
             operation,
         };
-        let call = move |replica: &mut Replica, now: Time| ask(replica, now, request);
-        let parcel = Parcel::Call(Box::new(call));
-        self.cluster.post(Duration::from_micros(50), to, parcel);
+        let call = move |replica: &mut Replica, now: Time| submit(replica, now, request);
+        let event = Event::Call(Box::new(call));
+        self.cluster.schedule(Duration::from_micros(50), to, event);
     }
 
     fn observe(&mut self, step: Step<Replica>) {
@@ -289,7 +289,7 @@ impl Chaos {
         let view = node.machine.view();
         let lease_end = view
             .lease_left()
-            .map(|left| node.clock.reached(view.now() + left));
+            .map(|left| node.clock.time_of_reading(view.now() + left));
         let seen: Vec<Output> = outputs
             .answers
             .iter()
@@ -297,10 +297,10 @@ impl Chaos {
             .map(Output::Answer)
             .chain(
                 outputs
-                    .letters
+                    .peer_messages
                     .iter()
                     .cloned()
-                    .map(|(to, letter)| Output::Send { to, letter }),
+                    .map(|(to, peer_message)| Output::Send { to, peer_message }),
             )
             .collect();
         let checked = self.promises.check(&Seen {
@@ -315,7 +315,7 @@ impl Chaos {
         for answer in outputs.answers {
             self.on_answer(answer);
         }
-        self.cluster.send(id, outputs.letters);
+        self.cluster.send(id, outputs.peer_messages);
     }
 
     fn on_answer(&mut self, answer: Answer) {
@@ -346,7 +346,7 @@ impl Chaos {
             true => leader,
             false => *living.choose(&mut self.rng).expect("a quorum lives"),
         };
-        self.ask(client, request, operation, to);
+        self.submit(client, request, operation, to);
     }
 
     /// Checks that the history is linearizable.

@@ -19,7 +19,7 @@ pub(crate) struct Node<M: Machine> {
     /// The time at which a paused process resumes. A pause simulates SIGSTOP.
     pub(crate) paused_until: Duration,
     /// The number of times that the machine was started.
-    pub(crate) lives: u64,
+    pub(crate) starts: u64,
 }
 
 /// A machine's clock, which may be offset from the cluster's time and may drift.
@@ -28,23 +28,23 @@ pub(crate) struct Clock {
     /// The clock's reading when the cluster's time is zero.
     pub(crate) start: Duration,
     /// The drift in parts per million; positive if the clock is fast.
-    pub(crate) fast_ppm: i64,
+    pub(crate) drift_ppm: i64,
 }
 
 impl Clock {
-    pub(crate) fn shows(&self, now: Duration) -> Time {
+    pub(crate) fn reading_at(&self, now: Duration) -> Time {
         let nanos = now.as_nanos() as i128;
-        let drift = nanos * i128::from(self.fast_ppm) / 1_000_000;
+        let drift = nanos * i128::from(self.drift_ppm) / 1_000_000;
         let passed = Duration::from_nanos((nanos + drift) as u64);
         Time::from_epoch(self.start + passed)
     }
 
     /// Converts a reading of this clock to the cluster's simulated time, rounded up.
-    pub(crate) fn reached(&self, time: Time) -> Duration {
+    pub(crate) fn time_of_reading(&self, time: Time) -> Duration {
         let shown = time.since_epoch().saturating_sub(self.start).as_nanos() as i128;
-        let rate = 1_000_000 + i128::from(self.fast_ppm);
+        let rate = 1_000_000 + i128::from(self.drift_ppm);
         let passed = (shown * 1_000_000 + rate - 1) / rate;
-        let late = if self.fast_ppm == 0 { 0 } else { 2 };
+        let late = if self.drift_ppm == 0 { 0 } else { 2 };
         Duration::from_nanos(passed as u64 + late)
     }
 }
@@ -54,20 +54,19 @@ type Call<M> = Box<dyn FnOnce(&mut M, Time)>;
 
 /// A filter for arriving messages, called with `(time, sender, receiver, message)`. Returning `false` drops the
 /// message.
-pub(crate) type Arriving<'a, M> = dyn FnMut(Duration, Id, Id, &<M as Machine>::Letter) -> bool + 'a;
+pub(crate) type ArrivalFilter<'a, M> =
+    dyn FnMut(Duration, Id, Id, &<M as Machine>::PeerMessage) -> bool + 'a;
 
 /// An event that is scheduled for delivery to a machine.
-pub(crate) enum Parcel<M: Machine> {
-    Letter {
+pub(crate) enum Event<M: Machine> {
+    Peer {
         from: Id,
-        letter: M::Letter,
+        peer_message: M::PeerMessage,
     },
     /// A function that a test calls on the machine.
     Call(Call<M>),
     /// The disk has finished syncing its oldest pending write. Ignored if the machine has restarted since the write.
-    Synced {
-        life: u64,
-    },
+    Synced { life: u64 },
 }
 
 /// The outputs that machine `id` produced in one round of processing its inputs and timers.
@@ -81,18 +80,18 @@ const NEVER: Duration = Duration::from_secs(1_000_000_000);
 
 /// The network model, called with each message's sender and receiver. It returns one delay for each copy to deliver: an
 /// empty list drops the message, and two delays duplicate it.
-pub(crate) type Weather = Box<dyn FnMut(Id, Id) -> Vec<Duration>>;
+pub(crate) type NetworkModel = Box<dyn FnMut(Id, Id) -> Vec<Duration>>;
 
 pub(crate) struct Cluster<M: Machine> {
     pub(crate) nodes: BTreeMap<Id, Node<M>>,
     pub(crate) now: Duration,
     options: M::Options,
     /// Pending events, by the time at which they are due and the order in which they were created.
-    network: BTreeMap<(Duration, u64), (Id, Parcel<M>)>,
-    sent: u64,
-    weather: Weather,
+    events: BTreeMap<(Duration, u64), (Id, Event<M>)>,
+    event_count: u64,
+    network_model: NetworkModel,
     /// The links that lose all messages, as `(sender, receiver)`.
-    pub(crate) cut: BTreeSet<(Id, Id)>,
+    pub(crate) cut_links: BTreeSet<(Id, Id)>,
     /// The machine that has unprocessed input, if any. Processing is put off so that inputs that arrive at the same
     /// instant form one batch.
     pending: Option<Id>,
@@ -102,16 +101,20 @@ pub(crate) struct Cluster<M: Machine> {
 
 impl<M: Machine> Cluster<M> {
     /// Creates a cluster with one machine for each clock.
-    pub(crate) fn new(clocks: &[Clock], options: &M::Options, weather: Weather) -> Cluster<M> {
+    pub(crate) fn new(
+        clocks: &[Clock],
+        options: &M::Options,
+        network_model: NetworkModel,
+    ) -> Cluster<M> {
         let ids: Vec<Id> = (0..clocks.len() as u16).map(Id).collect();
         let mut cluster = Cluster {
             nodes: BTreeMap::new(),
             now: Duration::ZERO,
             options: options.clone(),
-            network: BTreeMap::new(),
-            sent: 0,
-            weather,
-            cut: BTreeSet::new(),
+            events: BTreeMap::new(),
+            event_count: 0,
+            network_model,
+            cut_links: BTreeSet::new(),
             pending: None,
             synced: Vec::new(),
         };
@@ -123,7 +126,7 @@ impl<M: Machine> Cluster<M> {
                 clock,
                 alive: true,
                 paused_until: Duration::ZERO,
-                lives: 1,
+                starts: 1,
             };
             cluster.nodes.insert(id, node);
         }
@@ -133,19 +136,19 @@ impl<M: Machine> Cluster<M> {
     fn start(&self, id: Id, members: &[Id], clock: Clock, life: u64) -> M {
         let peers: Vec<Id> = members.iter().copied().filter(|&peer| peer != id).collect();
         let seed = life * 1_000 + u64::from(id.0);
-        M::new(id, &peers, &self.options, seed, clock.shows(self.now))
+        M::new(id, &peers, &self.options, seed, clock.reading_at(self.now))
     }
 
     /// Restarts a machine under its ID, without its memory and its disk.
     pub(crate) fn restart_without_memory(&mut self, id: Id) {
         let members: Vec<Id> = self.nodes.keys().copied().collect();
-        let (clock, life) = (self.nodes[&id].clock, self.nodes[&id].lives + 1);
+        let (clock, life) = (self.nodes[&id].clock, self.nodes[&id].starts + 1);
         let machine = self.start(id, &members, clock, life);
         let node = self.node(id);
         node.machine = machine;
         node.disk = Disk::default();
         node.alive = true;
-        node.lives = life;
+        node.starts = life;
     }
 
     /// Kills a machine. Of its unsynced disk changes, only the first `parts` survive. A change is one snapshot,
@@ -159,10 +162,10 @@ impl<M: Machine> Cluster<M> {
     /// Restarts a machine with its disk.
     pub(crate) fn restart(&mut self, id: Id) {
         let members: Vec<Id> = self.nodes.keys().copied().collect();
-        let (clock, life) = (self.nodes[&id].clock, self.nodes[&id].lives + 1);
+        let (clock, life) = (self.nodes[&id].clock, self.nodes[&id].starts + 1);
         let peers: Vec<Id> = members.iter().copied().filter(|&peer| peer != id).collect();
         let seed = life * 1_000 + u64::from(id.0);
-        let now = clock.shows(self.now);
+        let now = clock.reading_at(self.now);
         let machine = match self.nodes[&id].disk.restored() {
             Some(stored) => M::restore(id, &peers, &self.options, stored, seed, now),
             None => self.start(id, &members, clock, life),
@@ -170,7 +173,7 @@ impl<M: Machine> Cluster<M> {
         let node = self.node(id);
         node.machine = machine;
         node.alive = true;
-        node.lives = life;
+        node.starts = life;
     }
 
     /// Stops a machine's process until it is resumed.
@@ -181,12 +184,11 @@ impl<M: Machine> Cluster<M> {
     /// Resumes a machine's process. Everything that was due in the meantime arrives now, in the original order.
     pub(crate) fn resume(&mut self, id: Id) {
         self.node(id).paused_until = self.now;
-        let waits = |&(at, _): &(Duration, u64), &mut (to, _): &mut (Id, Parcel<M>)| {
-            at == NEVER && to == id
-        };
-        let waiting: Vec<_> = self.network.extract_if(.., waits).collect();
-        for (_, (to, parcel)) in waiting {
-            self.post(Duration::ZERO, to, parcel);
+        let waits =
+            |&(at, _): &(Duration, u64), &mut (to, _): &mut (Id, Event<M>)| at == NEVER && to == id;
+        let waiting: Vec<_> = self.events.extract_if(.., waits).collect();
+        for (_, (to, event)) in waiting {
+            self.schedule(Duration::ZERO, to, event);
         }
     }
 
@@ -200,48 +202,48 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Schedules an event for machine `to`, with a delay of `after`.
-    pub(crate) fn post(&mut self, after: Duration, to: Id, parcel: Parcel<M>) {
-        self.sent += 1;
-        let place = (self.now + after, self.sent);
-        self.network.insert(place, (to, parcel));
+    pub(crate) fn schedule(&mut self, after: Duration, to: Id, event: Event<M>) {
+        self.event_count += 1;
+        let key = (self.now + after, self.event_count);
+        self.events.insert(key, (to, event));
     }
 
     /// Sends messages through the network.
-    pub(crate) fn send(&mut self, from: Id, letters: Vec<(Id, M::Letter)>) {
-        for (to, letter) in letters {
-            for after in (self.weather)(from, to) {
-                let letter = letter.clone();
-                self.post(after, to, Parcel::Letter { from, letter });
+    pub(crate) fn send(&mut self, from: Id, peer_messages: Vec<(Id, M::PeerMessage)>) {
+        for (to, peer_message) in peer_messages {
+            for after in (self.network_model)(from, to) {
+                let peer_message = peer_message.clone();
+                self.schedule(after, to, Event::Peer { from, peer_message });
             }
         }
     }
 
     /// Drops all pending events.
     pub(crate) fn lose_all(&mut self) {
-        self.network.clear();
+        self.events.clear();
     }
 
     /// Cuts all links between the group and the other machines, and restores all other links.
     pub(crate) fn partition(&mut self, group: &[Id]) {
-        self.cut.clear();
+        self.cut_links.clear();
         for &one in self.nodes.keys() {
             for &other in self.nodes.keys() {
                 if group.contains(&one) != group.contains(&other) {
-                    self.cut.insert((one, other));
+                    self.cut_links.insert((one, other));
                 }
             }
         }
     }
 
     /// Cuts a machine's incoming links. The machine can still send.
-    pub(crate) fn deafen(&mut self, id: Id) {
+    pub(crate) fn cut_incoming(&mut self, id: Id) {
         let links = self.nodes.keys().map(|&other| (other, id));
-        self.cut.extend(links);
+        self.cut_links.extend(links);
     }
 
     /// The next time at which an event is delivered or a machine's timer fires.
     fn next_at(&self) -> Option<Duration> {
-        let arrival = self.network.keys().next().map(|&(at, _)| at);
+        let arrival = self.events.keys().next().map(|&(at, _)| at);
         let deadline = self.next_deadline().map(|(at, _)| at);
         arrival.into_iter().chain(deadline).min()
     }
@@ -249,7 +251,7 @@ impl<M: Machine> Cluster<M> {
     fn next_deadline(&self) -> Option<(Duration, Id)> {
         let acting = self.nodes.iter().filter(|(_, node)| node.alive);
         let due = acting.map(|(&id, node)| {
-            let at = node.clock.reached(node.machine.deadline());
+            let at = node.clock.time_of_reading(node.machine.deadline());
             (at.max(node.paused_until).max(self.now), id)
         });
         due.min()
@@ -259,7 +261,7 @@ impl<M: Machine> Cluster<M> {
     pub(crate) fn next(
         &mut self,
         end: Duration,
-        arriving: &mut Arriving<'_, M>,
+        filter: &mut ArrivalFilter<'_, M>,
     ) -> Option<Step<M>> {
         loop {
             if let Some(id) = self.pending
@@ -275,7 +277,7 @@ impl<M: Machine> Cluster<M> {
             };
             self.now = self.now.max(at);
             let arrives = self
-                .network
+                .events
                 .keys()
                 .next()
                 .is_some_and(|&(due, _)| due <= self.now);
@@ -283,46 +285,46 @@ impl<M: Machine> Cluster<M> {
                 let (_, id) = self.next_deadline().expect("something is due");
                 return Some(self.advance(id));
             }
-            let (_, (to, parcel)) = self.network.pop_first().expect("just seen");
-            self.deliver(to, parcel, arriving);
+            let (_, (to, event)) = self.events.pop_first().expect("just seen");
+            self.deliver(to, event, filter);
         }
     }
 
     /// Whether the next event is due now and is addressed to machine `id`.
     fn arrives_now(&self, id: Id) -> bool {
-        let next = self.network.iter().next();
+        let next = self.events.iter().next();
         next.is_some_and(|(&(at, _), &(to, _))| at <= self.now && to == id)
     }
 
-    fn deliver(&mut self, to: Id, parcel: Parcel<M>, arriving: &mut Arriving<'_, M>) {
+    fn deliver(&mut self, to: Id, event: Event<M>, filter: &mut ArrivalFilter<'_, M>) {
         let now = self.now;
         let node = &self.nodes[&to];
         let is_cut =
-            matches!(&parcel, Parcel::Letter { from, .. } if self.cut.contains(&(*from, to)));
+            matches!(&event, Event::Peer { from, .. } if self.cut_links.contains(&(*from, to)));
         if !node.alive || is_cut {
             return;
         }
         if now < node.paused_until {
             // The process is paused. Deliver the message when it resumes, as a socket buffer would.
             let after = node.paused_until - now;
-            return self.post(after, to, parcel);
+            return self.schedule(after, to, event);
         }
-        if let Parcel::Letter { from, letter } = &parcel
-            && !arriving(now, *from, to, letter)
+        if let Event::Peer { from, peer_message } = &event
+            && !filter(now, *from, to, peer_message)
         {
             return;
         }
         let node = self.node(to);
-        let clock = node.clock.shows(now);
-        match parcel {
-            Parcel::Letter { from, letter } => node.machine.receive(clock, from, letter),
-            Parcel::Call(call) => call(&mut node.machine, clock),
-            Parcel::Synced { life } if life == node.lives => {
+        let clock = node.clock.reading_at(now);
+        match event {
+            Event::Peer { from, peer_message } => node.machine.receive(clock, from, peer_message),
+            Event::Call(call) => call(&mut node.machine, clock),
+            Event::Synced { life } if life == node.starts => {
                 let number = node.disk.end_sync();
                 node.machine.durable(clock, number);
                 self.synced.push((now, to, number));
             }
-            Parcel::Synced { .. } => return,
+            Event::Synced { .. } => return,
         }
         self.pending = Some(to);
     }
@@ -331,7 +333,7 @@ impl<M: Machine> Cluster<M> {
     pub(crate) fn advance(&mut self, id: Id) -> Step<M> {
         let now = self.now;
         let node = self.node(id);
-        let clock = node.clock.shows(now);
+        let clock = node.clock.reading_at(now);
         let outputs = node.machine.advance(clock);
         assert!(
             node.machine.deadline() > clock,
@@ -341,8 +343,8 @@ impl<M: Machine> Cluster<M> {
             node.disk.store_snapshot(&snapshot);
         }
         if let Some(write) = node.machine.writes() {
-            let (after, life) = (node.disk.hand(now, write), node.lives);
-            self.post(after, id, Parcel::Synced { life });
+            let (after, life) = (node.disk.start_write(now, write), node.starts);
+            self.schedule(after, id, Event::Synced { life });
         }
         Step { id, outputs }
     }
@@ -351,7 +353,7 @@ impl<M: Machine> Cluster<M> {
     pub(crate) fn time_out(&mut self, id: Id) {
         let now = self.now;
         let node = self.node(id);
-        let due = node.clock.reached(node.machine.deadline());
+        let due = node.clock.time_of_reading(node.machine.deadline());
         node.clock.start += due.saturating_sub(now);
     }
 }

@@ -8,24 +8,24 @@ use leasekv::consensus::{Index, LogId, Message, options};
 use leasekv::id::Id;
 use leasekv::routes;
 
-use crate::machine::{Agreement, Word};
+use crate::harness::Harness;
+use crate::machine::{RaftNode, Word};
 use crate::pinned;
-use crate::script::{Result, Stage, Subject, duration, number, positional, replica};
-use crate::story::Story;
+use crate::script::{CommonRunner, Result, Subject, duration, number, positional, replica};
 
 #[derive(Default)]
 pub(crate) struct ConsensusScript {
-    stage: Stage<Agreement>,
+    common: CommonRunner<RaftNode>,
 }
 
-impl Subject for Agreement {
+impl Subject for RaftNode {
     fn options(changes: &str) -> Result<(options::Options, routes::Options)> {
         let mut options = pinned::replica();
         options.set_from_text(changes)?;
         Ok((options.consensus, options.routes))
     }
 
-    fn letter(message: Message<Word>, _: Option<(Index, Index)>) -> Message<Word> {
+    fn peer_message(message: Message<Word>, _: Option<(Index, Index)>) -> Message<Word> {
         message
     }
 
@@ -42,74 +42,83 @@ impl goldenscript::Runner for ConsensusScript {
     type Command = Command;
 
     fn run(&mut self, command: &Command, _: &goldenscript::Context) -> Result<String> {
-        let mut told = |answer: &Infallible| match *answer {};
-        if !self.stage.run(command, &mut told)? {
-            let story = self.stage.story()?;
+        let mut format_answer = |answer: &Infallible| match *answer {};
+        if !self.common.run(command, &mut format_answer)? {
+            let harness = self.common.harness()?;
             let id = replica(command, 0)?;
             match command.name.as_str() {
                 "propose" => {
                     let words = command.args.iter().skip(1);
-                    propose(story, id, words.map(|word| word.to_string()));
+                    propose(harness, id, words.map(|word| word.to_string()));
                 }
                 "propose_many" => {
                     let count: u64 = number(command, 1)?;
-                    propose(story, id, (1..=count).map(|word| word.to_string()));
+                    propose(harness, id, (1..=count).map(|word| word.to_string()));
                 }
                 "stream" => {
                     let count: u64 = number(command, 1)?;
                     let interval = duration(positional(command, 2)?)?;
-                    story.quietly(|story| {
+                    harness.quietly(|story| {
                         for word in 1..=count {
                             propose(story, id, std::iter::once(word.to_string()));
-                            story.run(interval, &mut told);
+                            story.run(interval, &mut format_answer);
                         }
                         story.count();
                     });
                 }
-                "seek_lease" => act(story, id, |it| {
-                    it.consensus.seek_lease().expect("a leader is asked");
+                "seek_lease" => schedule_action(harness, id, |it| {
+                    it.consensus.renew_lease().expect("a leader is asked");
                 }),
-                "suspect" => act(story, id, |it| it.consensus.suspect_leader()),
-                "hand_over" => act(story, id, |it| {
-                    assert!(it.consensus.hand_over(), "nobody can take the office");
+                "suspect" => schedule_action(harness, id, |it| it.consensus.suspect_leader()),
+                "hand_over" => schedule_action(harness, id, |it| {
+                    assert!(
+                        it.consensus.transfer_leadership(),
+                        "nobody can take the office"
+                    );
                 }),
-                "hurry" => act(story, id, |it| it.consensus.hurry_election()),
+                "hurry" => schedule_action(harness, id, |it| it.consensus.hurry_election()),
                 "allow_founding" => {
                     let is_allowed = positional(command, 1)?.parse()?;
-                    act(story, id, move |it| it.consensus.allow_founding(is_allowed));
+                    schedule_action(harness, id, move |it| {
+                        it.consensus.allow_bootstrap(is_allowed)
+                    });
                 }
                 "wish" => {
-                    let (awaited, reads) = wishes(command)?;
-                    act(story, id, move |it| {
+                    let (awaited, reads) = parse_wish(command)?;
+                    schedule_action(harness, id, move |it| {
                         it.routes.set_awaited(&it.consensus, awaited, reads)
                     });
                 }
                 other => return Err(format!("unknown command {other}").into()),
             }
-            story.run(Duration::ZERO, &mut told);
+            harness.run(Duration::ZERO, &mut format_answer);
         }
-        Ok(self.stage.story()?.take_text())
+        Ok(self.common.harness()?.take_transcript())
     }
 }
 
-fn act(story: &mut Story<Agreement>, id: Id, act: impl FnOnce(&mut Agreement) + 'static) {
-    story.post(id, |it: &mut Agreement, now| {
+fn schedule_action(
+    harness: &mut Harness<RaftNode>,
+    id: Id,
+    act: impl FnOnce(&mut RaftNode) + 'static,
+) {
+    harness.schedule_call(id, |it: &mut RaftNode, now| {
         it.consensus.set_clock(now);
-        it.routes.follow(&it.consensus);
+        it.routes.sync_with_consensus(&it.consensus);
         act(it);
     });
 }
 
-fn propose(story: &mut Story<Agreement>, id: Id, words: impl Iterator<Item = String>) {
+fn propose(harness: &mut Harness<RaftNode>, id: Id, words: impl Iterator<Item = String>) {
     for word in words {
-        act(story, id, |it| {
+        schedule_action(harness, id, |it| {
             let proposed = it.consensus.propose(Word(word));
             proposed.expect("a leader is asked");
         });
     }
 }
 
-fn wishes(command: &Command) -> Result<(Option<(Id, Index)>, usize)> {
+fn parse_wish(command: &Command) -> Result<(Option<(Id, Index)>, usize)> {
     let mut arguments = command.consume_args();
     let awaited = arguments.take_key("awaited").map(|text| -> Result<_> {
         let (id, index) = text.split_once(':').ok_or("ID:INDEX")?;

@@ -5,30 +5,30 @@ use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use leasekv::consensus::image::Image;
+use leasekv::consensus::image::StorageImage;
 use leasekv::consensus::snapshot::Snapshot;
 use leasekv::consensus::{Command, Index, Restored, Write};
 
-const SYNC: Duration = Duration::from_millis(1);
+const DEFAULT_WRITE_TIME: Duration = Duration::from_millis(1);
 
 #[derive(Clone)]
 pub(crate) struct Disk<C> {
-    image: Image<C>,
+    image: StorageImage<C>,
     settled: Index,
-    under_way: VecDeque<(Write<C>, Index)>,
+    pending: VecDeque<(Write<C>, Index)>,
     /// The time at which the last pending write will be durable.
     done_at: Duration,
-    pub(crate) takes: Duration,
+    pub(crate) write_time: Duration,
 }
 
 impl<C: Command> Default for Disk<C> {
     fn default() -> Self {
         Disk {
-            image: Image::default(),
+            image: StorageImage::default(),
             settled: Index::ZERO,
-            under_way: VecDeque::new(),
+            pending: VecDeque::new(),
             done_at: Duration::ZERO,
-            takes: SYNC,
+            write_time: DEFAULT_WRITE_TIME,
         }
     }
 }
@@ -36,9 +36,9 @@ impl<C: Command> Default for Disk<C> {
 impl<C: Command> Disk<C> {
     /// Starts a write, and returns how long it will take to become durable. The `Index` is saved along with the Raft
     /// state: all puts up to that index have been answered.
-    pub(crate) fn hand(&mut self, now: Duration, write: (Write<C>, Index)) -> Duration {
-        self.under_way.push_back(write);
-        self.done_at = self.done_at.max(now) + self.takes;
+    pub(crate) fn start_write(&mut self, now: Duration, write: (Write<C>, Index)) -> Duration {
+        self.pending.push_back(write);
+        self.done_at = self.done_at.max(now) + self.write_time;
         self.done_at - now
     }
 
@@ -49,15 +49,15 @@ impl<C: Command> Disk<C> {
 
     /// Makes the oldest pending write durable, and returns its sequence number.
     pub(crate) fn end_sync(&mut self) -> u64 {
-        let (write, settled) = self.under_way.pop_front().expect("it is under way");
+        let (write, settled) = self.pending.pop_front().expect("it is under way");
         self.image.store(&write);
         self.settled = settled;
         write.number
     }
 
     /// The writes that are not durable yet.
-    pub(crate) fn under_way(&self) -> impl ExactSizeIterator<Item = &Write<C>> {
-        self.under_way.iter().map(|(write, _)| write)
+    pub(crate) fn pending(&self) -> impl ExactSizeIterator<Item = &Write<C>> {
+        self.pending.iter().map(|(write, _)| write)
     }
 
     /// Hashes the disk for the model checker. The sequence numbers and the timing of writes are left out, because they
@@ -66,12 +66,12 @@ impl<C: Command> Disk<C> {
         let Disk {
             image,
             settled,
-            under_way,
+            pending,
             done_at: _,
-            takes: _,
+            write_time: _,
         } = self;
-        (image, settled, under_way.len()).hash(hasher);
-        for (write, settled) in under_way {
+        (image, settled, pending.len()).hash(hasher);
+        for (write, settled) in pending {
             let Write {
                 number: _,
                 snapshot,
@@ -96,8 +96,8 @@ impl<C: Command> Disk<C> {
     /// truncation, entry and hard state counts as one change.
     pub(crate) fn crash(&mut self, parts: usize) {
         let mut left = parts;
-        for (write, _) in std::mem::take(&mut self.under_way) {
-            let here = Image::parts(&write).min(left);
+        for (write, _) in std::mem::take(&mut self.pending) {
+            let here = StorageImage::count_parts(&write).min(left);
             self.image.store_parts(&write, here);
             left -= here;
             if left == 0 {

@@ -9,22 +9,22 @@ use leasekv::consensus::message::{
 use leasekv::consensus::{Body, Entry, Incarnation, Index, LogId, Message, Payload, Term, Time};
 use leasekv::id::Id;
 
+use crate::harness::Harness;
 use crate::script::{Result, Subject, positional, replica};
-use crate::story::Story;
 
 /// Fills a replica's log with one entry for each element of `terms`. The entries appear to have come from the leaders
 /// of those terms some time ago.
-pub(crate) fn give_log<M: Subject>(
-    story: &mut Story<M>,
+pub(crate) fn forge_log<M: Subject>(
+    harness: &mut Harness<M>,
     id: Id,
     terms: &[u64],
-    told: &mut dyn FnMut(&M::Answer) -> String,
+    format_answer: &mut dyn FnMut(&M::Answer) -> String,
 ) {
-    let members: Vec<Id> = story.cluster.nodes.keys().copied().collect();
+    let members: Vec<Id> = harness.cluster.nodes.keys().copied().collect();
     let mut previous = LogId::default();
     for &term in terms {
         let term = Term(term);
-        let leader = phantom(&members, id, term);
+        let leader = pretend_leader(&members, id, term);
         let at = LogId {
             term,
             index: previous.index.next(),
@@ -34,34 +34,34 @@ pub(crate) fn give_log<M: Subject>(
             // A put names the replica that must answer the client. Make that choice depend only on the term, so that
             // forged entries with the same index and term are identical in all logs.
             false => {
-                let named = members[(term.0 % members.len() as u64) as usize];
-                Payload::Command(M::command(&format!("x{at}"), at, named))
+                let answerer = members[(term.0 % members.len() as u64) as usize];
+                Payload::Command(M::command(&format!("x{at}"), at, answerer))
             }
         };
         let append = Append {
             entries: vec![Entry { term, payload }],
             // Keep the forged entries uncommitted, so that the test's real leader decides when they commit.
             deferred: true,
-            ..empty(previous)
+            ..empty_append(previous)
         };
         let message = Message {
             term,
             leader,
-            incarnation: incarnation(story, leader),
+            incarnation: incarnation(harness, leader),
             body: Body::Append(append),
         };
-        story.forge(leader, id, M::letter(message, None));
-        story.run(Duration::ZERO, told);
+        harness.forge(leader, id, M::peer_message(message, None));
+        harness.run(Duration::ZERO, format_answer);
         previous = at;
     }
-    story.cluster.lose_all();
+    harness.cluster.lose_all();
     // A replica refuses pre-votes if it has just heard from a leader. Advance its clock, so that the forged appends are
     // no longer recent.
-    story.cluster.node(id).clock.start += Duration::from_millis(2_200);
+    harness.cluster.node(id).clock.start += Duration::from_millis(2_200);
 }
 
 /// Picks a replica other than `id` to pose as the leader of `term` in a forged log.
-fn phantom(members: &[Id], id: Id, term: Term) -> Id {
+fn pretend_leader(members: &[Id], id: Id, term: Term) -> Id {
     let others: Vec<Id> = members
         .iter()
         .copied()
@@ -72,14 +72,14 @@ fn phantom(members: &[Id], id: Id, term: Term) -> Id {
 
 /// The replica's current incarnation: a number that changes when it restarts without its state. Forged messages must
 /// carry it to be accepted.
-fn incarnation<M: Subject>(story: &Story<M>, id: Id) -> Incarnation {
-    match story.cluster.nodes.get(&id) {
+fn incarnation<M: Subject>(harness: &Harness<M>, id: Id) -> Incarnation {
+    match harness.cluster.nodes.get(&id) {
         Some(node) => node.machine.consensus().incarnation(),
         None => Incarnation(0),
     }
 }
 
-fn empty<C>(previous: LogId) -> Append<C> {
+fn empty_append<C>(previous: LogId) -> Append<C> {
     Append {
         previous,
         entries: Vec::new(),
@@ -93,38 +93,41 @@ fn empty<C>(previous: LogId) -> Append<C> {
     }
 }
 
-pub(crate) fn forged<M: Subject>(story: &Story<M>, command: &Command) -> Result<M::Letter> {
-    let forger = Forger {
+pub(crate) fn forge_message<M: Subject>(
+    harness: &Harness<M>,
+    command: &Command,
+) -> Result<M::PeerMessage> {
+    let arguments = ForgeArguments {
         command,
         sender: replica(command, 0)?,
     };
-    let term = Term(forger.number("term")?);
+    let term = Term(arguments.number("term")?);
     let (index, commit) = (
-        Index(forger.number("index")?),
-        Index(forger.number("commit")?),
+        Index(arguments.number("index")?),
+        Index(arguments.number("commit")?),
     );
     let at = LogId {
-        term: Term(forger.number("at")?),
+        term: Term(arguments.number("at")?),
         index,
     };
-    let entry_term = match forger.text("entry_term") {
+    let entry_term = match arguments.text("entry_term") {
         Some(term) => Term(term.parse()?),
         None => term,
     };
-    let follower = forger.id("for")?.unwrap_or(forger.sender);
-    let asker = &story.cluster.nodes[&replica(command, 1)?];
+    let follower = arguments.id("for")?.unwrap_or(arguments.sender);
+    let asker = &harness.cluster.nodes[&replica(command, 1)?];
     let response = |outcome| {
-        let receipt = receipt(story, follower, outcome);
+        let receipt = receipt(harness, follower, outcome);
         Body::AppendResponse(AppendResponse {
             receipts: vec![receipt],
             commit,
             // Pretend that the append being acknowledged was sent just now.
-            sent_at: asker.clock.shows(story.cluster.now),
+            sent_at: asker.clock.reading_at(harness.cluster.now),
         })
     };
     let request = VoteRequest {
         last: at,
-        leader_suspected: forger.has("suspicion"),
+        leader_suspected: arguments.has("suspicion"),
     };
     let granted = VoteResponse {
         granted: true,
@@ -132,14 +135,14 @@ pub(crate) fn forged<M: Subject>(story: &Story<M>, command: &Command) -> Result<
     };
     let body = match positional(command, 2)? {
         "append" => Body::Append(Append {
-            entries: forger.entries::<M>(entry_term, index),
+            entries: arguments.entries::<M>(entry_term, index),
             commit,
-            response_wanted: !forger.has("quiet"),
-            deferred: forger.has("deferred"),
-            in_doubt: forger.has("in_doubt"),
-            route: forger.id("then")?.into_iter().collect(),
-            receipts: forger.receipts(story)?,
-            ..empty(at)
+            response_wanted: !arguments.has("quiet"),
+            deferred: arguments.has("deferred"),
+            in_doubt: arguments.has("in_doubt"),
+            route: arguments.id("then")?.into_iter().collect(),
+            receipts: arguments.receipts(harness)?,
+            ..empty_append(at)
         }),
         "matched" => response(AppendOutcome::Matched(index)),
         "refused" => response(AppendOutcome::Refused {
@@ -154,27 +157,27 @@ pub(crate) fn forged<M: Subject>(story: &Story<M>, command: &Command) -> Result<
     };
     let message = Message {
         term,
-        leader: forger.id("leader")?.unwrap_or(forger.sender),
-        incarnation: incarnation(story, forger.sender),
+        leader: arguments.id("leader")?.unwrap_or(arguments.sender),
+        incarnation: incarnation(harness, arguments.sender),
         body,
     };
-    let note = match (forger.text("applied"), forger.text("settled")) {
+    let report = match (arguments.text("applied"), arguments.text("settled")) {
         (None, None) => None,
         _ => Some((
-            Index(forger.number("applied")?),
-            Index(forger.number("settled")?),
+            Index(arguments.number("applied")?),
+            Index(arguments.number("settled")?),
         )),
     };
-    Ok(M::letter(message, note))
+    Ok(M::peer_message(message, report))
 }
 
 /// The arguments of a test script's `forge` command, which injects a made-up message.
-struct Forger<'a> {
+struct ForgeArguments<'a> {
     command: &'a Command,
     sender: Id,
 }
 
-impl Forger<'_> {
+impl ForgeArguments<'_> {
     fn text(&self, key: &str) -> Option<&str> {
         let mut arguments = self.command.args.iter();
         arguments.find_map(|argument| match argument {
@@ -210,21 +213,21 @@ impl Forger<'_> {
         entries.collect()
     }
 
-    fn receipts<M: Subject>(&self, story: &Story<M>) -> Result<Vec<Receipt>> {
+    fn receipts<M: Subject>(&self, harness: &Harness<M>) -> Result<Vec<Receipt>> {
         let receipts = self.text("receipts").unwrap_or_default();
         let receipts = receipts.split_terminator(',').map(|text| {
             let (follower, index) = text.split_once(':').ok_or("ID:INDEX")?;
             let matched = AppendOutcome::Matched(Index(index.parse()?));
-            Ok(receipt(story, Id(follower.parse()?), matched))
+            Ok(receipt(harness, Id(follower.parse()?), matched))
         });
         receipts.collect()
     }
 }
 
-fn receipt<M: Subject>(story: &Story<M>, follower: Id, outcome: AppendOutcome) -> Receipt {
+fn receipt<M: Subject>(harness: &Harness<M>, follower: Id, outcome: AppendOutcome) -> Receipt {
     Receipt {
         follower,
-        incarnation: incarnation(story, follower),
+        incarnation: incarnation(harness, follower),
         outcome,
     }
 }

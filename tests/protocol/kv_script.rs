@@ -7,17 +7,17 @@ use std::sync::Arc;
 use goldenscript::{Argument, Command};
 use leasekv::consensus::{Index, LogId, Message};
 use leasekv::id::Id;
-use leasekv::kv::{self, Answer, Note, Operation, Outcome, Put, Request, TakeOver};
-use leasekv::replica::{Letter, Options, Replica};
+use leasekv::kv::{self, Answer, AnswerReport, Operation, Outcome, Put, Request, TakeOver};
+use leasekv::replica::{Options, PeerMessage, Replica};
 
-use crate::machine::ask;
+use crate::machine::submit;
 use crate::pinned;
-use crate::script::{Result, Stage, Subject, positional, replica};
+use crate::script::{CommonRunner, Result, Subject, positional, replica};
 
 #[derive(Default)]
 pub(crate) struct KvScript {
-    stage: Stage<Replica>,
-    asked: usize,
+    common: CommonRunner<Replica>,
+    request_count: usize,
     outcomes: HashMap<(Id, String), Outcome>,
 }
 
@@ -28,20 +28,20 @@ impl Subject for Replica {
         Ok(options)
     }
 
-    fn letter(message: Message<kv::Command>, note: Option<(Index, Index)>) -> Letter {
-        let note = note.map(|(applied, settled)| Note {
+    fn peer_message(message: Message<kv::Command>, report: Option<(Index, Index)>) -> PeerMessage {
+        let report = report.map(|(applied, settled)| AnswerReport {
             applied,
             settled,
             forgotten: Index::ZERO,
         });
-        Letter { message, note }
+        PeerMessage { message, report }
     }
 
     /// Parses a word from a test script as a log command.
     /// - `take_over:1:2:5`: replica 2 takes over replica 1's job of answering the puts after index 5.
     /// - `stranger`: a put whose client is to be answered by a replica outside the cluster.
-    /// - Any other word: a put with that word as its value. The client is to be answered by the replica in `named`.
-    fn command(name: &str, _: LogId, named: Id) -> kv::Command {
+    /// - Any other word: a put with that word as its value. The client is to be answered by the replica in `answerer`.
+    fn command(name: &str, _: LogId, answerer: Id) -> kv::Command {
         let parts: Vec<u64> = name
             .split(':')
             .filter_map(|part| part.parse().ok())
@@ -58,7 +58,11 @@ impl Subject for Replica {
             value: name.to_owned(),
             client: Id(0x20),
             mid: name.to_owned(),
-            answerer: if name == "stranger" { Id(0x77) } else { named },
+            answerer: if name == "stranger" {
+                Id(0x77)
+            } else {
+                answerer
+            },
         }))
     }
 
@@ -66,11 +70,11 @@ impl Subject for Replica {
         let view = self.view();
         let service = view.service();
         let mut text = format!(" applied={}", service.applied());
-        if service.owed() > 0 {
-            write!(text, " owed={}", service.owed()).expect("memory");
+        if service.pending_proposals() > 0 {
+            write!(text, " owed={}", service.pending_proposals()).expect("memory");
         }
-        if service.waiting() > 0 {
-            write!(text, " waiting={}", service.waiting()).expect("memory");
+        if service.waiting_count() > 0 {
+            write!(text, " waiting={}", service.waiting_count()).expect("memory");
         }
         text
     }
@@ -81,32 +85,32 @@ impl goldenscript::Runner for KvScript {
 
     fn run(&mut self, command: &Command, _: &goldenscript::Context) -> Result<String> {
         let KvScript {
-            stage,
-            asked,
+            common,
+            request_count,
             outcomes,
         } = self;
         if command.name == "cluster" {
-            *asked = 0;
+            *request_count = 0;
             outcomes.clear();
         }
-        let mut told = |answer: &Answer| tell(outcomes, answer);
-        if !stage.run(command, &mut told)? {
-            let story = stage.story()?;
+        let mut format_answer = |answer: &Answer| describe_answer(outcomes, answer);
+        if !common.run(command, &mut format_answer)? {
+            let harness = common.harness()?;
             match command.name.as_str() {
                 "put" | "get" => {
                     let to = replica(command, 0)?;
                     for mut operation in operations(command)? {
-                        *asked += 1;
+                        *request_count += 1;
                         let mut arguments = command.consume_args();
                         let client = arguments.take_key("client").unwrap_or("0");
                         let client = Id(0x15 + client.parse::<u16>()?);
                         let mid = arguments.take_key("mid").map(str::to_owned);
-                        let mid = mid.unwrap_or_else(|| format!("m{asked}"));
+                        let mid = mid.unwrap_or_else(|| format!("m{request_count}"));
                         let what = match &operation {
                             Operation::Get { key } => format!("get {key}"),
                             Operation::Put { key, value } => format!("put {key}={value}"),
                         };
-                        story.tell(&format!("{client} asks {to} {mid}: {what}"));
+                        harness.record(&format!("{client} asks {to} {mid}: {what}"));
                         let pad: usize = arguments.take_key("pad").unwrap_or("0").parse()?;
                         if let Operation::Put { value, .. } = &mut operation {
                             value.push_str(&"~".repeat(pad));
@@ -116,14 +120,16 @@ impl goldenscript::Runner for KvScript {
                             mid,
                             operation,
                         };
-                        story.post(to, |replica: &mut Replica, now| ask(replica, now, request));
+                        harness.schedule_call(to, |replica: &mut Replica, now| {
+                            submit(replica, now, request)
+                        });
                     }
-                    story.run(std::time::Duration::ZERO, &mut told);
+                    harness.run(std::time::Duration::ZERO, &mut format_answer);
                 }
                 other => return Err(format!("unknown command {other}").into()),
             }
         }
-        Ok(stage.story()?.take_text())
+        Ok(common.harness()?.take_transcript())
     }
 }
 
@@ -151,7 +157,7 @@ fn operations(command: &Command) -> Result<Vec<Operation>> {
     }
 }
 
-fn tell(outcomes: &mut HashMap<(Id, String), Outcome>, answer: &Answer) -> String {
+fn describe_answer(outcomes: &mut HashMap<(Id, String), Outcome>, answer: &Answer) -> String {
     let outcome = match &answer.outcome {
         Outcome::Stored => "ok".to_owned(),
         Outcome::Value(value) => format!("ok {value:?}"),

@@ -6,14 +6,14 @@ use leasekv::consensus::snapshot::Snapshot;
 use leasekv::consensus::{self, Consensus, Index, Message, Restored, Time, Write};
 use leasekv::id::Id;
 use leasekv::kv::{Answer, Command, Request};
-use leasekv::replica::{Input, Letter, Options, Output, Replica};
+use leasekv::replica::{Input, Options, Output, PeerMessage, Replica};
 use leasekv::routes::{self, Routes};
 
 /// A state machine without I/O that exchanges messages with others of its type.
 pub(crate) trait Machine {
     /// The commands in the machine's log.
     type Command: consensus::Command;
-    type Letter: Clone + Debug + Display;
+    type PeerMessage: Clone + Debug + Display;
     /// The answers to clients.
     type Answer;
     type Options: Clone;
@@ -29,7 +29,7 @@ pub(crate) trait Machine {
         seed: u64,
         now: Time,
     ) -> Self;
-    fn receive(&mut self, now: Time, from: Id, letter: Self::Letter);
+    fn receive(&mut self, now: Time, from: Id, peer_message: Self::PeerMessage);
     /// Takes the pending changes to the Raft state, for writing to disk. They come with the log index up to which all
     /// puts have been answered.
     fn writes(&mut self) -> Option<(Write<Self::Command>, Index)>;
@@ -44,12 +44,12 @@ pub(crate) trait Machine {
     /// the leader, or too few messages have gone unanswered.
     fn doubts_from(&self) -> Option<Time>;
     /// The name of a message's type.
-    fn kind(letter: &Self::Letter) -> &'static str;
+    fn kind(peer_message: &Self::PeerMessage) -> &'static str;
 }
 
 /// The outputs of a step.
 pub(crate) struct Outputs<M: Machine + ?Sized> {
-    pub(crate) letters: Vec<(Id, M::Letter)>,
+    pub(crate) peer_messages: Vec<(Id, M::PeerMessage)>,
     pub(crate) answers: Vec<M::Answer>,
 }
 
@@ -57,15 +57,16 @@ impl Outputs<Replica> {
     /// The outputs as one list, as the checks in `leasekv::promises` expect them.
     pub(crate) fn into_list(self) -> Vec<Output> {
         let answers = self.answers.into_iter().map(Output::Answer);
-        let letters = self.letters.into_iter();
-        let letters = letters.map(|(to, letter)| Output::Send { to, letter });
-        answers.chain(letters).collect()
+        let peer_messages = self.peer_messages.into_iter();
+        let peer_messages =
+            peer_messages.map(|(to, peer_message)| Output::Send { to, peer_message });
+        answers.chain(peer_messages).collect()
     }
 }
 
 impl Machine for Replica {
     type Command = Command;
-    type Letter = Letter;
+    type PeerMessage = PeerMessage;
     type Answer = Answer;
     type Options = Options;
 
@@ -87,12 +88,12 @@ impl Machine for Replica {
         replica.expect("it has written that itself")
     }
 
-    fn receive(&mut self, now: Time, from: Id, letter: Letter) {
-        self.receive(now, Input::Letter { from, letter });
+    fn receive(&mut self, now: Time, from: Id, peer_message: PeerMessage) {
+        self.receive(now, Input::Peer { from, peer_message });
     }
 
     fn writes(&mut self) -> Option<(Write<Command>, Index)> {
-        let write = self.writes()?;
+        let write = self.take_write()?;
         Some((write.consensus, write.settled))
     }
 
@@ -106,14 +107,17 @@ impl Machine for Replica {
 
     fn advance(&mut self, now: Time) -> Outputs<Replica> {
         self.advance(now);
-        let (mut letters, mut answers) = (Vec::new(), Vec::new());
+        let (mut peer_messages, mut answers) = (Vec::new(), Vec::new());
         for output in self.outputs() {
             match output {
-                Output::Send { to, letter } => letters.push((to, letter)),
+                Output::Send { to, peer_message } => peer_messages.push((to, peer_message)),
                 Output::Answer(answer) => answers.push(answer),
             }
         }
-        Outputs { letters, answers }
+        Outputs {
+            peer_messages,
+            answers,
+        }
     }
 
     fn deadline(&self) -> Time {
@@ -125,16 +129,16 @@ impl Machine for Replica {
     }
 
     fn doubts_from(&self) -> Option<Time> {
-        self.view().doubts_from()
+        self.view().doubts_quorum_at()
     }
 
-    fn kind(letter: &Letter) -> &'static str {
-        letter.message.body.name()
+    fn kind(peer_message: &PeerMessage) -> &'static str {
+        peer_message.message.body.name()
     }
 }
 
 /// Passes a client's request to a replica.
-pub(crate) fn ask(replica: &mut Replica, now: Time, request: Request) {
+pub(crate) fn submit(replica: &mut Replica, now: Time, request: Request) {
     replica.receive(now, Input::Request(request));
 }
 
@@ -156,20 +160,20 @@ impl consensus::Command for Word {
 }
 
 /// A bare Raft node, without the key-value service. `routes` chooses the paths that appends take to the followers.
-pub(crate) struct Agreement {
+pub(crate) struct RaftNode {
     pub(crate) consensus: Consensus<Word>,
     pub(crate) routes: Routes,
 }
 
-impl Machine for Agreement {
+impl Machine for RaftNode {
     type Command = Word;
-    type Letter = Message<Word>;
+    type PeerMessage = Message<Word>;
     type Answer = std::convert::Infallible;
     type Options = (consensus::Options, routes::Options);
 
     fn new(id: Id, peers: &[Id], options: &Self::Options, seed: u64, now: Time) -> Self {
         let (consensus, routes) = options.clone();
-        Agreement {
+        RaftNode {
             consensus: Consensus::new(id, peers, consensus, seed, now),
             routes: Routes::new(routes),
         }
@@ -191,16 +195,16 @@ impl Machine for Agreement {
             seed,
             now,
         );
-        Agreement {
+        RaftNode {
             consensus: consensus.expect("it has written that itself"),
             routes: Routes::new(routes),
         }
     }
 
-    fn receive(&mut self, now: Time, from: Id, letter: Message<Word>) {
-        let responds_to =
-            routes::responds_to(&letter).filter(|_| letter.term == self.consensus.term());
-        if self.consensus.receive(now, from, letter)
+    fn receive(&mut self, now: Time, from: Id, peer_message: Message<Word>) {
+        let responds_to = routes::echoed_sent_at(&peer_message)
+            .filter(|_| peer_message.term == self.consensus.term());
+        if self.consensus.receive(now, from, peer_message)
             && let Some(sent_at) = responds_to
         {
             self.routes.on_response(&self.consensus, sent_at);
@@ -208,7 +212,7 @@ impl Machine for Agreement {
     }
 
     fn writes(&mut self) -> Option<(Write<Word>, Index)> {
-        Some((self.consensus.writes()?, Index::ZERO))
+        Some((self.consensus.take_write()?, Index::ZERO))
     }
 
     fn snapshot_to_store(&mut self) -> Option<Snapshot> {
@@ -216,15 +220,15 @@ impl Machine for Agreement {
     }
 
     fn durable(&mut self, now: Time, number: u64) {
-        self.consensus.durable(now, number);
+        self.consensus.on_durable(now, number);
     }
 
     fn advance(&mut self, now: Time) -> Outputs<Self> {
         self.consensus.advance(now);
         self.routes.flush(&mut self.consensus, now);
-        let letters = self.consensus.outbox();
+        let peer_messages = self.consensus.drain_outbox();
         Outputs {
-            letters: letters.map(|it| (it.to, it.message)).collect(),
+            peer_messages: peer_messages.map(|it| (it.to, it.message)).collect(),
             answers: Vec::new(),
         }
     }
@@ -241,10 +245,10 @@ impl Machine for Agreement {
     }
 
     fn doubts_from(&self) -> Option<Time> {
-        self.routes.doubts_from(&self.consensus)
+        self.routes.doubts_quorum_at(&self.consensus)
     }
 
-    fn kind(letter: &Message<Word>) -> &'static str {
-        letter.body.name()
+    fn kind(peer_message: &Message<Word>) -> &'static str {
+        peer_message.body.name()
     }
 }

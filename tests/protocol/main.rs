@@ -12,13 +12,13 @@ mod cluster;
 mod consensus_script;
 mod disk;
 mod forge;
+mod harness;
 mod kv_script;
 mod machine;
 mod model;
 mod pinned;
 mod script;
 mod slices;
-mod story;
 
 use std::path::PathBuf;
 

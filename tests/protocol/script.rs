@@ -65,9 +65,9 @@ use goldenscript::{Argument, Command};
 use leasekv::consensus::{Index, LogId, Message};
 use leasekv::id::Id;
 
-use crate::forge::{forged, give_log};
+use crate::forge::{forge_log, forge_message};
+use crate::harness::{HOP, Harness};
 use crate::machine::Machine;
-use crate::story::{HOP, Story};
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -78,32 +78,35 @@ pub(crate) trait Subject: Machine {
 
     /// Wraps a Raft message in the message type of the system under test.
     ///
-    /// `note` holds two indices that the sender reports: how far it has applied the log, and how far the puts in the
+    /// `report` holds two indices that the sender reports: how far it has applied the log, and how far the puts in the
     /// log have been answered.
-    fn letter(message: Message<Self::Command>, note: Option<(Index, Index)>) -> Self::Letter;
+    fn peer_message(
+        message: Message<Self::Command>,
+        report: Option<(Index, Index)>,
+    ) -> Self::PeerMessage;
 
-    /// Creates a dummy command for a log entry that a script injects. If the command is a put, `named` is the replica
-    /// that must answer the client.
-    fn command(name: &str, at: LogId, named: Id) -> Self::Command;
+    /// Creates a dummy command for a log entry that a script injects. If the command is a put, `answerer` is the
+    /// replica that must answer the client.
+    fn command(name: &str, at: LogId, answerer: Id) -> Self::Command;
 
     /// Extra text that the script command `status` shows after the replica's Raft state.
     fn state(&self) -> String;
 }
 
 /// Holds a script's cluster, and runs the commands that every kind of script supports.
-pub(crate) struct Stage<M: Subject> {
-    pub(crate) story: Option<Story<M>>,
+pub(crate) struct CommonRunner<M: Subject> {
+    pub(crate) harness: Option<Harness<M>>,
 }
 
-impl<M: Subject> Default for Stage<M> {
+impl<M: Subject> Default for CommonRunner<M> {
     fn default() -> Self {
-        Stage { story: None }
+        CommonRunner { harness: None }
     }
 }
 
-impl<M: Subject> Stage<M> {
-    pub(crate) fn story(&mut self) -> Result<&mut Story<M>> {
-        self.story
+impl<M: Subject> CommonRunner<M> {
+    pub(crate) fn harness(&mut self) -> Result<&mut Harness<M>> {
+        self.harness
             .as_mut()
             .ok_or_else(|| "start with `cluster N`".into())
     }
@@ -112,7 +115,7 @@ impl<M: Subject> Stage<M> {
     pub(crate) fn run(
         &mut self,
         command: &Command,
-        told: &mut dyn FnMut(&M::Answer) -> String,
+        format_answer: &mut dyn FnMut(&M::Answer) -> String,
     ) -> Result<bool> {
         if command.name == "cluster" {
             let size = positional(command, 0)?.parse()?;
@@ -122,75 +125,75 @@ impl<M: Subject> Stage<M> {
                     changes.push(format!("{name}={value}"));
                 }
             }
-            self.story = Some(Story::new(size, &M::options(&changes.join(","))?));
+            self.harness = Some(Harness::new(size, &M::options(&changes.join(","))?));
             return Ok(true);
         }
-        let story = self.story()?;
+        let harness = self.harness()?;
         match command.name.as_str() {
             "elected" => {
                 let id = replica(command, 0)?;
-                story.quietly(|story| {
-                    story.time_out(id, told);
-                    story.run(Duration::from_millis(400), told);
+                harness.quietly(|story| {
+                    story.time_out(id, format_answer);
+                    story.run(Duration::from_millis(400), format_answer);
                     story.count();
                 });
-                let leader = story.cluster.nodes[&id].machine.consensus();
-                if !leader.leads() {
+                let leader = harness.cluster.nodes[&id].machine.consensus();
+                if !leader.is_leader() {
                     return Err(format!("{id} was not elected").into());
                 }
             }
-            "run" => story.run(duration(positional(command, 0)?)?, told),
-            "timeout" => story.time_out(replica(command, 0)?, told),
-            "partition" => story.partition(&replicas(command, 0)?),
-            "deaf" => story.deafen(replica(command, 0)?),
-            "cut" => story.cut(replica(command, 0)?, replica(command, 1)?),
-            "heal" => story.heal(),
+            "run" => harness.run(duration(positional(command, 0)?)?, format_answer),
+            "timeout" => harness.time_out(replica(command, 0)?, format_answer),
+            "partition" => harness.partition(&replicas(command, 0)?),
+            "deaf" => harness.cut_incoming(replica(command, 0)?),
+            "cut" => harness.cut(replica(command, 0)?, replica(command, 1)?),
+            "heal" => harness.heal(),
             "lose" => {
                 let count = number(command, 2)?;
-                story.lose(replica(command, 0)?, replica(command, 1)?, count);
+                harness.lose(replica(command, 0)?, replica(command, 1)?, count);
             }
-            "lossy" => story.lose_every(number(command, 0)?),
+            "lossy" => harness.lose_every(number(command, 0)?),
             "delay" => {
                 let time = duration(positional(command, 3)?)?;
                 let (from, to) = (replica(command, 0)?, replica(command, 1)?);
-                story.warp(from, to, number(command, 2)?, vec![time]);
+                harness.set_delays(from, to, number(command, 2)?, vec![time]);
             }
             "double" => {
                 let (from, to) = (replica(command, 0)?, replica(command, 1)?);
-                story.warp(from, to, number(command, 2)?, vec![HOP, HOP]);
+                harness.set_delays(from, to, number(command, 2)?, vec![HOP, HOP]);
             }
-            "kill" => story.kill(replica(command, 0)?),
-            "forget" => story.forget(replica(command, 0)?),
+            "kill" => harness.kill(replica(command, 0)?),
+            "forget" => harness.forget(replica(command, 0)?),
             "crash" => {
                 let mut arguments = command.consume_args();
                 let parts = arguments.take_key("parts").unwrap_or("0").parse()?;
-                story.crash(replica(command, 0)?, parts);
+                harness.crash(replica(command, 0)?, parts);
             }
-            "restart" => story.restart(replica(command, 0)?),
+            "restart" => harness.restart(replica(command, 0)?),
             "sync" => {
-                let takes = duration(positional(command, 1)?)?;
-                story.cluster.node(replica(command, 0)?).disk.takes = takes;
+                let write_time = duration(positional(command, 1)?)?;
+                harness.cluster.node(replica(command, 0)?).disk.write_time = write_time;
             }
-            "pause" => story.pause(replica(command, 0)?),
+            "pause" => harness.pause(replica(command, 0)?),
             "resume" => {
-                story.resume(replica(command, 0)?);
-                story.run(Duration::ZERO, told);
+                harness.resume(replica(command, 0)?);
+                harness.run(Duration::ZERO, format_answer);
             }
-            "messages" => story.shows_letters = positional(command, 0)? == "on",
-            "count" => story.count(),
-            "status" => story.status(M::state),
+            "messages" => harness.shows_messages = positional(command, 0)? == "on",
+            "count" => harness.count(),
+            "status" => harness.status(M::state),
             "log" => {
                 let terms: Vec<u64> = (1..command.args.len())
-                    .map(|place| number(command, place))
+                    .map(|position| number(command, position))
                     .collect::<Result<_>>()?;
                 let id = replica(command, 0)?;
-                story.quietly(|story| give_log(story, id, &terms, told));
+                harness.quietly(|story| forge_log(story, id, &terms, format_answer));
             }
             "forge" => {
                 let (from, to) = (replica(command, 0)?, replica(command, 1)?);
-                let letter = forged(story, command)?;
-                story.forge(from, to, letter);
-                story.run(Duration::ZERO, told);
+                let peer_message = forge_message(harness, command)?;
+                harness.forge(from, to, peer_message);
+                harness.run(Duration::ZERO, format_answer);
             }
             _ => return Ok(false),
         }
@@ -198,7 +201,7 @@ impl<M: Subject> Stage<M> {
     }
 }
 
-pub(crate) fn positional(command: &Command, place: usize) -> Result<&str> {
+pub(crate) fn positional(command: &Command, position: usize) -> Result<&str> {
     command
         .args
         .iter()
@@ -206,25 +209,25 @@ pub(crate) fn positional(command: &Command, place: usize) -> Result<&str> {
             Argument::Positional(text) => Some(text.as_str()),
             _ => None,
         })
-        .nth(place)
-        .ok_or_else(|| format!("{}: argument {place} is missing", command.name).into())
+        .nth(position)
+        .ok_or_else(|| format!("{}: argument {position} is missing", command.name).into())
 }
 
-/// The command's argument at position `place`, as a number.
-pub(crate) fn number<N>(command: &Command, place: usize) -> Result<N>
+/// The command's argument at `position`, as a number.
+pub(crate) fn number<N>(command: &Command, position: usize) -> Result<N>
 where
     N: std::str::FromStr<Err = std::num::ParseIntError>,
 {
-    Ok(positional(command, place)?.parse()?)
+    Ok(positional(command, position)?.parse()?)
 }
 
-pub(crate) fn replica(command: &Command, place: usize) -> Result<Id> {
-    Ok(Id(positional(command, place)?.parse()?))
+pub(crate) fn replica(command: &Command, position: usize) -> Result<Id> {
+    Ok(Id(positional(command, position)?.parse()?))
 }
 
 fn replicas(command: &Command, from: usize) -> Result<Vec<Id>> {
     (from..command.args.len())
-        .map(|place| replica(command, place))
+        .map(|position| replica(command, position))
         .collect()
 }
 

@@ -10,12 +10,12 @@ use leasekv::kv::{Answer, Operation, Outcome, Request};
 use leasekv::replica::{Options, Replica};
 
 use crate::disk::Disk;
-use crate::machine::{Machine, ask};
+use crate::machine::{Machine, submit};
 use crate::pinned;
 
 const PUTS: u64 = 3_000;
 /// The most entries that the replica may apply in one step. This is half of the test's backlog.
-const MOST_IN_A_STEP: u64 = 1_500;
+const MAX_APPLIED_PER_STEP: u64 = 1_500;
 
 fn request(number: u64, operation: Operation) -> Request {
     Request {
@@ -26,18 +26,18 @@ fn request(number: u64, operation: Operation) -> Request {
 }
 
 /// A replica without peers, whose writes are durable immediately.
-struct Alone {
+struct SingleReplica {
     replica: Replica,
     disk: Disk<leasekv::kv::Command>,
     now: Time,
 }
 
-impl Alone {
+impl SingleReplica {
     /// Runs the replica until it has nothing more to write to disk. Returns its answers to clients.
-    fn call(&mut self) -> Vec<Answer> {
+    fn run_until_synced(&mut self) -> Vec<Answer> {
         let mut answers = Machine::advance(&mut self.replica, self.now).answers;
         while let Some(write) = Machine::writes(&mut self.replica) {
-            self.disk.hand(Duration::ZERO, write);
+            self.disk.start_write(Duration::ZERO, write);
             let number = self.disk.end_sync();
             Machine::durable(&mut self.replica, self.now, number);
             answers.extend(Machine::advance(&mut self.replica, self.now).answers);
@@ -46,34 +46,34 @@ impl Alone {
     }
 
     /// Advances the time to the replica's next deadline.
-    fn pass(&mut self) -> Vec<Answer> {
+    fn run_to_deadline(&mut self) -> Vec<Answer> {
         self.now = self.now.max(Machine::deadline(&self.replica));
-        self.call()
+        self.run_until_synced()
     }
 }
 
 /// A replica that has just restarted, with a long log on its disk.
-fn started_again(options: &Options) -> Alone {
+fn restarted_with_long_log(options: &Options) -> SingleReplica {
     let now = Time::from_epoch(Duration::from_secs(1));
-    let mut alone = Alone {
+    let mut alone = SingleReplica {
         replica: <Replica as Machine>::new(Id(0), &[], options, 7, now),
         disk: Disk::default(),
         now,
     };
-    while !alone.replica.view().consensus().leads() {
-        alone.pass();
+    while !alone.replica.view().consensus().is_leader() {
+        alone.run_to_deadline();
     }
     for number in 0..PUTS {
         let operation = Operation::Put {
             key: format!("key {}", number % 10),
             value: number.to_string(),
         };
-        ask(&mut alone.replica, alone.now, request(number, operation));
-        alone.call();
+        submit(&mut alone.replica, alone.now, request(number, operation));
+        alone.run_until_synced();
     }
     let stored = alone.disk.restored().expect("it has been here");
     alone.replica = <Replica as Machine>::restore(Id(0), &[], options, stored, 8, alone.now);
-    assert_eq!(alone.replica.view().commit(), Index::ZERO);
+    assert_eq!(alone.replica.view().commit_index(), Index::ZERO);
     alone
 }
 
@@ -81,25 +81,25 @@ fn started_again(options: &Options) -> Alone {
 fn a_long_log_is_applied_in_slices() {
     let mut options = pinned::replica();
     options.consensus.storage = Storage::Stable;
-    let mut alone = started_again(&options);
+    let mut alone = restarted_with_long_log(&options);
     let mut slices = 0;
     let mut asked = 0;
     let mut before = Index::ZERO;
     while alone.replica.view().service().applied().0 < PUTS {
-        if alone.replica.view().consensus().leads() && asked < 5 {
+        if alone.replica.view().consensus().is_leader() && asked < 5 {
             let key = format!("key {}", asked % 10);
             let get = request(PUTS + asked, Operation::Get { key });
-            ask(&mut alone.replica, alone.now, get);
+            submit(&mut alone.replica, alone.now, get);
             asked += 1;
         }
-        let answers = alone.pass();
+        let answers = alone.run_to_deadline();
         let view = alone.replica.view();
         let applied = view.service().applied();
         assert!(
-            applied.0 - before.0 <= MOST_IN_A_STEP,
+            applied.0 - before.0 <= MAX_APPLIED_PER_STEP,
             "{before} to {applied}"
         );
-        if applied > before && applied < view.commit() {
+        if applied > before && applied < view.commit_index() {
             slices += 1;
             assert!(
                 Machine::deadline(&alone.replica) <= alone.now,
@@ -110,7 +110,7 @@ fn a_long_log_is_applied_in_slices() {
             let number: u64 = answer.mid.parse().expect("a number");
             let expected = (PUTS - 10 + (number - PUTS)).to_string();
             assert_eq!(answer.outcome, Outcome::Value(expected), "{}", answer.mid);
-            assert_eq!(applied, view.commit());
+            assert_eq!(applied, view.commit_index());
         }
         before = applied;
     }

@@ -1,7 +1,7 @@
 //! Tests of the wire format. Decoding must never panic, whatever a datagram contains. Encoding a message and decoding
 //! it again must result in the same message.
 
-mod letters;
+mod messages;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,19 +9,19 @@ use std::time::Duration;
 use leasekv::consensus::members::MAX_MEMBERS;
 use leasekv::consensus::message::{Append, AppendOutcome, Receipt};
 use leasekv::consensus::{Body, Entry, Incarnation, Index, LogId, Message, Payload, Term, Time};
-use leasekv::course::decode::{Incoming, Unreadable, decode, decode_any};
-use leasekv::course::encode::{encode_answer, encode_hello, encode_letter};
+use leasekv::course::decode::{DecodeError, Incoming, decode, decode_any};
+use leasekv::course::encode::{encode_answer, encode_hello, encode_peer_message};
 use leasekv::course::{MAX_DATAGRAM_BYTES, MAX_MID_BYTES, MAX_NUMBER};
 use leasekv::id::Id;
-use leasekv::kv::{Answer, Command, Note, Operation, Outcome, Put, Request, TakeOver};
-use leasekv::replica::{Letter, Options};
+use leasekv::kv::{Answer, AnswerReport, Command, Operation, Outcome, Put, Request, TakeOver};
+use leasekv::replica::{Options, PeerMessage};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use letters::{entry, id, letter, resembling};
+use messages::{entry, id, message_like_json, peer_message};
 
 /// Creates an append that contains only these entries.
-fn letter_of(entries: Vec<Entry<Command>>) -> Letter {
+fn append_with(entries: Vec<Entry<Command>>) -> PeerMessage {
     let append = Append {
         previous: LogId::default(),
         entries,
@@ -39,14 +39,14 @@ fn letter_of(entries: Vec<Entry<Command>>) -> Letter {
         incarnation: Incarnation(7),
         body: Body::Append(append),
     };
-    Letter {
+    PeerMessage {
         message,
-        note: None,
+        report: None,
     }
 }
 
 /// Texts that a test inserts into valid datagrams, in order to damage them.
-const PUT_IN: &[&str] = &[
+const INSERTIONS: &[&str] = &[
     "",
     " ",
     "  ",
@@ -74,7 +74,7 @@ const PUT_IN: &[&str] = &[
 ];
 
 /// Drops the error's details, so that the results of `decode` and `decode_any` compare equal whenever both fail.
-fn read(outcome: Result<Incoming, Unreadable>) -> Option<Incoming> {
+fn without_error_details(outcome: Result<Incoming, DecodeError>) -> Option<Incoming> {
     outcome.ok()
 }
 
@@ -85,7 +85,7 @@ proptest! {
     }
 
     #[test]
-    fn no_json_of_a_similar_shape_makes_decoding_panic(value in resembling()) {
+    fn no_json_of_a_similar_shape_makes_decoding_panic(value in message_like_json()) {
         if let Err(error) = decode(value.to_string().as_bytes()) {
             prop_assert!(error.to_string().len() < 300, "an error fits on a line: {error}");
         }
@@ -93,16 +93,16 @@ proptest! {
 
     #[test]
     fn a_damaged_message_does_not_make_decoding_panic(
-        letter in letter(),
+        peer_message in peer_message(),
         place in any::<prop::sample::Index>(),
         byte in any::<u8>(),
     ) {
         let mut datagram = Vec::new();
-        encode_letter(&mut datagram, Id(1), Id(2), &letter);
-        let place = place.index(datagram.len());
-        datagram[place] = byte;
+        encode_peer_message(&mut datagram, Id(1), Id(2), &peer_message);
+        let position = place.index(datagram.len());
+        datagram[position] = byte;
         let _ = decode(&datagram);
-        datagram.truncate(place);
+        datagram.truncate(position);
         prop_assert!(decode(&datagram).is_err());
     }
 
@@ -110,49 +110,49 @@ proptest! {
     fn every_letter_survives_encoding_and_decoding(
         from in id(),
         to in id(),
-        letter in letter(),
+        peer_message in peer_message(),
     ) {
         let mut datagram = Vec::new();
-        encode_letter(&mut datagram, from, to, &letter);
+        encode_peer_message(&mut datagram, from, to, &peer_message);
         let decoded = decode(&datagram).expect("what we write we can read");
-        prop_assert_eq!(decoded, Incoming::Letter { from, to, letter });
+        prop_assert_eq!(decoded, Incoming::Peer { from, to, peer_message });
     }
 
     #[test]
     fn both_readers_read_the_same(
-        letter in letter(),
+        peer_message in peer_message(),
         place in any::<prop::sample::Index>(),
         removed in 0..4_usize,
-        put_in in prop::sample::select(PUT_IN),
+        put_in in prop::sample::select(INSERTIONS),
         value in "[ -~é\\n]{0,20}",
     ) {
         let put = json!({
             "src": "0101", "dst": "0002", "leader": "FFFF", "type": "put", "MID": "m1", "key": value, "value": value,
         });
         let mut datagram = Vec::new();
-        encode_letter(&mut datagram, Id(1), Id(2), &letter);
+        encode_peer_message(&mut datagram, Id(1), Id(2), &peer_message);
         for datagram in [datagram, put.to_string().into_bytes()] {
             let whole = String::from_utf8(datagram).expect("JSON is text");
-            prop_assert_eq!(read(decode(whole.as_bytes())), read(decode_any(&whole)));
+            prop_assert_eq!(without_error_details(decode(whole.as_bytes())), without_error_details(decode_any(&whole)));
             // Compare the decoders on a slightly damaged datagram, too.
             let characters: Vec<char> = whole.chars().collect();
-            let place = place.index(characters.len());
-            let end = characters.len().min(place + removed);
-            let near: String = characters[..place]
+            let position = place.index(characters.len());
+            let end = characters.len().min(position + removed);
+            let near: String = characters[..position]
                 .iter()
                 .copied()
                 .chain(put_in.chars())
                 .chain(characters[end..].iter().copied())
                 .collect();
-            prop_assert_eq!(read(decode(near.as_bytes())), read(decode_any(&near)), "{}", near);
+            prop_assert_eq!(without_error_details(decode(near.as_bytes())), without_error_details(decode_any(&near)), "{}", near);
         }
     }
 
     #[test]
     fn an_entry_takes_no_more_bytes_than_its_bound(entry in entry()) {
         let (mut without, mut with) = (Vec::new(), Vec::new());
-        encode_letter(&mut without, Id(1), Id(2), &letter_of(vec![]));
-        encode_letter(&mut with, Id(1), Id(2), &letter_of(vec![entry.clone()]));
+        encode_peer_message(&mut without, Id(1), Id(2), &append_with(vec![]));
+        encode_peer_message(&mut with, Id(1), Id(2), &append_with(vec![entry.clone()]));
         // `<` rather than `<=`: `size_bound` must leave one byte for the comma between two entries.
         prop_assert!(with.len() - without.len() < entry.size_bound());
     }
@@ -240,21 +240,21 @@ fn the_largest_append_fits_into_a_datagram_whatever_its_route_carries() {
         receipts: others.map(receipt).collect(),
         sent_at: Time::from_epoch(Duration::MAX),
     };
-    let letter = Letter {
+    let peer_message = PeerMessage {
         message: Message {
             term: Term(MAX_NUMBER),
             leader: Id(1),
             incarnation: Incarnation(u32::MAX),
             body: Body::Append(append),
         },
-        note: Some(Note {
+        report: Some(AnswerReport {
             applied: Index(MAX_NUMBER),
             settled: Index(MAX_NUMBER),
             forgotten: Index(MAX_NUMBER),
         }),
     };
     let mut datagram = Vec::new();
-    encode_letter(&mut datagram, Id(1), Id(2), &letter);
+    encode_peer_message(&mut datagram, Id(1), Id(2), &peer_message);
     // The overhead of a log entry in bytes, measured on a put whose strings are all empty.
     let frame = {
         let put = Put {
@@ -373,7 +373,7 @@ fn a_message_takes_no_memory_but_what_is_kept_of_it() {
         "src": "0020", "dst": "0000", "leader": "0000", "type": "put", "MID": "m", "key": "k", "value": "v",
     });
     let texts = 3;
-    let append = letter_of(vec![Entry {
+    let append = append_with(vec![Entry {
         term: Term(1),
         payload: Payload::Command(Command::Put(Arc::new(Put {
             key: "k".to_owned(),
@@ -395,7 +395,7 @@ fn a_message_takes_no_memory_but_what_is_kept_of_it() {
     let put = put.to_string().into_bytes();
     assert_eq!(allocations(|| drop(decode(&put))), texts);
     let mut buffer = Vec::with_capacity(1_024);
-    let written = allocations(|| encode_letter(&mut buffer, Id(0), Id(1), &append));
+    let written = allocations(|| encode_peer_message(&mut buffer, Id(0), Id(1), &append));
     assert_eq!(written, 0);
     assert_eq!(allocations(|| drop(decode(&buffer))), of_append);
     let written = allocations(|| encode_answer(&mut buffer, Id(0), &answer));
@@ -414,7 +414,7 @@ fn a_key_without_a_value_is_refused() {
         payload: Payload::Command(Command::TakeOver(take_over)),
     };
     let mut datagram = Vec::new();
-    encode_letter(&mut datagram, Id(1), Id(2), &letter_of(vec![entry]));
+    encode_peer_message(&mut datagram, Id(1), Id(2), &append_with(vec![entry]));
     assert!(decode(&datagram).is_ok());
     let text = String::from_utf8(datagram).expect("JSON is text");
     let damaged = text.replace(r#""take_over":"#, r#""put":"take_over":"#);

@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use crate::language::{Answer, Language, VALUE};
-use crate::load::{Load, Measured, Until};
+use crate::codec::{Answer, Codec, VALUE};
+use crate::load::{Load, Measurement, Until};
 use crate::resp::Resp;
 use crate::systems::{Kind, System};
 use crate::table::Table;
 use crate::{ROUNDS, figures};
 
-/// The number of distinct elements that the benchmark can add: as many as [`crate::language::key`] can generate.
+/// The number of distinct elements that the benchmark can add: as many as [`crate::codec::key`] can generate.
 const ELEMENTS: u64 = 1_000_000_000_000;
 
 /// The type of collection that the benchmark adds elements to.
@@ -24,7 +24,7 @@ enum Add {
     Set,
 }
 
-impl Language for Add {
+impl Codec for Add {
     fn open(&mut self, _: &mut Vec<u8>) {}
 
     fn put(&mut self, element: &[u8], to: &mut Vec<u8>) {
@@ -51,8 +51,8 @@ impl Language for Add {
         unreachable!("the load only writes");
     }
 
-    fn answer(&mut self, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>) {
-        Resp.answer(input, output)
+    fn parse_answer(&mut self, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>) {
+        Resp.parse_answer(input, output)
     }
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn measure(duration: Duration, table: &mut Table) {
         connections: 64,
         pipeline: 16,
         keys: ELEMENTS,
-        until: Until::Over(duration),
+        until: Until::Elapsed(duration),
     };
     for (name, add) in [
         ("HSET", Add::Hash),
@@ -79,15 +79,15 @@ pub(crate) fn measure(duration: Duration, table: &mut Table) {
         }
         let medians = rounds
             .iter()
-            .map(|(kind, all)| (*kind, Measured::median(all)));
+            .map(|(kind, all)| (*kind, Measurement::median(all)));
         let all: Vec<_> = medians.collect();
         let what = format!("{name}/s, 64 connections, pipelines of 16");
         let rates = figures(&all, |it| it.per_second);
-        table.at_least(&what, &rates, &[(Kind::RedisSynced, 0.5)]);
-        table.plain("  p99 of a pipeline, ms", &figures(&all, |it| it.tail_ms));
+        table.ratio_at_least(&what, &rates, &[(Kind::RedisSynced, 0.5)]);
+        table.plain("  p99 of a pipeline, ms", &figures(&all, |it| it.p99_ms));
         table.plain(
             "  processor time a command, µs",
-            &figures(&all, |it| it.cost_us),
+            &figures(&all, |it| it.cpu_us),
         );
     }
 }

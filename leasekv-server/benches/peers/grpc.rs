@@ -3,7 +3,7 @@
 //! The client sends without checking HTTP/2's flow-control windows. A single request always fits: each window is at
 //! least 64 KiB, and etcd extends it after every request.
 
-use crate::language::{Answer, Language, VALUE};
+use crate::codec::{Answer, Codec, VALUE};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -24,7 +24,7 @@ const ACK: u8 = 1;
 
 const FRAME_HEADER_BYTES: usize = 9;
 /// The client extends its flow-control window each time it has received this many bytes. The window is 64 KiB.
-const TOLD_BYTES: u32 = 32 << 10;
+const WINDOW_UPDATE_BYTES: u32 = 32 << 10;
 
 #[derive(Default)]
 pub(crate) struct Grpc {
@@ -33,7 +33,7 @@ pub(crate) struct Grpc {
     /// The number of body bytes received so far for the current response.
     message_bytes: usize,
     /// The number of bytes received since the flow-control window was last extended.
-    untold_bytes: u32,
+    unacked_bytes: u32,
 }
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8], to: &mut Vec<u8>) {
@@ -91,7 +91,7 @@ impl Grpc {
     }
 }
 
-impl Language for Grpc {
+impl Codec for Grpc {
     fn open(&mut self, to: &mut Vec<u8>) {
         to.extend_from_slice(PREFACE);
         frame(SETTINGS, 0, 0, &[], to);
@@ -110,7 +110,7 @@ impl Language for Grpc {
         self.call("/etcdserverpb.KV/Range", &message, to);
     }
 
-    fn answer(&mut self, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>) {
+    fn parse_answer(&mut self, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>) {
         let mut at = 0;
         while let Some((header, rest)) = input[at..].split_first_chunk::<FRAME_HEADER_BYTES>() {
             let length = u32::from_be_bytes([0, header[0], header[1], header[2]]);
@@ -122,10 +122,10 @@ impl Language for Grpc {
             match header[3] {
                 DATA => {
                     self.message_bytes += payload.len();
-                    self.untold_bytes += length;
-                    if self.untold_bytes > TOLD_BYTES {
-                        let told = std::mem::take(&mut self.untold_bytes);
-                        frame(WINDOW_UPDATE, 0, 0, &told.to_be_bytes(), output);
+                    self.unacked_bytes += length;
+                    if self.unacked_bytes > WINDOW_UPDATE_BYTES {
+                        let increment = std::mem::take(&mut self.unacked_bytes);
+                        frame(WINDOW_UPDATE, 0, 0, &increment.to_be_bytes(), output);
                     }
                 }
                 // A gRPC response ends with trailing headers. A response without a body means that the call failed.

@@ -14,28 +14,28 @@ use crate::{compare, figures};
 
 const MILLION: u64 = 1_000_000;
 /// The number of keys for the startup benchmark.
-const AT_START: u64 = 3 * MILLION;
+const STARTUP_KEYS: u64 = 3 * MILLION;
 /// The number of keys for the memory, throughput and latency benchmarks.
-const MOST: u64 = 10 * MILLION;
+const MAX_KEYS: u64 = 10 * MILLION;
 /// A pause in which the servers finish their work in the background.
-const REST: Duration = Duration::from_secs(5);
+const IDLE_PAUSE: Duration = Duration::from_secs(5);
 /// The number of one-second latency samples needed for each case: with a snapshot in progress, and without.
-const SLICES: usize = 20;
+const SAMPLES: usize = 20;
 /// The maximum number of latency samples to take before the benchmark gives up.
-const MAX_SLICES: usize = 240;
+const MAX_SAMPLES: usize = 240;
 
 pub(crate) fn measure(systems: &mut [System], seconds: Duration, table: &mut Table) {
     let rates = |systems: &mut [System], keys: u64| -> Vec<(Kind, f64)> {
         let kinds: Vec<Kind> = systems.iter().map(|system| system.kind).collect();
-        let load = puts(keys, Until::Over(seconds));
+        let load = puts(keys, Until::Elapsed(seconds));
         figures(&compare(systems, &kinds, &load), |it| it.per_second)
     };
     fill(systems, MILLION);
     let few = rates(systems, MILLION);
     table.plain("puts/s in pipelines, 1 million keys", &few);
 
-    fill(systems, AT_START);
-    settle();
+    fill(systems, STARTUP_KEYS);
+    wait_until_idle();
     let (mut times, mut peaks) = (Vec::new(), Vec::new());
     for system in systems.iter_mut() {
         let before = system.memory(0);
@@ -47,32 +47,32 @@ pub(crate) fn measure(systems: &mut [System], seconds: Duration, table: &mut Tab
         peaks.push((system.kind, system.peak_memory(0) as f64 / before as f64));
     }
     let others = [(Kind::RedisLogged, 1.0)];
-    table.at_most("start with 3 million keys, s", &times, &others);
+    table.ratio_at_most("start with 3 million keys, s", &times, &others);
     let what = "  its peak of memory, over that in use before";
-    table.below(what, &peaks, 1.3);
+    table.value_at_most(what, &peaks, 1.3);
 
-    fill(systems, MOST);
-    settle();
+    fill(systems, MAX_KEYS);
+    wait_until_idle();
     let sizes: Vec<(Kind, f64)> = systems
         .iter()
         .map(|system| (system.kind, system.memory(0) as f64 / f64::from(1 << 20)))
         .collect();
     let others = [(Kind::RedisLogged, 1.2)];
-    table.at_most("memory with 10 million keys, MiB", &sizes, &others);
-    let many = rates(systems, MOST);
+    table.ratio_at_most("memory with 10 million keys, MiB", &sizes, &others);
+    let many = rates(systems, MAX_KEYS);
     table.plain("puts/s in pipelines, 10 million keys", &many);
     let shares: Vec<(Kind, f64)> = many
         .iter()
         .zip(&few)
         .map(|((kind, many), (_, few))| (*kind, many / few))
         .collect();
-    table.above("  over those with 1 million", &shares, 0.7);
+    table.value_at_least("  over those with 1 million", &shares, 0.7);
 
     let system = systems
         .iter_mut()
         .find(|system| system.kind == Kind::LeasekvAlone);
     if let Some(system) = system {
-        waits(system, table);
+        measure_snapshot_latency(system, table);
     }
 }
 
@@ -88,8 +88,8 @@ fn puts(keys: u64, until: Until) -> Load {
 
 /// Waits until background work is done and the disk is synced, so that leftover writes do not slow down the next
 /// measurement.
-fn settle() {
-    thread::sleep(REST);
+fn wait_until_idle() {
+    thread::sleep(IDLE_PAUSE);
     // Ignore errors. The benchmark also works without `sync`, just less precisely.
     let _ = Command::new("sync").status();
 }
@@ -102,11 +102,11 @@ fn fill(systems: &mut [System], keys: u64) {
 
 /// Measures how much a snapshot delays requests. Compares the worst latency during snapshots with the worst latency
 /// between them, over the same number of seconds.
-fn waits(system: &mut System, table: &mut Table) {
+fn measure_snapshot_latency(system: &mut System, table: &mut Table) {
     let (mut with, mut without) = (Vec::new(), Vec::new());
-    let load = puts(MOST, Until::Over(Duration::from_secs(1)));
-    for _ in 0..MAX_SLICES {
-        if with.len().min(without.len()) >= SLICES {
+    let load = puts(MAX_KEYS, Until::Elapsed(Duration::from_secs(1)));
+    for _ in 0..MAX_SAMPLES {
+        if with.len().min(without.len()) >= SAMPLES {
             break;
         }
         let before = system.writes_snapshot(0);
@@ -118,13 +118,13 @@ fn waits(system: &mut System, table: &mut Table) {
             _ => {}
         }
     }
-    let slices = with.len().min(without.len());
-    println!("{slices} s with a snapshot being written, and as many without");
-    let most = |waits: &[f64]| waits[..slices].iter().copied().fold(f64::NAN, f64::max);
+    let samples = with.len().min(without.len());
+    println!("{samples} s with a snapshot being written, and as many without");
+    let most = |waits: &[f64]| waits[..samples].iter().copied().fold(f64::NAN, f64::max);
     let (with, without) = (most(&with), most(&without));
     let kind = system.kind;
     let what = "longest wait while a snapshot is written, ms";
     table.plain(what, &[(kind, with)]);
     let what = "  over that without one";
-    table.below(what, &[(kind, with / without)], 2.0);
+    table.value_at_most(what, &[(kind, with / without)], 2.0);
 }

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
-use crate::language::{Answer, Language, VALUE, key};
+use crate::codec::{Answer, Codec, VALUE, key};
 
 /// The timeout for connecting to a server, and for each wait for responses.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The warm-up period of a timed benchmark run. Responses during this period are not counted.
 pub(crate) const WARM_UP: Duration = Duration::from_millis(200);
 
@@ -30,49 +30,49 @@ pub(crate) struct Load {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Until {
     /// The benchmark run ends after this time.
-    Over(Duration),
+    Elapsed(Duration),
     /// The benchmark run ends after one request for each key.
     EachKey,
 }
 
 /// The throughput, latency and CPU cost measured in one benchmark run.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Measured {
+pub(crate) struct Measurement {
     /// The number of responses per second.
     pub per_second: f64,
     /// The median latency in milliseconds.
     pub median_ms: f64,
     /// The 99th percentile of the latency in milliseconds.
-    pub tail_ms: f64,
+    pub p99_ms: f64,
     /// The longest latency in milliseconds.
     pub longest_ms: f64,
     /// The CPU time per request, summed over all servers, in microseconds. [`run`] leaves it NaN for its caller to set.
-    pub cost_us: f64,
+    pub cpu_us: f64,
 }
 
-impl Measured {
+impl Measurement {
     /// Returns the median of each figure over several measurements.
-    pub(crate) fn median(all: &[Measured]) -> Measured {
-        let median = |figure: fn(&Measured) -> f64| crate::table::median(all.iter().map(figure));
-        Measured {
+    pub(crate) fn median(all: &[Measurement]) -> Measurement {
+        let median = |figure: fn(&Measurement) -> f64| crate::table::median(all.iter().map(figure));
+        Measurement {
             per_second: median(|it| it.per_second),
             median_ms: median(|it| it.median_ms),
-            tail_ms: median(|it| it.tail_ms),
+            p99_ms: median(|it| it.p99_ms),
             longest_ms: median(|it| it.longest_ms),
-            cost_us: median(|it| it.cost_us),
+            cpu_us: median(|it| it.cpu_us),
         }
     }
 }
 
 struct Connection {
     socket: TcpStream,
-    language: Box<dyn Language>,
+    codec: Box<dyn Codec>,
     input: Vec<u8>,
     output: Vec<u8>,
     /// The number of requests without a response.
     waiting: u64,
     /// The send time of the requests that are in flight.
-    since: Instant,
+    sent_at: Instant,
 }
 
 /// The requests that are not sent yet.
@@ -82,29 +82,27 @@ struct Requests<'l> {
 }
 
 impl Requests<'_> {
-    /// The stride through the keys: key `n` is followed by key `(n + JUMP) % keys`. A large prime scatters the
+    /// The stride through the keys: key `n` is followed by key `(n + STRIDE) % keys`. A large prime scatters the
     /// accesses.
-    const JUMP: u64 = 7_368_787;
+    const STRIDE: u64 = 7_368_787;
 
     /// Prepares the next requests for a connection. There are none if the load has ended.
-    fn ask(&mut self, connection: &mut Connection) {
+    fn submit(&mut self, connection: &mut Connection) {
         let left = match self.load.until {
-            Until::Over(_) => u64::MAX,
+            Until::Elapsed(_) => u64::MAX,
             Until::EachKey => self.load.keys - self.next,
         };
         connection.waiting = left.min(self.load.pipeline);
         for _ in 0..connection.waiting {
-            let key = key(self.next * Self::JUMP % self.load.keys);
+            let key = key(self.next * Self::STRIDE % self.load.keys);
             self.next += 1;
-            let Connection {
-                language, output, ..
-            } = connection;
+            let Connection { codec, output, .. } = connection;
             match self.load.is_put {
-                true => language.put(&key, output),
-                false => language.get(&key, output),
+                true => codec.put(&key, output),
+                false => codec.get(&key, output),
             }
         }
-        connection.since = Instant::now();
+        connection.sent_at = Instant::now();
     }
 }
 
@@ -141,7 +139,7 @@ impl Connection {
             let mut at = 0;
             loop {
                 let input = &self.input[at..];
-                let (used, answer) = self.language.answer(input, &mut self.output);
+                let (used, answer) = self.codec.parse_answer(input, &mut self.output);
                 at += used;
                 match answer {
                     None => break,
@@ -166,40 +164,41 @@ impl Connection {
 pub(crate) fn run(
     load: &Load,
     address: SocketAddr,
-    language: impl Fn() -> Box<dyn Language>,
-) -> Result<Measured, String> {
+    new_codec: impl Fn() -> Box<dyn Codec>,
+) -> Result<Measurement, String> {
     let mut poll = Poll::new().map_err(|error| error.to_string())?;
     let mut requests = Requests { load, next: 0 };
     let mut connections = Vec::new();
-    for place in 0..load.connections {
+    for position in 0..load.connections {
         // Connect one at a time, so that the server's listen backlog does not overflow.
-        let socket = std::net::TcpStream::connect_timeout(&address, PATIENCE);
+        let socket = std::net::TcpStream::connect_timeout(&address, TIMEOUT);
         let socket = socket.and_then(|socket| {
             socket.set_nodelay(true)?;
             socket.set_nonblocking(true)?;
             let mut socket = TcpStream::from_std(socket);
             let both = Interest::READABLE | Interest::WRITABLE;
-            poll.registry().register(&mut socket, Token(place), both)?;
+            poll.registry()
+                .register(&mut socket, Token(position), both)?;
             Ok(socket)
         });
         let mut connection = Connection {
             socket: socket.map_err(|error| error.to_string())?,
-            language: language(),
+            codec: new_codec(),
             input: Vec::new(),
             output: Vec::new(),
             waiting: 0,
-            since: Instant::now(),
+            sent_at: Instant::now(),
         };
-        connection.language.open(&mut connection.output);
+        connection.codec.open(&mut connection.output);
         connections.push(connection);
     }
     let began = Instant::now();
     for connection in &mut connections {
-        requests.ask(connection);
+        requests.submit(connection);
         connection.send()?;
     }
     let (counted_from, ends_at) = match load.until {
-        Until::Over(duration) => (began + WARM_UP, Some(began + WARM_UP + duration)),
+        Until::Elapsed(duration) => (began + WARM_UP, Some(began + WARM_UP + duration)),
         Until::EachKey => (began, None),
     };
     let mut events = Events::with_capacity(1_024);
@@ -207,7 +206,7 @@ pub(crate) fn run(
     let (mut answers, mut times_us) = (0, Vec::new());
     let mut busy = connections.iter().filter(|it| it.waiting > 0).count();
     while busy > 0 && ends_at.is_none_or(|end| Instant::now() < end) {
-        let polled = poll.poll(&mut events, Some(PATIENCE));
+        let polled = poll.poll(&mut events, Some(TIMEOUT));
         if polled.is_err() {
             // A signal has interrupted the call.
             continue;
@@ -225,9 +224,9 @@ pub(crate) fn run(
             connection.waiting -= count;
             if count > 0 && connection.waiting == 0 {
                 if now >= counted_from {
-                    times_us.push(now.duration_since(connection.since).as_micros() as u32);
+                    times_us.push(now.duration_since(connection.sent_at).as_micros() as u32);
                 }
-                requests.ask(connection);
+                requests.submit(connection);
                 busy -= usize::from(connection.waiting == 0);
             }
             connection.send()?;
@@ -235,16 +234,16 @@ pub(crate) fn run(
     }
     times_us.sort_unstable();
     let quantile = |at: f64| {
-        let place = (times_us.len().saturating_sub(1) as f64 * at) as usize;
+        let position = (times_us.len().saturating_sub(1) as f64 * at) as usize;
         times_us
-            .get(place)
+            .get(position)
             .map_or(f64::NAN, |us| f64::from(*us) / 1_000.0)
     };
-    Ok(Measured {
+    Ok(Measurement {
         per_second: answers as f64 / counted_from.elapsed().as_secs_f64(),
         median_ms: quantile(0.5),
-        tail_ms: quantile(0.99),
+        p99_ms: quantile(0.99),
         longest_ms: quantile(1.0),
-        cost_us: f64::NAN,
+        cpu_us: f64::NAN,
     })
 }

@@ -15,9 +15,9 @@
 
 #[path = "../../tests/server/addresses.rs"]
 mod addresses;
+mod codec;
 mod collections;
 mod grpc;
-mod language;
 mod large;
 mod load;
 mod memory;
@@ -28,7 +28,7 @@ mod table;
 
 use std::time::Duration;
 
-use load::{Load, Measured, Until};
+use load::{Load, Measurement, Until};
 use systems::{Kind, System};
 use table::Table;
 
@@ -85,18 +85,18 @@ fn main() {
 
 /// Starts the systems that are installed, and prints which ones are not.
 fn start(kinds: &[Kind]) -> Vec<System> {
-    let is_there = |kind: &&Kind| {
-        let is_there = kind.is_installed();
-        if !is_there {
+    let is_installed = |kind: &&Kind| {
+        let is_installed = kind.is_installed();
+        if !is_installed {
             println!(
                 "{}: left out, {} is not installed",
                 kind.name(),
                 kind.program()
             );
         }
-        is_there
+        is_installed
     };
-    let kinds = kinds.iter().filter(is_there);
+    let kinds = kinds.iter().filter(is_installed);
     kinds.map(|kind| System::start(*kind)).collect()
 }
 
@@ -109,8 +109,8 @@ fn load_average() -> String {
 }
 
 /// Puts the same load on these systems in several rounds. Returns the medians of each system's results.
-fn compare(systems: &mut [System], kinds: &[Kind], load: &Load) -> Vec<(Kind, Measured)> {
-    let mut all: Vec<(Kind, Vec<Measured>)> =
+fn compare(systems: &mut [System], kinds: &[Kind], load: &Load) -> Vec<(Kind, Measurement)> {
+    let mut all: Vec<(Kind, Vec<Measurement>)> =
         kinds.iter().map(|kind| (*kind, Vec::new())).collect();
     for _ in 0..ROUNDS {
         for (kind, measured) in &mut all {
@@ -121,12 +121,12 @@ fn compare(systems: &mut [System], kinds: &[Kind], load: &Load) -> Vec<(Kind, Me
         }
     }
     let all = all.into_iter().filter(|(_, measured)| !measured.is_empty());
-    all.map(|(kind, measured)| (kind, Measured::median(&measured)))
+    all.map(|(kind, measured)| (kind, Measurement::median(&measured)))
         .collect()
 }
 
 /// Selects one of the measured figures of each system.
-fn figures(all: &[(Kind, Measured)], figure: impl Fn(&Measured) -> f64) -> Vec<(Kind, f64)> {
+fn figures(all: &[(Kind, Measurement)], figure: impl Fn(&Measurement) -> f64) -> Vec<(Kind, f64)> {
     all.iter()
         .map(|(kind, measured)| (*kind, figure(measured)))
         .collect()
@@ -139,7 +139,7 @@ fn puts(systems: &mut [System], duration: Duration, table: &mut Table) {
             connections,
             pipeline: 1,
             keys: KEYS,
-            until: Until::Over(duration),
+            until: Until::Elapsed(duration),
         };
         let all = compare(systems, &[Kind::Leasekv, Kind::Etcd], &load);
         let what = match connections {
@@ -147,14 +147,11 @@ fn puts(systems: &mut [System], duration: Duration, table: &mut Table) {
             _ => format!("{connections} connections"),
         };
         let rates = figures(&all, |it| it.per_second);
-        table.at_least(&format!("puts/s, {what}"), &rates, &[(Kind::Etcd, wanted)]);
+        table.ratio_at_least(&format!("puts/s, {what}"), &rates, &[(Kind::Etcd, wanted)]);
         table.plain("  p50, ms", &figures(&all, |it| it.median_ms));
-        let tails = figures(&all, |it| it.tail_ms);
-        table.at_most("  p99, ms", &tails, &[(Kind::Etcd, 1.0 / 3.0)]);
-        table.plain(
-            "  processor time a put, µs",
-            &figures(&all, |it| it.cost_us),
-        );
+        let tails = figures(&all, |it| it.p99_ms);
+        table.ratio_at_most("  p99, ms", &tails, &[(Kind::Etcd, 1.0 / 3.0)]);
+        table.plain("  processor time a put, µs", &figures(&all, |it| it.cpu_us));
     }
 }
 
@@ -168,17 +165,14 @@ fn gets(systems: &mut [System], duration: Duration, table: &mut Table) {
         connections: 64,
         pipeline: 1,
         keys: KEYS,
-        until: Until::Over(duration),
+        until: Until::Elapsed(duration),
     };
     let all = compare(systems, &kinds, &load);
     let wanted = [(Kind::Etcd, 6.0), (Kind::Redis, 0.9)];
     let rates = figures(&all, |it| it.per_second);
-    table.at_least("linearizable gets/s, 64 connections", &rates, &wanted);
-    table.plain("  p99, ms", &figures(&all, |it| it.tail_ms));
-    table.plain(
-        "  processor time a get, µs",
-        &figures(&all, |it| it.cost_us),
-    );
+    table.ratio_at_least("linearizable gets/s, 64 connections", &rates, &wanted);
+    table.plain("  p99, ms", &figures(&all, |it| it.p99_ms));
+    table.plain("  processor time a get, µs", &figures(&all, |it| it.cpu_us));
 }
 
 fn pipelines(systems: &mut [System], duration: Duration, table: &mut Table) {
@@ -187,15 +181,12 @@ fn pipelines(systems: &mut [System], duration: Duration, table: &mut Table) {
         connections: 64,
         pipeline: 16,
         keys: KEYS,
-        until: Until::Over(duration),
+        until: Until::Elapsed(duration),
     };
     let all = compare(systems, &[Kind::Leasekv, Kind::RedisSynced], &load);
     let rates = figures(&all, |it| it.per_second);
     let what = "puts/s, 64 connections, pipelines of 16";
-    table.at_least(what, &rates, &[(Kind::RedisSynced, 0.4)]);
-    table.plain("  p99 of a pipeline, ms", &figures(&all, |it| it.tail_ms));
-    table.plain(
-        "  processor time a put, µs",
-        &figures(&all, |it| it.cost_us),
-    );
+    table.ratio_at_least(what, &rates, &[(Kind::RedisSynced, 0.4)]);
+    table.plain("  p99 of a pipeline, ms", &figures(&all, |it| it.p99_ms));
+    table.plain("  processor time a put, µs", &figures(&all, |it| it.cpu_us));
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::language::{Answer, Patient, key};
+use crate::codec::{Answer, BlockingClient, key};
 use crate::systems::{Kind, System};
 use crate::table::{Table, median};
 
@@ -14,9 +14,9 @@ use crate::table::{Table, median};
 const KILLS: usize = 20;
 const CLIENTS: u64 = 8;
 /// The timeout after which a client connects to another server.
-const PATIENCE: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_millis(100);
 /// The time without faults before each kill, in which the restarted server catches up.
-const PEACE: Duration = Duration::from_secs(2);
+const RECOVERY_TIME: Duration = Duration::from_secs(2);
 
 /// A function that makes the server with the given index fail.
 type Fault = fn(&mut System, usize);
@@ -43,12 +43,12 @@ fn compare(systems: &mut [System], fault: Fault, name: &str, wanted_ms: f64, tab
         .iter()
         .map(|(kind, outages)| (*kind, outages.iter().copied().fold(0.0, f64::max)))
         .collect();
-    table.below(
+    table.value_at_most(
         &format!("outage after {name} of the leader, median, ms"),
         &medians,
         wanted_ms,
     );
-    table.below(&format!("  the longest of {KILLS}, ms"), &longest, 1_000.0);
+    table.value_at_most(&format!("  the longest of {KILLS}, ms"), &longest, 1_000.0);
 }
 
 /// State shared by the clients and the thread that kills the leader.
@@ -69,9 +69,9 @@ fn outage(system: &mut System, fault: Fault) -> Duration {
     let killed_at = thread::scope(|scope| {
         for client in 0..CLIENTS {
             let (shared, addresses) = (&shared, &addresses);
-            scope.spawn(move || put_on(client, kind, addresses, shared));
+            scope.spawn(move || put_until_over(client, kind, addresses, shared));
         }
-        thread::sleep(PEACE);
+        thread::sleep(RECOVERY_TIME);
         let killed_at = Instant::now();
         fault(system, leader);
         *shared.dead_at.lock().expect("nobody panics") = Some(Instant::now());
@@ -98,7 +98,7 @@ fn outage(system: &mut System, fault: Fault) -> Duration {
 }
 
 /// Sets one key after the other, and follows redirects to the leader. Records in `shared` when the outage ends.
-fn put_on(client: u64, kind: Kind, addresses: &[SocketAddr], shared: &Shared) {
+fn put_until_over(client: u64, kind: Kind, addresses: &[SocketAddr], shared: &Shared) {
     let mut others = addresses.iter().cycle().skip(client as usize);
     let mut connection = None;
     let mut next = None;
@@ -107,13 +107,13 @@ fn put_on(client: u64, kind: Kind, addresses: &[SocketAddr], shared: &Shared) {
             return;
         }
         let address = next.take().or_else(|| others.next().copied());
-        let asked = match &mut connection {
+        let connected = match &mut connection {
             Some(connection) => Ok(connection),
-            None => Patient::connect(address.expect("without end"), kind.language(), PATIENCE)
+            None => BlockingClient::connect(address.expect("without end"), kind.codec(), TIMEOUT)
                 .map(|it| connection.insert(it)),
         };
         let sent_at = Instant::now();
-        match asked.and_then(|it| it.put(&key(client * 1_000 + number % 1_000))) {
+        match connected.and_then(|it| it.put(&key(client * 1_000 + number % 1_000))) {
             Ok(Answer::Done(_)) => {
                 let dead_at = *shared.dead_at.lock().expect("nobody panics");
                 if dead_at.is_some_and(|dead_at| sent_at > dead_at) {

@@ -1,10 +1,10 @@
 //! Redis' protocol, RESP2.
 
-use crate::language::{Answer, Language, VALUE};
+use crate::codec::{Answer, Codec, VALUE};
 
 pub(crate) struct Resp;
 
-impl Language for Resp {
+impl Codec for Resp {
     fn open(&mut self, _: &mut Vec<u8>) {}
 
     fn put(&mut self, key: &[u8], to: &mut Vec<u8>) {
@@ -21,7 +21,7 @@ impl Language for Resp {
         to.extend_from_slice(b"\r\n");
     }
 
-    fn answer(&mut self, input: &[u8], _: &mut Vec<u8>) -> (usize, Option<Answer>) {
+    fn parse_answer(&mut self, input: &[u8], _: &mut Vec<u8>) -> (usize, Option<Answer>) {
         let Some(line) = input.iter().position(|byte| *byte == b'\n') else {
             return (0, None);
         };

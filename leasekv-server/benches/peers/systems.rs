@@ -11,13 +11,13 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use tempfile::TempDir;
 
 use crate::addresses::free_addresses;
+use crate::codec::{Answer, BlockingClient, Codec, key};
 use crate::grpc::Grpc;
-use crate::language::{Answer, Language, Patient, key};
-use crate::load::{self, Load, Measured, Until};
+use crate::load::{self, Load, Measurement, Until};
 use crate::resp::Resp;
 
 /// The timeout for an election, a connection or a response.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A system to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl Kind {
     }
 
     /// Returns the codec for talking to this system: gRPC for etcd, RESP for the others.
-    pub(crate) fn language(self) -> Box<dyn Language> {
+    pub(crate) fn codec(self) -> Box<dyn Codec> {
         match self {
             Kind::Etcd => Box::new(Grpc::default()),
             _ => Box::new(Resp),
@@ -85,7 +85,7 @@ pub(crate) struct System {
     /// The addresses for clients.
     pub(crate) addresses: Vec<SocketAddr>,
     /// The addresses for connections between the servers, if the system needs separate ones.
-    links: Vec<SocketAddr>,
+    peer_addresses: Vec<SocketAddr>,
     processes: Vec<Child>,
     directory: TempDir,
 }
@@ -98,19 +98,19 @@ impl System {
         let mut system = System {
             kind,
             addresses: free_addresses(kind.servers()),
-            links: free_addresses(kind.servers()),
+            peer_addresses: free_addresses(kind.servers()),
             processes: Vec::new(),
             directory: directory.expect("a directory"),
         };
-        for place in 0..kind.servers() {
-            let process = system.spawn(place);
+        for position in 0..kind.servers() {
+            let process = system.spawn(position);
             system.processes.push(process);
         }
         system.leader();
         system
     }
 
-    fn spawn(&self, place: usize) -> Child {
+    fn spawn(&self, position: usize) -> Child {
         let named = |addresses: &[SocketAddr], scheme: &str| {
             let named = addresses.iter().zip(1..);
             let named: Vec<String> = named
@@ -118,8 +118,8 @@ impl System {
                 .collect();
             named.join(",")
         };
-        let (address, link) = (self.addresses[place], self.links[place]);
-        let id = (place + 1).to_string();
+        let (address, peer_address) = (self.addresses[position], self.peer_addresses[position]);
+        let id = (position + 1).to_string();
         let data = self.directory.path().join(&id);
         fs::create_dir_all(&data).expect("a directory");
         let mut command = Command::new(self.kind.program());
@@ -132,14 +132,17 @@ impl System {
                     .arg(&data);
             }
             Kind::Etcd => {
-                let (address, link) = (format!("http://{address}"), format!("http://{link}"));
+                let (address, peer_address) = (
+                    format!("http://{address}"),
+                    format!("http://{peer_address}"),
+                );
                 command
                     .args(["--name", &id, "--initial-cluster"])
-                    .arg(named(&self.links, "http://"))
+                    .arg(named(&self.peer_addresses, "http://"))
                     .args(["--listen-client-urls", &address])
                     .args(["--advertise-client-urls", &address])
-                    .args(["--listen-peer-urls", &link])
-                    .args(["--initial-advertise-peer-urls", &link])
+                    .args(["--listen-peer-urls", &peer_address])
+                    .args(["--initial-advertise-peer-urls", &peer_address])
                     .arg("--data-dir")
                     .arg(&data);
             }
@@ -168,19 +171,19 @@ impl System {
 
     /// Waits until there is a leader, and returns its index in `addresses`.
     pub(crate) fn leader(&self) -> usize {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         loop {
-            let leader = (0..self.addresses.len()).find(|place| self.leads(*place));
+            let leader = (0..self.addresses.len()).find(|position| self.leads(*position));
             match leader {
-                Some(place) => return place,
+                Some(position) => return position,
                 None => std::thread::sleep(Duration::from_millis(20)),
             }
             assert!(Instant::now() < until, "nobody leads {}", self.kind.name());
         }
     }
 
-    fn leads(&self, place: usize) -> bool {
-        let (question, sign) = match self.kind {
+    fn leads(&self, position: usize) -> bool {
+        let (request, leader_marker) = match self.kind {
             Kind::Leasekv | Kind::LeasekvAlone => {
                 ("INFO replication\r\nQUIT\r\n", "raft_role:leader")
             }
@@ -193,45 +196,45 @@ impl System {
             }
         };
         let ask = || {
-            let mut socket = TcpStream::connect(self.addresses[place])?;
+            let mut socket = TcpStream::connect(self.addresses[position])?;
             socket.set_read_timeout(Some(Duration::from_secs(1)))?;
-            socket.write_all(question.as_bytes())?;
+            socket.write_all(request.as_bytes())?;
             let mut answer = Vec::new();
             socket.read_to_end(&mut answer)?;
-            std::io::Result::Ok(String::from_utf8_lossy(&answer).contains(sign))
+            std::io::Result::Ok(String::from_utf8_lossy(&answer).contains(leader_marker))
         };
         ask().unwrap_or(false)
     }
 
-    pub(crate) fn listens(&self, place: usize) -> bool {
-        TcpStream::connect(self.addresses[place]).is_ok()
+    pub(crate) fn listens(&self, position: usize) -> bool {
+        TcpStream::connect(self.addresses[position]).is_ok()
     }
 
     /// Benchmarks the leader with `load`. If a request fails, for instance after a failover, prints the error and
     /// starts over.
-    pub(crate) fn load(&mut self, load: &Load) -> Measured {
+    pub(crate) fn load(&mut self, load: &Load) -> Measurement {
         let kind = self.kind;
-        self.load_with(load, || kind.language())
+        self.load_with(load, || kind.codec())
     }
 
-    /// Benchmarks the leader like [`System::load`], but with custom requests. `language` creates their codec.
+    /// Benchmarks the leader like [`System::load`], but with custom requests. `codec` creates their codec.
     pub(crate) fn load_with(
         &mut self,
         load: &Load,
-        language: impl Fn() -> Box<dyn Language>,
-    ) -> Measured {
+        new_codec: impl Fn() -> Box<dyn Codec>,
+    ) -> Measurement {
         for _ in 0..5 {
             let address = self.addresses[self.leader()];
             let before = self.processor_time();
-            match load::run(load, address, &language) {
+            match load::run(load, address, &new_codec) {
                 Err(problem) => println!("{}, and once more: {problem}", self.kind.name()),
                 Ok(mut measured) => {
                     // Compute the processor time per request. The measured time includes the warm-up, so count the
                     // warm-up's requests, too.
                     let seconds = (self.processor_time() - before).as_secs_f64();
-                    if let Until::Over(duration) = load.until {
+                    if let Until::Elapsed(duration) = load.until {
                         let all = measured.per_second * (duration + load::WARM_UP).as_secs_f64();
-                        measured.cost_us = seconds * 1e6 / all;
+                        measured.cpu_us = seconds * 1e6 / all;
                     }
                     return measured;
                 }
@@ -270,17 +273,17 @@ impl System {
     }
 
     /// The memory that a server uses at present, in bytes.
-    pub(crate) fn memory(&self, place: usize) -> u64 {
-        self.status_bytes(place, "VmRSS:")
+    pub(crate) fn memory(&self, position: usize) -> u64 {
+        self.status_bytes(position, "VmRSS:")
     }
 
     /// The maximum memory that a server has used, in bytes.
-    pub(crate) fn peak_memory(&self, place: usize) -> u64 {
-        self.status_bytes(place, "VmHWM:")
+    pub(crate) fn peak_memory(&self, position: usize) -> u64 {
+        self.status_bytes(position, "VmHWM:")
     }
 
-    fn status_bytes(&self, place: usize, name: &str) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.processes[place].id()));
+    fn status_bytes(&self, position: usize, name: &str) -> u64 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.processes[position].id()));
         let status = status.unwrap_or_default();
         let line = status.lines().find_map(|line| line.strip_prefix(name));
         let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
@@ -288,8 +291,8 @@ impl System {
     }
 
     /// Whether a leasekv-server is writing a snapshot.
-    pub(crate) fn writes_snapshot(&self, place: usize) -> bool {
-        let data = self.directory.path().join((place + 1).to_string());
+    pub(crate) fn writes_snapshot(&self, position: usize) -> bool {
+        let data = self.directory.path().join((position + 1).to_string());
         let files = fs::read_dir(data).expect("a directory");
         let mut names = files.flatten().map(|file| file.file_name());
         names.any(|name| {
@@ -300,9 +303,9 @@ impl System {
 
     /// Waits until server 0 has loaded its data and acknowledges a put.
     pub(crate) fn wait_until_it_serves(&self) {
-        let until = Instant::now() + 10 * PATIENCE;
+        let until = Instant::now() + 10 * TIMEOUT;
         loop {
-            let put = Patient::connect(self.addresses[0], self.kind.language(), PATIENCE)
+            let put = BlockingClient::connect(self.addresses[0], self.kind.codec(), TIMEOUT)
                 .and_then(|mut connection| connection.put(&key(0)));
             if matches!(put, Ok(Answer::Done(_))) {
                 return;
@@ -313,24 +316,24 @@ impl System {
     }
 
     /// Kills a server with SIGKILL, like a crash of the process.
-    pub(crate) fn kill(&mut self, place: usize) {
-        self.processes[place].kill().expect("it lives");
-        self.processes[place].wait().expect("a child");
+    pub(crate) fn kill(&mut self, position: usize) {
+        self.processes[position].kill().expect("it lives");
+        self.processes[position].wait().expect("a child");
     }
 
     /// Stops a server with SIGSTOP. Its connections stay open, like those of a machine that has lost power.
-    pub(crate) fn freeze(&mut self, place: usize) {
-        let pid = Pid::from_child(&self.processes[place]);
+    pub(crate) fn freeze(&mut self, position: usize) {
+        let pid = Pid::from_child(&self.processes[position]);
         kill_process(pid, Signal::STOP).expect("it lives");
         // Wait until the signal has taken effect, because the server may acknowledge puts until then.
         waitpid(Some(pid), WaitOptions::UNTRACED).expect("a child");
     }
 
     /// Restarts a killed server, and waits until it accepts connections.
-    pub(crate) fn restart(&mut self, place: usize) {
-        self.processes[place] = self.spawn(place);
-        let until = Instant::now() + PATIENCE;
-        while !self.listens(place) {
+    pub(crate) fn restart(&mut self, position: usize) {
+        self.processes[position] = self.spawn(position);
+        let until = Instant::now() + TIMEOUT;
+        while !self.listens(position) {
             assert!(Instant::now() < until, "{} stays away", self.kind.name());
             std::thread::sleep(Duration::from_millis(20));
         }

@@ -38,17 +38,27 @@ impl Table {
 
     /// Adds a row of results. For each `(system, factor)` in `wanted`, leasekv's result should be at least `factor`
     /// times that system's result.
-    pub(crate) fn at_least(&mut self, what: &str, figures: &[(Kind, f64)], wanted: &[(Kind, f64)]) {
-        self.compared(what, figures, wanted, "at least");
+    pub(crate) fn ratio_at_least(
+        &mut self,
+        what: &str,
+        figures: &[(Kind, f64)],
+        wanted: &[(Kind, f64)],
+    ) {
+        self.ratio_row(what, figures, wanted, "at least");
     }
 
     /// Adds a row of results. For each `(system, factor)` in `wanted`, leasekv's result should be at most `factor`
     /// times that system's result.
-    pub(crate) fn at_most(&mut self, what: &str, figures: &[(Kind, f64)], wanted: &[(Kind, f64)]) {
-        self.compared(what, figures, wanted, "at most");
+    pub(crate) fn ratio_at_most(
+        &mut self,
+        what: &str,
+        figures: &[(Kind, f64)],
+        wanted: &[(Kind, f64)],
+    ) {
+        self.ratio_row(what, figures, wanted, "at most");
     }
 
-    fn compared(&mut self, what: &str, figures: &[(Kind, f64)], all: &[(Kind, f64)], word: &str) {
+    fn ratio_row(&mut self, what: &str, figures: &[(Kind, f64)], all: &[(Kind, f64)], word: &str) {
         let own = figure(figures, self.systems[0]);
         let shares = all.iter().filter_map(|(kind, _)| {
             let share = own? / figure(figures, *kind)?;
@@ -62,12 +72,12 @@ impl Table {
     }
 
     /// Adds a row of results. leasekv's result should be at least `wanted`.
-    pub(crate) fn above(&mut self, what: &str, figures: &[(Kind, f64)], wanted: f64) {
+    pub(crate) fn value_at_least(&mut self, what: &str, figures: &[(Kind, f64)], wanted: f64) {
         self.row(what, figures, String::new(), format!("at least {wanted}"));
     }
 
     /// Adds a row of results. leasekv's result should be at most `wanted`.
-    pub(crate) fn below(&mut self, what: &str, figures: &[(Kind, f64)], wanted: f64) {
+    pub(crate) fn value_at_most(&mut self, what: &str, figures: &[(Kind, f64)], wanted: f64) {
         self.row(what, figures, String::new(), format!("at most {wanted}"));
     }
 }

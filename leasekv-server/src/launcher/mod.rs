@@ -7,12 +7,12 @@
 //! | --- | --- |
 //! | [`plan`] | the options: number of servers, addresses, directory |
 //! | [`processes`] | starts and stops the server processes |
-//! | [`seen`] | reads the status of a server |
+//! | [`server_info`] | reads the status of a server |
 //! | `show` | shows a status line for each server |
 
 pub mod plan;
 pub mod processes;
-pub mod seen;
+pub mod server_info;
 mod show;
 
 pub use show::main;

@@ -3,14 +3,14 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
-use crate::server::words::{self, Said, Word};
+use crate::server::options::{self, GivenOptions, OptionSpec};
 
 /// The options of `./run cluster`, with their descriptions for `--help`.
 #[rustfmt::skip]
-const OWN_WORDS: &[Word] = &[
-    Word { name: "replicas", value: "N", help: "the number of servers, 1 to 9 [default: 3]" },
-    Word { name: "port", value: "PORT", help: "the port of the first server; the others have the next ports\n[default: the first free ones from 7001 on]" },
-    Word { name: "keep", value: "DIR", help: "the directory for their data, which is kept\n[default: a new one, removed at the end]" },
+const LAUNCHER_OPTIONS: &[OptionSpec] = &[
+    OptionSpec { name: "replicas", value: "N", help: "the number of servers, 1 to 9 [default: 3]" },
+    OptionSpec { name: "port", value: "PORT", help: "the port of the first server; the others have the next ports\n[default: the first free ones from 7001 on]" },
+    OptionSpec { name: "keep", value: "DIR", help: "the directory for their data, which is kept\n[default: a new one, removed at the end]" },
 ];
 
 const HELP: &str = "\
@@ -32,7 +32,7 @@ pub struct Plan {
 }
 
 pub fn help() -> String {
-    format!("{HELP}{}", words::help(OWN_WORDS))
+    format!("{HELP}{}", options::help(LAUNCHER_OPTIONS))
 }
 
 impl Plan {
@@ -42,9 +42,10 @@ impl Plan {
     ///
     /// An error message: an option is unknown, or its value or a port cannot be used.
     pub fn read(arguments: Vec<String>) -> Result<Plan, String> {
-        let said = Said::default().in_arguments(arguments.into_iter(), OWN_WORDS)?;
+        let given =
+            GivenOptions::default().parse_arguments(arguments.into_iter(), LAUNCHER_OPTIONS)?;
         let number = |name: &str, range: std::ops::RangeInclusive<u16>| {
-            let Some(value) = said.get(name) else {
+            let Some(value) = given.get(name) else {
                 return Ok(None);
             };
             let number = value.parse().ok().filter(|number| range.contains(number));
@@ -71,7 +72,7 @@ impl Plan {
                 free.ok_or("no free ports from 7001 on")?
             }
         };
-        let kept = said.get("keep").map(PathBuf::from);
+        let kept = given.get("keep").map(PathBuf::from);
         let temporary = format!("leasekv-cluster-{}", std::process::id());
         Ok(Plan {
             addresses,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// The grace period after SIGTERM. A server that is still running afterwards is killed.
-const ENDING_PATIENCE: Duration = Duration::from_secs(8);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A server process that the launcher has started.
 #[derive(Debug)]
@@ -69,32 +69,32 @@ impl Server {
         })
     }
 
-    pub fn process(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
     /// Returns the exit status if the process has ended.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    pub fn last_words(&self) -> String {
+    pub fn last_log_line(&self) -> String {
         let text = fs::read_to_string(&self.log).unwrap_or_default();
         text.lines().last().unwrap_or_default().to_owned()
     }
 }
 
 /// Stops all servers, and waits until their processes have ended.
-pub fn end(servers: &mut [Server]) {
+pub fn stop_all(servers: &mut [Server]) {
     for server in servers.iter_mut() {
-        if server.ended().is_none() {
+        if server.exit_status().is_none() {
             // An error only means that the process has just ended.
             let _ = kill_process(Pid::from_child(&server.child), Signal::TERM);
         }
     }
-    let until = Instant::now() + ENDING_PATIENCE;
+    let until = Instant::now() + SHUTDOWN_TIMEOUT;
     for server in servers {
-        while server.ended().is_none() {
+        while server.exit_status().is_none() {
             if Instant::now() > until {
                 // An error only means that the process has just ended.
                 let _ = server.child.kill();

@@ -12,7 +12,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::plan::{self, Plan};
 use super::processes::{self, Server};
-use super::seen::Seen;
+use super::server_info::ServerInfo;
 
 /// The time between two updates of the status lines.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -44,33 +44,33 @@ fn run(plan: &Plan) -> Result<(), String> {
         registered.map_err(|error| error.to_string())?;
     }
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
-    let place = plan.directory.display();
+    let directory = plan.directory.display();
     let mut servers = Vec::new();
     for number in 1..=plan.addresses.len() {
         match Server::start(&program, number, &plan.addresses, &plan.directory) {
             Ok(server) => servers.push(server),
             Err(error) => {
-                processes::end(&mut servers);
-                return Err(format!("server {number} in {place}: {error}"));
+                processes::stop_all(&mut servers);
+                return Err(format!("server {number} in {directory}: {error}"));
             }
         }
     }
     let port = plan.addresses[0].port();
     print(&format!(
-        "{} servers, with their directories in {place}.\nConnect: redis-cli -c -p {port}\nCtrl-C stops them.\n\n",
+        "{} servers, with their directories in {directory}.\nConnect: redis-cli -c -p {port}\nCtrl-C stops them.\n\n",
         servers.len()
     ));
     await_leader(&servers, &stop);
     watch(&mut servers, &stop);
-    processes::end(&mut servers);
+    processes::stop_all(&mut servers);
     if plan.is_kept {
         print(&format!(
-            "\nAll servers have stopped. Their data is in {place}.\n"
+            "\nAll servers have stopped. Their data is in {directory}.\n"
         ));
         return Ok(());
     }
     let removed = fs::remove_dir_all(&plan.directory);
-    removed.map_err(|error| format!("{place}: {error}"))?;
+    removed.map_err(|error| format!("{directory}: {error}"))?;
     print("\nAll servers have stopped, and their directories are removed.\n");
     Ok(())
 }
@@ -79,7 +79,7 @@ fn run(plan: &Plan) -> Result<(), String> {
 fn await_leader(servers: &[Server], stop: &AtomicBool) {
     let until = Instant::now() + Duration::from_secs(5);
     let knows = |server: &Server| {
-        Seen::ask(server.address).is_ok_and(|seen| !seen.text("leader").starts_with('-'))
+        ServerInfo::fetch(server.address).is_ok_and(|seen| !seen.text("leader").starts_with('-'))
     };
     while !servers.iter().all(knows) && Instant::now() < until && !stop.load(Ordering::Relaxed) {
         std::thread::sleep(Duration::from_millis(20));
@@ -89,7 +89,7 @@ fn await_leader(servers: &[Server], stop: &AtomicBool) {
 /// Shows the status of the servers until `stop` is set.
 fn watch(servers: &mut [Server], stop: &AtomicBool) {
     let is_terminal = io::stdout().is_terminal();
-    let mut before: Vec<(Seen, String)> = vec![Default::default(); servers.len()];
+    let mut before: Vec<(ServerInfo, String)> = vec![Default::default(); servers.len()];
     let mut asked_at = Instant::now();
     let mut is_first = true;
     while !stop.load(Ordering::Relaxed) {
@@ -102,10 +102,10 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
         }
         is_first = false;
         for (server, (last, last_state)) in servers.iter_mut().zip(&mut before) {
-            let seen = Seen::ask(server.address).unwrap_or_default();
-            let state = state(server, &seen);
+            let info = ServerInfo::fetch(server.address).unwrap_or_default();
+            let state = state(server, &info);
             let rate = |name| {
-                let more = seen.number(name).saturating_sub(last.number(name));
+                let more = info.number(name).saturating_sub(last.number(name));
                 // A counter's rate can only be computed if the previous poll succeeded. After a failed poll, the term
                 // reads as 0.
                 let is_known = last.number("term") > 0;
@@ -116,7 +116,7 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
                 }
             };
             let (commits, requests) = (rate("commit_index"), rate("total_commands_processed"));
-            let lease = seen.number("lease_ms");
+            let lease = info.number("lease_ms");
             let line = format!(
                 "{state}  lease {lease:>3} ms  {commits:>6} commits/s  {requests:>7} requests/s"
             );
@@ -126,7 +126,7 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
                 false => {}
             }
             *last_state = state;
-            *last = seen;
+            *last = info;
         }
         print(&text);
         while asked_at.elapsed() < INTERVAL && !stop.load(Ordering::Relaxed) {
@@ -139,13 +139,13 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
 ///
 /// Keep fast-changing values out of this text: when stdout is redirected, a new line is printed every time the text
 /// changes.
-fn state(server: &mut Server, seen: &Seen) -> String {
-    let (number, address, process) = (server.number, server.address, server.process());
+fn state(server: &mut Server, info: &ServerInfo) -> String {
+    let (number, address, process) = (server.number, server.address, server.pid());
     let begin = format!("{number}  {address}  process {process}");
-    if let Some(status) = server.ended() {
-        return format!("{begin}  stopped: {status}; {}", server.last_words());
+    if let Some(status) = server.exit_status() {
+        return format!("{begin}  stopped: {status}; {}", server.last_log_line());
     }
-    let (role, term) = (seen.text("raft_role"), seen.text("term"));
+    let (role, term) = (info.text("raft_role"), info.text("term"));
     format!("{begin}  {role:<8}  term {term}")
 }
 

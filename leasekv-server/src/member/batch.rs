@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::redis::database::split;
+use crate::redis::database::split_prefix;
 use crate::redis::keyspace::clock::{Clock, LATEST_VERSION, unknown_version};
 use crate::redis::{Args, Command, find_write, pack, transaction, unpack};
 use leasekv::consensus::{self, Index, Members, bytes};
-use leasekv::stored::codec::Recorded;
+use leasekv::stored::codec::Storable;
 
 /// The maximum encoding overhead of a batch, in bytes.
 const FRAME_BYTES: usize = 32;
@@ -40,17 +40,17 @@ pub enum Record {
     /// The version of the log format from this batch on.
     Version(u32),
     /// The leader's Unix time when it created the batch, in milliseconds.
-    Day(u64),
+    WallClock(u64),
 }
 
 const VERSION: &[u8] = b"#version";
-const DAY: &[u8] = b"#day";
+const WALL_CLOCK: &[u8] = b"#day";
 
 impl Record {
     pub fn pack(self, to: &mut Vec<u8>) {
         let (name, number) = match self {
             Record::Version(version) => (VERSION, version.into()),
-            Record::Day(ms) => (DAY, ms),
+            Record::WallClock(ms) => (WALL_CLOCK, ms),
         };
         pack(&[name, &number.to_le_bytes()], to);
     }
@@ -63,8 +63,8 @@ impl Record {
         if bytes.get(2) != Some(&b'#') {
             return Ok(None);
         }
-        let (words, behind) = unpack(bytes)?;
-        if !words[0].starts_with(b"#") || split(&words).0 > 0 {
+        let (words, rest) = unpack(bytes)?;
+        if !words[0].starts_with(b"#") || split_prefix(&words).0 > 0 {
             return Ok(None);
         }
         let number = words.get(1).and_then(|word| (*word).try_into().ok());
@@ -74,13 +74,13 @@ impl Record {
                 Ok(known @ ..=LATEST_VERSION) => Record::Version(known),
                 _ => return Err(unknown_version(version)),
             },
-            ([DAY, _], Some(ms)) => Record::Day(ms),
+            ([WALL_CLOCK, _], Some(ms)) => Record::WallClock(ms),
             _ => {
                 let name = String::from_utf8_lossy(&words[0][..words[0].len().min(40)]);
                 return Err(format!("unknown record {name:?}"));
             }
         };
-        Ok(Some((record, behind)))
+        Ok(Some((record, rest)))
     }
 }
 
@@ -89,20 +89,20 @@ impl Batch {
     fn records(&self) -> impl Iterator<Item = Record> {
         let mut rest = &*self.requests;
         std::iter::from_fn(move || {
-            let (record, behind) = Record::unpack(rest).expect("it was checked on arrival")?;
-            rest = behind;
+            let (record, after) = Record::unpack(rest).expect("it was checked on arrival")?;
+            rest = after;
             Some(record)
         })
     }
 
     /// Applies this batch's timestamp and metadata records to `clock`. Keys expire by that clock, which only log
     /// entries advance, so it reads the same on every member.
-    pub fn set(&self, clock: &mut Clock) {
-        clock.go_on(self.at_ms);
+    pub fn update_clock(&self, clock: &mut Clock) {
+        clock.advance_to(self.at_ms);
         for record in self.records() {
             match record {
-                Record::Version(version) => clock.switch(version),
-                Record::Day(ms) => clock.set_day(ms),
+                Record::Version(version) => clock.upgrade_to(version),
+                Record::WallClock(ms) => clock.set_unix_time(ms),
             }
         }
     }
@@ -111,7 +111,7 @@ impl Batch {
     pub fn version(&self) -> Option<u32> {
         self.records().find_map(|record| match record {
             Record::Version(version) => Some(version),
-            Record::Day(_) => None,
+            Record::WallClock(_) => None,
         })
     }
 
@@ -122,8 +122,8 @@ impl Batch {
     /// If the records are invalid. Batches from other members are [checked](consensus::Command::check) on arrival.
     pub fn writes(&self) -> &[u8] {
         let mut rest = &*self.requests;
-        while let Some((_, behind)) = Record::unpack(rest).expect("it was checked on arrival") {
-            rest = behind;
+        while let Some((_, after)) = Record::unpack(rest).expect("it was checked on arrival") {
+            rest = after;
         }
         rest
     }
@@ -140,8 +140,8 @@ impl Batch {
             if rest.is_empty() {
                 return None;
             }
-            let (args, behind) = unpack(rest).expect("it was checked on arrival");
-            rest = behind;
+            let (args, after) = unpack(rest).expect("it was checked on arrival");
+            rest = after;
             Some(args)
         })
     }
@@ -154,24 +154,24 @@ impl consensus::Command for Batch {
 
     fn check(&self, _: Index, _: &Members) -> Result<(), String> {
         let mut rest = &*self.requests;
-        while let Some((_, behind)) = Record::unpack(rest)? {
-            rest = behind;
+        while let Some((_, after)) = Record::unpack(rest)? {
+            rest = after;
         }
         while !rest.is_empty() {
-            let (args, behind) = unpack(rest)?;
-            let (_, args) = split(&args);
+            let (args, after) = unpack(rest)?;
+            let (_, args) = split_prefix(&args);
             let spec = find_write(args[0])
                 .ok_or_else(|| format!("{:?} is no write", String::from_utf8_lossy(args[0])))?;
             if spec.command == Command::Exec {
                 transaction::check(args)?;
             }
-            rest = behind;
+            rest = after;
         }
         Ok(())
     }
 }
 
-impl Recorded for Batch {
+impl Storable for Batch {
     fn write(&self, to: &mut Vec<u8>) {
         to.extend_from_slice(&self.at_ms.to_le_bytes());
         to.extend_from_slice(&self.requests);
@@ -211,15 +211,15 @@ mod tests {
     #[test]
     fn records_stand_before_the_requests_and_set_the_clock() {
         let set: &[&[u8]] = &[b"set", b"#day", b"1"];
-        let batch = batch(&[Record::Version(2), Record::Day(8_000)], &[set, set]);
+        let batch = batch(&[Record::Version(2), Record::WallClock(8_000)], &[set, set]);
         assert_eq!(check(&batch), Ok(()));
         assert!(batch.version().is_some());
         let requests: Vec<_> = batch.requests().map(|args| args.to_vec()).collect();
         assert_eq!(requests, [set, set]);
         let mut clock = Clock::default();
-        batch.set(&mut clock);
+        batch.update_clock(&mut clock);
         assert_eq!(
-            (clock.version(), clock.ms(), clock.day_ms()),
+            (clock.version(), clock.ms(), clock.unix_ms()),
             (2, 5_000, 8_000)
         );
     }
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn a_request_for_another_database_is_no_record() {
         let set: &[&[u8]] = &[b"#7", b"set", b"a", b"1"];
-        let addressed = batch(&[Record::Day(8_000)], &[set, set]);
+        let addressed = batch(&[Record::WallClock(8_000)], &[set, set]);
         assert_eq!(check(&addressed), Ok(()));
         assert_eq!(addressed.requests().count(), 2);
         for wrong in [
@@ -277,7 +277,7 @@ mod tests {
             check(&unknown).expect_err("a later record"),
             "unknown record \"#lease\""
         );
-        let misplaced = batch(&[], &[&[b"del", b"a"], &[DAY, b"12345678"]]);
+        let misplaced = batch(&[], &[&[b"del", b"a"], &[WALL_CLOCK, b"12345678"]]);
         assert_eq!(
             check(&misplaced).expect_err("no command"),
             "\"#day\" is no write"

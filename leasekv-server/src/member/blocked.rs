@@ -9,19 +9,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::replies::{Connection, Replies};
+use super::replies::{ConnectionId, Replies};
 use super::requests::{Packed, Request};
-use crate::redis::keyspace::waiting::{KeyMark, Wait};
+use crate::redis::keyspace::waiting::{BlockingRequest, KeyId};
 use crate::redis::{Keyspace, unpack};
 use leasekv::consensus::{Index, Time};
 
 /// A request's position in the queue. Earlier requests have lower numbers.
-type Turn = u64;
+type Position = u64;
 
 #[derive(Debug)]
 struct Waiter {
     request: Request,
-    wait: Wait,
+    wait: BlockingRequest,
     until: Time,
 }
 
@@ -30,17 +30,17 @@ struct Waiter {
 pub(super) struct Blocked {
     /// The queue position and arrival time of each connection's latest blocking request. They are kept here so that a
     /// request that wakes up but finds no data can return to its old place, with its old deadline.
-    turns: BTreeMap<Connection, (Turn, Time)>,
-    last_turn: Turn,
-    waiters: BTreeMap<Turn, Waiter>,
-    by_key: BTreeSet<(KeyMark, Turn)>,
-    by_timeout: BTreeSet<(Time, Turn)>,
+    positions: BTreeMap<ConnectionId, (Position, Time)>,
+    last_position: Position,
+    waiters: BTreeMap<Position, Waiter>,
+    by_key: BTreeSet<(KeyId, Position)>,
+    by_timeout: BTreeSet<(Time, Position)>,
     /// The keys that may have changed. Requests that are blocked on them must be checked again.
-    changed: BTreeSet<KeyMark>,
+    changed: BTreeSet<KeyId>,
     /// The keys that a woken request, such as a `BLPOP`, is about to pop from, each with the pop's expected log index.
     ///
     /// Reads of these keys wait for the pop. In Redis, no read can run between a push and the pop that it triggers.
-    pub popping: BTreeMap<KeyMark, Index>,
+    pub popping: BTreeMap<KeyId, Index>,
 }
 
 impl Blocked {
@@ -49,24 +49,30 @@ impl Blocked {
     }
 
     /// Assigns the next queue position to a new blocking request.
-    pub(super) fn expect(&mut self, request: &Request) {
-        self.last_turn += 1;
-        self.turns
-            .insert(request.connection, (self.last_turn, request.arrived_at));
+    pub(super) fn assign_position(&mut self, request: &Request) {
+        self.last_position += 1;
+        self.positions
+            .insert(request.connection, (self.last_position, request.arrived_at));
     }
 
     /// Cancels a connection's wait. Returns its waiting request, if any.
-    pub(super) fn cancel(&mut self, connection: Connection) -> Option<Request> {
-        let (turn, _) = self.turns.remove(&connection)?;
-        Some(self.remove(turn)?.0)
+    pub(super) fn cancel(&mut self, connection: ConnectionId) -> Option<Request> {
+        let (position, _) = self.positions.remove(&connection)?;
+        Some(self.remove(position)?.0)
     }
 
     /// Handles the result of a command such as `BLPOP`. If the command found no data (`is_empty`) and has not been
     /// cancelled, puts the request in the wait queue and returns `true`.
-    pub(super) fn note_run(&mut self, request: Request, wait: Wait, is_empty: bool) -> bool {
+    pub(super) fn note_run(
+        &mut self,
+        request: Request,
+        wait: BlockingRequest,
+        is_empty: bool,
+    ) -> bool {
         // The keys may still hold data, so recheck the other requests that are blocked on them.
         self.note_changes(wait.keys.iter().copied().map(Some));
-        let Some(&(turn, since)) = self.turns.get(&request.connection).filter(|_| is_empty) else {
+        let Some(&(position, since)) = self.positions.get(&request.connection).filter(|_| is_empty)
+        else {
             return false;
         };
         let until = if wait.timeout.is_zero() {
@@ -74,10 +80,11 @@ impl Blocked {
         } else {
             since + wait.timeout
         };
-        self.by_key.extend(wait.keys.iter().map(|key| (*key, turn)));
-        self.by_timeout.insert((until, turn));
+        self.by_key
+            .extend(wait.keys.iter().map(|key| (*key, position)));
+        self.by_timeout.insert((until, position));
         self.waiters.insert(
-            turn,
+            position,
             Waiter {
                 request,
                 wait,
@@ -87,21 +94,21 @@ impl Blocked {
         true
     }
 
-    fn remove(&mut self, turn: Turn) -> Option<Packed> {
+    fn remove(&mut self, position: Position) -> Option<Packed> {
         let Waiter {
             request,
             wait,
             until,
-        } = self.waiters.remove(&turn)?;
+        } = self.waiters.remove(&position)?;
         for key in wait.keys {
-            self.by_key.remove(&(key, turn));
+            self.by_key.remove(&(key, position));
         }
-        self.by_timeout.remove(&(until, turn));
+        self.by_timeout.remove(&(until, position));
         Some((request, wait.request))
     }
 
     /// Marks keys as changed, so that requests blocked on them are checked again. A `None` marks all keys.
-    pub(super) fn note_changes(&mut self, keys: impl Iterator<Item = Option<KeyMark>>) {
+    pub(super) fn note_changes(&mut self, keys: impl Iterator<Item = Option<KeyId>>) {
         if self.waiters.is_empty() {
             return;
         }
@@ -121,36 +128,37 @@ impl Blocked {
         let mut examined = BTreeSet::new();
         for key in std::mem::take(&mut self.changed) {
             let (mut woken_by_group, mut unserved) = (BTreeMap::new(), None);
-            for (_, turn) in self.by_key.range((key, 0)..=(key, Turn::MAX)) {
-                let Waiter { request, wait, .. } = &self.waiters[turn];
+            for (_, position) in self.by_key.range((key, 0)..=(key, Position::MAX)) {
+                let Waiter { request, wait, .. } = &self.waiters[position];
                 // Skip this request if:
                 // - it waits on several keys, and was already checked under another key, or
                 // - an identical request has just found no data (common among the idle workers of a job queue).
-                if wait.keys.len() > 1 && !examined.insert(*turn) || unserved == Some(&wait.request)
+                if wait.keys.len() > 1 && !examined.insert(*position)
+                    || unserved == Some(&wait.request)
                 {
                     continue;
                 }
                 let (args, _) = unpack(&wait.request).expect("it was packed here");
                 let woken = woken_by_group.entry(&wait.group).or_insert(0);
-                match keyspace.supply(request.spec, &args) {
+                match keyspace.servable_clients(request.spec, &args) {
                     Ok(supply) if supply > *woken => {
-                        *woken += usize::from(request.writes());
-                        ready.insert(*turn);
+                        *woken += usize::from(request.is_write());
+                        ready.insert(*position);
                     }
                     Ok(_) => unserved = Some(&wait.request),
-                    Err(error) => drop(failed.insert(*turn, (*request, error))),
+                    Err(error) => drop(failed.insert(*position, (*request, error))),
                 }
             }
         }
-        for (turn, (request, error)) in failed {
-            self.remove(turn);
+        for (position, (request, error)) in failed {
+            self.remove(position);
             replies.add(request.connection, request.protocol, |reply| {
                 reply.error(&error)
             });
         }
         ready
             .into_iter()
-            .filter_map(|turn| self.remove(turn))
+            .filter_map(|position| self.remove(position))
             .collect()
     }
 
@@ -160,9 +168,9 @@ impl Blocked {
     }
 
     /// Removes and returns a request that has timed out.
-    pub(super) fn take_late(&mut self, now: Time) -> Option<Request> {
-        let (_, turn) = self.by_timeout.first().filter(|(until, _)| *until <= now)?;
-        Some(self.remove(*turn)?.0)
+    pub(super) fn take_timed_out(&mut self, now: Time) -> Option<Request> {
+        let (_, position) = self.by_timeout.first().filter(|(until, _)| *until <= now)?;
+        Some(self.remove(*position)?.0)
     }
 
     /// The time at which the next request times out.

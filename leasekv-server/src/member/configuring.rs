@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use ::log::info;
 
-use super::goal::{Goal, Health, Step, Unreached};
+use super::goal::{Goal, GoalError, Health, Step};
 use super::{Leadership, Member, Peers};
-use crate::redis::keyspace::clock::CONFIGURED_VERSION;
+use crate::redis::keyspace::clock::MEMBERSHIP_VERSION;
 use leasekv::consensus::{Change, Configuration};
 use leasekv::id::Id;
 
@@ -17,10 +17,10 @@ impl Member {
     /// # Errors
     ///
     /// The change is still in progress, or was refused. The error says why.
-    pub fn pursue(&mut self, goal: &Goal, peers: &Peers) -> Result<Id, Unreached> {
-        let waiting = |reason: &str| Err(Unreached::Waiting(reason.to_owned()));
-        self.follow_leadership();
-        if !self.consensus.leads() || self.resigns_at.is_some() {
+    pub fn pursue(&mut self, goal: &Goal, peers: &Peers) -> Result<Id, GoalError> {
+        let waiting = |reason: &str| Err(GoalError::Waiting(reason.to_owned()));
+        self.update_leadership();
+        if !self.consensus.is_leader() || self.resigns_at.is_some() {
             return waiting("a leader has to be elected");
         }
         if !self.consensus.may_configure() {
@@ -28,16 +28,16 @@ impl Member {
         }
         let Some(present) = self.consensus.log().configuration() else {
             if let Some(old) = peers
-                .below_version(CONFIGURED_VERSION)
-                .filter(|_| self.log_time.version() < CONFIGURED_VERSION)
+                .below_version(MEMBERSHIP_VERSION)
+                .filter(|_| self.log_time.version() < MEMBERSHIP_VERSION)
             {
-                return Err(Unreached::Refused(format!(
+                return Err(GoalError::Refused(format!(
                     "member {old} runs an older release, or with --hold-version: upgrade it first"
                 )));
             }
             // The log format is too old for membership changes, so upgrade it. Do not wait for all members to confirm
             // that they support the new format: a dead member would block its own replacement.
-            self.required_version = CONFIGURED_VERSION;
+            self.required_version = MEMBERSHIP_VERSION;
             return waiting("the cluster switches to the present data format");
         };
         match goal.step(present, |id| self.health(id, peers)) {
@@ -45,11 +45,11 @@ impl Member {
             Ok(Step::Configure(next)) if next.removed.contains(&self.id()) => {
                 let now = self.consensus.now();
                 self.resigns_at = Some(now);
-                self.steps_down_at = Some(now + 2 * self.patience());
+                self.steps_down_at = Some(now + 2 * self.health_timeout());
                 waiting("the leader hands over to another member")
             }
             Ok(Step::Configure(next)) => {
-                self.consensus.configure(next);
+                self.consensus.propose_configuration(next);
                 waiting("a majority has to store the last change")
             }
             Err(unreached) => {
@@ -62,8 +62,8 @@ impl Member {
     }
 
     /// How long a follower may take to acknowledge an entry and still count as healthy.
-    fn patience(&self) -> Duration {
-        self.consensus.options().timing.quorum_doubt + 4 * self.pace.commit_time
+    fn health_timeout(&self) -> Duration {
+        self.consensus.options().timing.quorum_doubt + 4 * self.commit_latency.commit_time
     }
 
     /// The health of the member `id`. Only meaningful on the leader.
@@ -73,14 +73,14 @@ impl Member {
             let age = log
                 .held_since(index)
                 .map(|since| consensus.now().since(since));
-            index >= log.base().index && age.is_some_and(|age| age < self.patience())
+            index >= log.base().index && age.is_some_and(|age| age < self.health_timeout())
         };
         if id == self.id() {
             Health::Current
-        } else if !peers.is_reachable(id) || consensus.is_silent(id, self.patience()) {
+        } else if !peers.is_reachable(id) || consensus.is_silent(id, self.health_timeout()) {
             Health::Lost
         } else if consensus
-            .matched()
+            .match_indices()
             .any(|(other, index)| other == id && is_recent(index))
         {
             Health::Current
@@ -91,24 +91,28 @@ impl Member {
 
     /// Appends the cluster's first configuration entry if there is none yet. After that, keeps the configured lease
     /// duration in line with the commit latency. Does nothing if the log format predates configuration entries.
-    pub(super) fn tend_configuration(&mut self) {
-        if self.version() < CONFIGURED_VERSION || !self.may_configure() {
+    pub(super) fn maintain_configuration(&mut self) {
+        if self.version() < MEMBERSHIP_VERSION || !self.may_configure() {
             return;
         }
-        let (present, longest) = (self.consensus.lease(), self.options.consensus.timing.lease);
-        let lease = match self.consensus.members().votes_alone() {
+        let (present, longest) = (
+            self.consensus.lease_duration(),
+            self.options.consensus.timing.lease,
+        );
+        let lease = match self.consensus.members().is_sole_voter() {
             // With a single voter there is no failover that a long lease could delay. Use the longest lease, because
             // each renewal costs a disk sync.
             true => longest,
-            false => self
-                .pace
-                .lease(present, self.options.shortest_lease, longest),
+            false => {
+                self.commit_latency
+                    .choose_lease(present, self.options.shortest_lease, longest)
+            }
         };
         if self.consensus.log().configuration().is_none() {
-            let founders = self.consensus.members().voters().iter();
-            let addresses = founders.map(|id| (*id, self.addresses[id].clone()));
+            let initial_members = self.consensus.members().voters().iter();
+            let addresses = initial_members.map(|id| (*id, self.addresses[id].clone()));
             self.consensus
-                .configure(Configuration::first(addresses, lease));
+                .propose_configuration(Configuration::initial(addresses, lease));
         } else if lease != present {
             self.change(&Change::Lease(lease));
         }
@@ -116,17 +120,17 @@ impl Member {
 
     /// Records the addresses that the members report for themselves. If a member is reachable at a new address, the
     /// leader writes that address into the cluster's configuration.
-    pub(super) fn follow_addresses(&mut self, peers: &Peers) {
+    pub(super) fn update_addresses(&mut self, peers: &Peers) {
         for (id, address, works) in peers.announced() {
             self.addresses
                 .entry(id)
                 .or_insert_with(|| address.to_owned());
-            let seat = self
+            let member = self
                 .consensus
                 .log()
                 .configuration()
                 .and_then(|it| it.seats.get(&id));
-            if works && seat.is_some_and(|seat| seat.address != address) && self.may_configure() {
+            if works && member.is_some_and(|seat| seat.address != address) && self.may_configure() {
                 self.change(&Change::Move(id, address.to_owned()));
             }
         }
@@ -141,21 +145,22 @@ impl Member {
             .consensus
             .log()
             .configuration()
-            .map(|it| it.after(change))
+            .map(|it| it.with_change(change))
         {
             info!("changing the configuration: {next}");
-            self.consensus.configure(next);
+            self.consensus.propose_configuration(next);
         }
     }
 
     /// The address of a member, as "host:port"; `None` if it is unknown.
     pub fn address(&self, id: Id) -> Option<&str> {
-        let seat = self
+        let member = self
             .consensus
             .log()
             .configuration()
             .and_then(|it| it.seats.get(&id));
-        seat.map(|seat| &seat.address)
+        member
+            .map(|seat| &seat.address)
             .or_else(|| self.addresses.get(&id))
             .map(String::as_str)
     }

@@ -21,9 +21,9 @@ pub(super) struct Freshness {
 impl Freshness {
     /// Records when this member's data was last known to be up to date. Call this each time Raft has processed its
     /// inputs. Set `is_behind` if some committed entries are not applied yet.
-    pub(super) fn note(&mut self, consensus: &Consensus<Batch>, is_behind: bool) {
-        let is_alone = consensus.members().votes_alone();
-        let heard_ago = match consensus.leads() {
+    pub(super) fn update(&mut self, consensus: &Consensus<Batch>, is_behind: bool) {
+        let is_alone = consensus.members().is_sole_voter();
+        let heard_ago = match consensus.is_leader() {
             true => (is_alone || consensus.lease_left().is_some()).then_some(Duration::ZERO),
             false => consensus.leader_heard_ago(),
         };
@@ -42,11 +42,11 @@ impl Freshness {
     ///
     /// An idle leader confirms its leadership only every few seconds. In between, it assumes that its data is current,
     /// unless it suspects that it has lost its quorum.
-    pub(super) fn age(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
+    pub(super) fn staleness(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
         let age = self.fresh_at.map(|at| now.since(at))?;
-        let has_no_doubt = consensus.leads() && !consensus.doubts_quorum();
-        let patience = IDLE_RENEWAL + consensus.options().timing.quorum_doubt;
-        match has_no_doubt && age < patience {
+        let has_no_doubt = consensus.is_leader() && !consensus.doubts_quorum();
+        let timeout = IDLE_RENEWAL + consensus.options().timing.quorum_doubt;
+        match has_no_doubt && age < timeout {
             true => Some(Duration::ZERO),
             false => Some(age),
         }

@@ -42,7 +42,7 @@ pub enum Health {
 
 /// The reason why a requested membership change is not complete, as a message for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unreached {
+pub enum GoalError {
     /// The request should be retried shortly.
     Waiting(String),
     /// The goal is impossible or unsafe.
@@ -68,18 +68,18 @@ impl Goal {
         &self,
         present: &Configuration,
         health: impl Fn(Id) -> Health,
-    ) -> Result<Step, Unreached> {
+    ) -> Result<Step, GoalError> {
         if let Some(id) = self.reached(present) {
             return Ok(Step::Reached(id));
         }
         let change = self.change(present, &health)?;
-        let next = present.after(&change).map_err(Unreached::Refused)?;
+        let next = present.with_change(&change).map_err(GoalError::Refused)?;
         let members = next.members(Id::UNKNOWN);
         if members.is_quorum(|id| health(id) == Health::Current) {
             return Ok(Step::Configure(next));
         }
         if members.is_quorum(|id| health(id) != Health::Lost) {
-            return Err(Unreached::Waiting(
+            return Err(GoalError::Waiting(
                 "a majority has to store the latest writes".to_owned(),
             ));
         }
@@ -90,8 +90,8 @@ impl Goal {
             lost.join(", ")
         );
         Err(match self {
-            Goal::Remove(_) => Unreached::Refused(reason),
-            _ => Unreached::Waiting(reason),
+            Goal::Remove(_) => GoalError::Refused(reason),
+            _ => GoalError::Waiting(reason),
         })
     }
 
@@ -99,12 +99,14 @@ impl Goal {
         let is_removed = |id| present.removed.contains(&id);
         match *self {
             Goal::Join { ticket, .. } => {
-                let mut seats = present.seats.iter();
-                seats.find_map(|(id, seat)| (seat.ticket == Some(ticket)).then_some(*id))
+                let mut members = present.seats.iter();
+                members.find_map(|(id, member)| (member.ticket == Some(ticket)).then_some(*id))
             }
-            Goal::Add(id) => votes(present, id).then_some(id),
+            Goal::Add(id) => is_voter(present, id).then_some(id),
             Goal::Remove(id) => is_removed(id).then_some(id),
-            Goal::Replace { old, new } => (is_removed(old) && votes(present, new)).then_some(new),
+            Goal::Replace { old, new } => {
+                (is_removed(old) && is_voter(present, new)).then_some(new)
+            }
         }
     }
 
@@ -112,14 +114,14 @@ impl Goal {
         &self,
         present: &Configuration,
         health: impl Fn(Id) -> Health,
-    ) -> Result<Change, Unreached> {
+    ) -> Result<Change, GoalError> {
         let promote = |id| {
             let change = Change::Promote(id);
-            present.after(&change).map_err(Unreached::Refused)?;
+            present.with_change(&change).map_err(GoalError::Refused)?;
             match health(id) {
                 Health::Current => Ok(change),
-                Health::Behind => Err(Unreached::Waiting(format!("member {id} is catching up"))),
-                Health::Lost => Err(Unreached::Waiting(format!("member {id} does not respond"))),
+                Health::Behind => Err(GoalError::Waiting(format!("member {id} is catching up"))),
+                Health::Lost => Err(GoalError::Waiting(format!("member {id} does not respond"))),
             }
         };
         match *self {
@@ -129,22 +131,22 @@ impl Goal {
                 ticket,
             } => {
                 if let Some(id) = id.filter(|id| present.has_used(*id)) {
-                    return Err(Unreached::Refused(format!(
+                    return Err(GoalError::Refused(format!(
                         "the ID {id} belongs to a present or removed member; start without --id to get a new one"
                     )));
                 }
-                for (&other, seat) in present
+                for (&other, member) in present
                     .seats
                     .iter()
-                    .filter(|(_, seat)| seat.address == *address)
+                    .filter(|(_, member)| member.address == *address)
                 {
                     if health(other) != Health::Lost {
-                        return Err(Unreached::Waiting(format!(
+                        return Err(GoalError::Waiting(format!(
                             "member {other} still responds at {address}"
                         )));
                     }
                     // A dead learner with the new server's address is left over from a failed join. Remove it first.
-                    if !seat.is_voter {
+                    if !member.is_voter {
                         return Ok(Change::Remove(other));
                     }
                 }
@@ -157,19 +159,19 @@ impl Goal {
             }
             Goal::Add(id) => promote(id),
             Goal::Remove(id) => Ok(Change::Remove(id)),
-            Goal::Replace { old, new } if old == new => Err(Unreached::Refused(format!(
+            Goal::Replace { old, new } if old == new => Err(GoalError::Refused(format!(
                 "member {old} cannot replace itself"
             ))),
             Goal::Replace { old, .. } if !present.has_used(old) => {
-                Err(Unreached::Refused(format!("there is no member {old}")))
+                Err(GoalError::Refused(format!("there is no member {old}")))
             }
             Goal::Replace { new, .. }
                 if present
                     .seats
                     .get(&new)
-                    .is_some_and(|seat| seat.ticket.is_none()) =>
+                    .is_some_and(|member| member.ticket.is_none()) =>
             {
-                Err(Unreached::Refused(format!(
+                Err(GoalError::Refused(format!(
                     "member {new} is not new: it is one of the cluster's first members"
                 )))
             }
@@ -178,7 +180,7 @@ impl Goal {
                 // If the old member has failed, remove it first. Promoting the new member first could raise the quorum
                 // size while a voter is down.
                 let is_lost = present.seats.contains_key(&old) && health(old) == Health::Lost;
-                match is_lost || votes(present, new) {
+                match is_lost || is_voter(present, new) {
                     true => Ok(Change::Remove(old)),
                     false => Ok(promotion),
                 }
@@ -187,7 +189,7 @@ impl Goal {
     }
 }
 
-fn votes(configuration: &Configuration, id: Id) -> bool {
+fn is_voter(configuration: &Configuration, id: Id) -> bool {
     configuration.voters().any(|voter| voter == id)
 }
 
@@ -212,7 +214,7 @@ mod tests {
 
     fn three_and_a_learner() -> Configuration {
         let addresses = (1..=3).map(|id| (Id(id), format!("old:{id}")));
-        let mut present = Configuration::first(addresses, Duration::from_secs(1));
+        let mut present = Configuration::initial(addresses, Duration::from_secs(1));
         assert_eq!(reach(&mut present, &join(7), &[]), Ok(vec![3]));
         present
     }
@@ -222,7 +224,7 @@ mod tests {
         present: &mut Configuration,
         goal: &Goal,
         lost: &[u16],
-    ) -> Result<Vec<usize>, Unreached> {
+    ) -> Result<Vec<usize>, GoalError> {
         let health = |id: Id| match lost.contains(&id.0) {
             true => Health::Lost,
             false => Health::Current,
@@ -252,7 +254,7 @@ mod tests {
         let mut present = three_and_a_learner();
         assert!(matches!(
             reach(&mut present, &REPLACE, &[2, 4]),
-            Err(Unreached::Waiting(_))
+            Err(GoalError::Waiting(_))
         ));
         assert_eq!(present, three_and_a_learner());
     }
@@ -260,7 +262,7 @@ mod tests {
     #[test]
     fn a_removal_that_would_stop_the_cluster_is_refused() {
         let removed = reach(&mut three_and_a_learner(), &Goal::Remove(Id(3)), &[2]);
-        assert!(matches!(removed, Err(Unreached::Refused(_))));
+        assert!(matches!(removed, Err(GoalError::Refused(_))));
     }
 
     #[test]

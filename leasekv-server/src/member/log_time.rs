@@ -40,9 +40,9 @@ pub(super) struct LogTime {
     clock: Clock,
     /// The starting point for estimating the cluster-wide time: usually the latest entry's timestamp and arrival time.
     /// `None` on a follower that has applied no new entry since it started.
-    log: Option<Reading>,
+    anchor: Option<Reading>,
     /// This machine's wall-clock time.
-    day: Reading,
+    wall_clock: Reading,
     /// The term in which this member leads; `None` if it does not lead.
     term: Option<Term>,
     /// The last log entry that this member restored from disk at startup.
@@ -70,32 +70,33 @@ impl LogTime {
 
     /// Estimates the cluster-wide time at `now`, in milliseconds. This time decides when keys expire.
     pub(super) fn ms_at(&self, now: Time) -> u64 {
-        let day_ms = self.day.ms_at(now);
-        match (self.version(), self.log) {
-            (FIRST_VERSION, _) => day_ms,
+        let wall_ms = self.wall_clock.ms_at(now);
+        match (self.version(), self.anchor) {
+            (FIRST_VERSION, _) => wall_ms,
             (_, Some(log)) => log.ms_at(now).max(self.clock.ms()),
-            (_, None) => self.clock.at_day(day_ms).max(self.clock.ms()),
+            (_, None) => self.clock.to_log_ms(wall_ms).max(self.clock.ms()),
         }
     }
 
     /// Whether this machine's wall clock has jumped. A leader should replicate the new time soon, because commands such
     /// as `EXPIREAT` use the replicated wall-clock time.
-    pub(super) fn has_day_jumped(&self, now: Time) -> bool {
-        self.is_off(now, JUMP_MS)
+    pub(super) fn has_wall_clock_jumped(&self, now: Time) -> bool {
+        self.is_wall_clock_off(now, JUMP_MS)
     }
 
     /// Whether the local wall clock differs by more than `tolerated_ms` from the replicated wall-clock time, which is
-    /// the last wall-clock reading in the log (`Record::Day`) plus the time since then.
-    fn is_off(&self, now: Time, tolerated_ms: u64) -> bool {
-        let told = self.clock.since_1970(self.ms_at(now));
-        self.version() > FIRST_VERSION && told.abs_diff(self.day.ms_at(now)) > tolerated_ms
+    /// the last wall-clock reading in the log (`Record::WallClock`) plus the time since then.
+    fn is_wall_clock_off(&self, now: Time, tolerated_ms: u64) -> bool {
+        let replicated_ms = self.clock.to_unix_ms(self.ms_at(now));
+        self.version() > FIRST_VERSION
+            && replicated_ms.abs_diff(self.wall_clock.ms_at(now)) > tolerated_ms
     }
 
     /// Bases the estimate of the cluster-wide time on `entry`, which arrived at `held_since`. `clock` holds the entry's
     /// timestamp. An entry that was restored from disk is no basis, because its age is unknown.
-    fn hear(&mut self, clock: Clock, entry: LogId, held_since: Time) {
+    fn anchor_at(&mut self, clock: Clock, entry: LogId, held_since: Time) {
         self.clock = clock;
-        self.log = (entry > self.restored).then_some(Reading {
+        self.anchor = (entry > self.restored).then_some(Reading {
             ms: clock.ms(),
             at: held_since,
         });
@@ -108,16 +109,16 @@ impl LogTime {
     pub(super) fn stamp(&mut self, now: Time, version: u32, writes: &[u8]) -> Batch {
         let mut requests = Vec::new();
         if version > self.version() {
-            self.clock.go_on(self.ms_at(now));
-            self.clock.switch(version);
-            self.log = Some(Reading {
+            self.clock.advance_to(self.ms_at(now));
+            self.clock.upgrade_to(version);
+            self.anchor = Some(Reading {
                 ms: self.clock.ms(),
                 at: now,
             });
             Record::Version(version).pack(&mut requests);
         }
-        if self.is_off(now, ROUNDING_MS) {
-            Record::Day(self.day.ms_at(now)).pack(&mut requests);
+        if self.is_wall_clock_off(now, ROUNDING_MS) {
+            Record::WallClock(self.wall_clock.ms_at(now)).pack(&mut requests);
         }
         let batch = Batch {
             at_ms: self.ms_at(now),
@@ -126,13 +127,13 @@ impl LogTime {
                 false => [&requests, writes].concat().into(),
             },
         };
-        batch.set(&mut self.clock);
+        batch.update_clock(&mut self.clock);
         batch
     }
 
     /// Records that `peer` has disconnected. If it restarts, it loses track of the cluster-wide time, and needs the
     /// timestamp of a new log entry.
-    pub(super) fn note_loss(&mut self, consensus: &Consensus<Batch>, peer: Id) {
+    pub(super) fn note_disconnect(&mut self, consensus: &Consensus<Batch>, peer: Id) {
         self.restored_by_peers
             .insert(peer, consensus.log().last_index());
     }
@@ -141,26 +142,26 @@ impl LogTime {
     /// of a new log entry. Always `false` unless this member leads.
     pub(super) fn has_uninformed_peer(&self, consensus: &Consensus<Batch>) -> bool {
         let is_uninformed = |(peer, matched)| Some(&matched) <= self.restored_by_peers.get(&peer);
-        self.version() > FIRST_VERSION && consensus.matched().any(is_uninformed)
+        self.version() > FIRST_VERSION && consensus.match_indices().any(is_uninformed)
     }
 
-    /// Records the local wall-clock time, `day_ms`. A newly elected leader also scans its
+    /// Records the local wall-clock time, `wall_ms`. A newly elected leader also scans its
     /// unapplied entries, so that its timestamps continue from the last one in the log.
     ///
     /// `clock` is the keyspace's expiry clock as of `applied`, the last applied index.
-    pub(super) fn keep(
+    pub(super) fn update(
         &mut self,
         consensus: &Consensus<Batch>,
         applied: Index,
         clock: Clock,
-        day_ms: u64,
+        wall_ms: u64,
     ) {
         let now = consensus.now();
-        self.day = Reading {
-            ms: day_ms,
+        self.wall_clock = Reading {
+            ms: wall_ms,
             at: now,
         };
-        let term = consensus.leads().then(|| consensus.term());
+        let term = consensus.is_leader().then(|| consensus.term());
         if term.is_some() && self.term == term {
             return;
         }
@@ -171,7 +172,7 @@ impl LogTime {
             let peers = consensus.members().peers().iter();
             self.restored_by_peers = peers.map(|peer| (*peer, log.last_index())).collect();
             let mut index = applied;
-            for entry in log.from(index.next()) {
+            for entry in log.entries_from(index.next()) {
                 index = index.next();
                 let id = LogId {
                     term: entry.term,
@@ -179,13 +180,13 @@ impl LogTime {
                 };
                 if let Some(batch) = entry.command() {
                     let mut clock = self.clock;
-                    batch.set(&mut clock);
+                    batch.update_clock(&mut clock);
                     let held_since = log.held_since(index);
-                    self.hear(clock, id, held_since.expect("it is in the log"));
+                    self.anchor_at(clock, id, held_since.expect("it is in the log"));
                 }
             }
             let ms = self.ms_at(now);
-            self.log = Some(Reading { ms, at: now });
+            self.anchor = Some(Reading { ms, at: now });
         }
     }
 
@@ -199,7 +200,7 @@ impl LogTime {
     ) {
         if self.term.is_none() {
             let held_since = consensus.log().held_since(entry.index);
-            self.hear(clock, entry, held_since.unwrap_or(consensus.now()));
+            self.anchor_at(clock, entry, held_since.unwrap_or(consensus.now()));
         }
     }
 }

@@ -24,13 +24,14 @@
 //! | `log_time` | an estimate of the cluster-wide time that decides when keys expire |
 //! | `freshness` | how far this member's keys may be behind the leader's |
 //! | [`goal`] | goals such as replacing a member, and the next change that each one needs |
-//! | `pace` | measures commit latency, to choose the lease duration |
+//! | `commit_latency` | measures commit latency, to choose the lease duration |
 //! | `configuring` | the leader's changes of members, addresses and lease |
 //! | [`peers`] | information about the other members: their versions, their directories, and whether they have data |
 //! | [`options`] | timeouts and limits, with their reasons |
 
 pub mod batch;
 mod blocked;
+mod commit_latency;
 mod configuring;
 mod freshness;
 pub mod goal;
@@ -38,7 +39,6 @@ pub mod goal;
 mod lifetimes;
 mod log_time;
 pub mod options;
-mod pace;
 pub mod peers;
 mod proposing;
 mod replies;
@@ -52,24 +52,24 @@ use std::time::Duration;
 
 use ::log::info;
 
-use crate::redis::database::split;
+use crate::redis::database::split_prefix;
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::redis::transaction::commands;
 use crate::redis::{Command, Error, Keyspace, Kind, Spec, slot, unpack};
+use commit_latency::CommitLatency;
 use freshness::Freshness;
 use leasekv::consensus::snapshot::Snapshot;
 use leasekv::consensus::{Consensus, Envelope, Index, LogId, Members, Message, Term, Time, Write};
 use leasekv::id::Id;
 use leasekv::stored::opening;
 use log_time::LogTime;
-use pace::Pace;
 use requests::{Packed, Requests};
 use store::Store;
 
 pub use batch::Batch;
 pub use options::Options;
 pub use peers::Peers;
-pub use replies::{Answer, Connection};
+pub use replies::{Answer, ConnectionId};
 pub use requests::Request;
 pub use store::run_without_replies;
 
@@ -77,7 +77,7 @@ pub use store::run_without_replies;
 /// backlog from stalling the loop.
 const APPLIED_AT_ONCE: usize = 1 << 20;
 /// The retry interval for a leadership transfer. The successor is usually elected within this time.
-const HANDOVER_PATIENCE: Duration = Duration::from_millis(30);
+const HANDOVER_RETRY_INTERVAL: Duration = Duration::from_millis(30);
 
 /// The error for a write that is refused for lack of disk space. The text is the same as in Redis.
 const DISK_FULL: Error =
@@ -88,11 +88,11 @@ const MEMORY_FULL: Error =
 const LOADING: Error = Error::constant("LOADING Redis is loading the dataset in memory");
 
 /// The state that a restarted member reads from its directory.
-pub type Memory = opening::Memory<Batch, Keyspace>;
+pub type Recovered = opening::Recovered<Batch, Keyspace>;
 
 /// The membership to use until the log contains a configuration. For an initial member of the cluster, this is everyone
 /// in `addresses`. For a member that joins later, and so is not listed there, the membership is empty.
-pub fn founders(id: Id, addresses: &BTreeMap<Id, String>) -> Members {
+pub fn initial_members(id: Id, addresses: &BTreeMap<Id, String>) -> Members {
     let peers: Vec<Id> = addresses.keys().copied().filter(|it| *it != id).collect();
     match addresses.contains_key(&id) {
         true => Members::new(id, &peers),
@@ -102,10 +102,10 @@ pub fn founders(id: Id, addresses: &BTreeMap<Id, String>) -> Members {
 
 /// One member of the cluster.
 ///
-/// The event loop first passes in all available inputs, through [`receive`](Self::receive), [`ask`](Self::ask) and
-/// similar functions. Then it calls [`advance`](Self::advance) once, which processes them as a batch. Finally it sends
-/// the [`messages`](Self::messages) and the [`replies`](Self::replies), and stores the [`writes`](Self::writes). Even
-/// without input, it must call `advance` at the [`deadline`](Self::deadline).
+/// The event loop first passes in all available inputs, through [`receive`](Self::receive), [`submit`](Self::submit)
+/// and similar functions. Then it calls [`advance`](Self::advance) once, which processes them as a batch. Finally it
+/// sends the [`take_messages`](Self::take_messages) and the [`drain_replies`](Self::drain_replies), and stores the
+/// [`take_write`](Self::take_write). Even without input, it must call `advance` at the [`deadline`](Self::deadline).
 #[derive(Debug)]
 pub struct Member {
     consensus: Consensus<Batch>,
@@ -114,7 +114,7 @@ pub struct Member {
     requests: Requests,
     log_time: LogTime,
     freshness: Freshness,
-    pace: Pace,
+    commit_latency: CommitLatency,
     /// Fallback addresses for members that the Raft configuration does not list. They come from the cluster's initial
     /// member list, or were announced by peers.
     addresses: BTreeMap<Id, String>,
@@ -163,7 +163,7 @@ impl Leadership {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Numbers {
+pub struct MemberStats {
     /// The index of the last applied entry.
     pub applied: Index,
     /// The number of requests that wait for a log entry to be applied.
@@ -179,7 +179,7 @@ impl Member {
     ///
     /// - `addresses`: the "host:port" of each initial member of the cluster. Empty if this member joined later.
     /// - `keyspace_seed`: the seed for hashing keys. It must be the same on all members.
-    /// - `memory`: the state recovered from disk, or `None` for a new member.
+    /// - `recovered`: the state recovered from disk, or `None` for a new member.
     /// - `seed`: the seed for all of this member's random choices.
     ///
     /// # Errors
@@ -194,20 +194,21 @@ impl Member {
         addresses: BTreeMap<Id, String>,
         keyspace_seed: u64,
         options: Options,
-        memory: Option<Memory>,
+        recovered: Option<Recovered>,
         seed: u64,
         now: Time,
     ) -> Result<Member, String> {
-        let founders = founders(id, &addresses);
-        let its = options.consensus.clone();
-        let (consensus, keyspace) = match memory {
-            Some(memory) => {
-                let restored = memory.consensus;
-                let consensus = Consensus::restore(founders, its, restored, seed, now)?;
-                (consensus, memory.store)
+        let members = initial_members(id, &addresses);
+        let consensus_options = options.consensus.clone();
+        let (consensus, keyspace) = match recovered {
+            Some(recovered) => {
+                let restored = recovered.consensus;
+                let consensus =
+                    Consensus::restore(members, consensus_options, restored, seed, now)?;
+                (consensus, recovered.store)
             }
             None => (
-                Consensus::among(founders, its, seed, now),
+                Consensus::with_members(members, consensus_options, seed, now),
                 Keyspace::new(keyspace_seed),
             ),
         };
@@ -230,7 +231,7 @@ impl Member {
             allowed_version: FIRST_VERSION,
             required_version: FIRST_VERSION,
             stored_version,
-            pace: Pace::default(),
+            commit_latency: CommitLatency::default(),
             steps_down_at: None,
             has_readers: false,
             resigns_at: None,
@@ -244,16 +245,16 @@ impl Member {
         self.consensus.receive(now, from, message);
     }
 
-    /// Records that all [`writes`](Self::writes) up to and including `number` are durable.
-    pub fn durable(&mut self, now: Time, number: u64) {
-        self.consensus.durable(now, number);
+    /// Records that all [`take_write`](Self::take_write) up to and including `number` are durable.
+    pub fn note_durable(&mut self, now: Time, number: u64) {
+        self.consensus.on_durable(now, number);
     }
 
     /// Records that the connection from `peer` has broken. Losing the leader's connection makes this member start an
     /// election sooner.
-    pub fn lost(&mut self, now: Time, peer: Id) {
+    pub fn note_peer_disconnected(&mut self, now: Time, peer: Id) {
         self.consensus.set_clock(now);
-        self.log_time.note_loss(&self.consensus, peer);
+        self.log_time.note_disconnect(&self.consensus, peer);
         if self.consensus.leader() == Some(peer) {
             self.consensus.suspect_leader();
             self.consensus.hurry_election();
@@ -262,13 +263,13 @@ impl Member {
 
     /// Exchanges state with `peers`, the local record of the other members' versions, disk space and addresses. Call
     /// this before each [`advance`](Self::advance).
-    pub fn consult(&mut self, now: Time, peers: &mut Peers) {
+    pub fn sync_with_peers(&mut self, now: Time, peers: &mut Peers) {
         self.consensus.set_clock(now);
-        peers.follow(&self.consensus);
-        self.lacks_disk = peers.lacks_room();
+        peers.update_from(&self.consensus);
+        self.lacks_disk = peers.lacks_disk_space();
         self.allow_version(peers.version());
-        self.consensus.allow_founding(peers.may_found(now));
-        self.follow_addresses(peers);
+        self.consensus.allow_bootstrap(peers.may_bootstrap(now));
+        self.update_addresses(peers);
     }
 
     /// Allows the log format to be upgraded to version `latest`. All members must be able to read that version.
@@ -285,19 +286,19 @@ impl Member {
     }
 
     /// Records that a client has disconnected. Its requests may still take effect.
-    pub fn gone(&mut self, connection: Connection) {
-        self.requests.note_gone(connection);
+    pub fn note_client_disconnected(&mut self, connection: ConnectionId) {
+        self.requests.note_disconnected(connection);
     }
 
     /// Times out a client's blocking request early, because the client seems to have disconnected.
-    pub fn unblock(&mut self, connection: Connection) {
+    pub fn unblock(&mut self, connection: ConnectionId) {
         if let Some(request) = self.requests.blocked.cancel(connection) {
             self.requests.time_out(request);
         }
     }
 
     /// Checks a request against the limits for memory and disk space. If this returns an error, the request must not be
-    /// passed to [`ask`](Self::ask).
+    /// passed to [`submit`](Self::submit).
     ///
     /// Only the leader enforces the limits. Reads always pass. So do writes that delete or expire keys, because they
     /// free space.
@@ -311,7 +312,7 @@ impl Member {
         let needs_room = || {
             needs_memory(spec, args)
                 || spec.command == Command::Exec
-                    && commands(args).any(|(spec, args)| needs_memory(spec, split(&args).1))
+                    && commands(args).any(|(spec, args)| needs_memory(spec, split_prefix(&args).1))
         };
         let has_limit = self.lacks_disk || self.max_memory.is_some();
         let is_checked = spec.kind == Kind::Write && has_limit;
@@ -333,15 +334,15 @@ impl Member {
 
     /// Handles a client's request. If the request [may block](Spec::may_block), the event loop must hold back the
     /// connection's later requests until this one is answered.
-    pub fn ask(&mut self, request: Request, args: &[&[u8]]) {
+    pub fn submit(&mut self, request: Request, args: &[&[u8]]) {
         // Check who leads before serving the request. A write on the leader can skip the check: the write is only
         // queued here, and `advance` checks before appending it to the log.
-        if !(request.writes() && matches!(self.leadership, Leadership::Leading(_))) {
+        if !(request.is_write() && matches!(self.leadership, Leadership::Leading(_))) {
             self.consensus.set_clock(request.arrived_at);
-            self.follow_leadership();
+            self.update_leadership();
         }
         if request.spec.may_block() {
-            self.requests.blocked.expect(&request);
+            self.requests.blocked.assign_position(&request);
         }
         self.serve(request, args);
     }
@@ -350,9 +351,9 @@ impl Member {
     fn wake(&mut self, blocked: Vec<Packed>) {
         for (request, args) in blocked {
             let (args, _) = unpack(&args).expect("it was packed here");
-            if request.writes() {
+            if request.is_write() {
                 let next = self.consensus.log().last_index().next();
-                let keys = self.store.keyspace.marks(request.spec, &args);
+                let keys = self.store.keyspace.key_ids(request.spec, &args);
                 self.requests
                     .blocked
                     .popping
@@ -372,13 +373,15 @@ impl Member {
     /// until there is a working leader.
     fn serve(&mut self, request: Request, args: &[&[u8]]) {
         // A read must not be answered before earlier requests of its connection.
-        let may_read = !request.writes()
+        let may_read = !request.is_write()
             && !self.requests.has_any_of(request.connection)
-            && !self.is_popped(&request, args);
+            && !self.awaits_pop(&request, args);
         match self.leadership {
-            Leadership::Leading(_) | Leadership::Doubting(_) if may_read && self.is_leased() => {
+            Leadership::Leading(_) | Leadership::Doubting(_)
+                if may_read && self.can_read_locally() =>
+            {
                 let keyspace = &self.store.keyspace;
-                match keyspace.is_due(request.spec, args, self.log_ms()) {
+                match keyspace.read_needs_entry(request.spec, args, self.log_ms()) {
                     false => self.read(&request, args),
                     true => {
                         self.requests.gathered.needs_entry = true;
@@ -408,14 +411,14 @@ impl Member {
 
     /// Whether `read` must wait for a pending pop from one of its keys. When a push wakes a blocked client such as a
     /// `BLPOP`, Redis runs the pop at once. So no read may see the state between the push and the pop.
-    fn is_popped(&self, read: &Request, args: &[&[u8]]) -> bool {
+    fn awaits_pop(&self, read: &Request, args: &[&[u8]]) -> bool {
         let popping = &self.requests.blocked.popping;
         !popping.is_empty()
-            && self.requests.for_log() > 0
+            && self.requests.waiting_for_log() > 0
             && self
                 .store
                 .keyspace
-                .marks(read.spec, args)
+                .key_ids(read.spec, args)
                 .any(|key| popping.contains_key(&key))
     }
 
@@ -447,7 +450,7 @@ impl Member {
     }
 
     /// Whether this member may answer reads from its keyspace: it has a lease, and all committed entries are applied.
-    fn is_leased(&self) -> bool {
+    fn can_read_locally(&self) -> bool {
         self.consensus.lease_left().is_some() && !self.is_behind()
     }
 
@@ -478,7 +481,7 @@ impl Member {
         self.consensus.advance(now);
         let clock = self.store.keyspace.clock();
         self.log_time
-            .keep(&self.consensus, self.store.applied, clock, wall_ms);
+            .update(&self.consensus, self.store.applied, clock, wall_ms);
         self.store
             .compact(&mut self.consensus, self.options.log_bytes);
         let applied = self.store.applied;
@@ -486,7 +489,7 @@ impl Member {
         if self.store.applied != applied {
             self.requests.blocked.note_changes([None].into_iter());
         }
-        self.follow_leadership();
+        self.update_leadership();
         self.apply();
         self.requests
             .blocked
@@ -497,25 +500,26 @@ impl Member {
             .blocked
             .take_ready(&self.store.keyspace, &mut self.requests.replies);
         self.wake(ready);
-        self.requests.give_up(self.consensus.now(), &self.options);
-        self.tend_configuration();
+        self.requests
+            .handle_timeouts(self.consensus.now(), &self.options);
+        self.maintain_configuration();
         self.propose();
         self.hand_over();
-        self.pace.measure(&self.consensus);
+        self.commit_latency.measure(&self.consensus);
         self.consensus.flush(now);
         // Check again who leads: during the flush, a leader may have begun to suspect that it has lost its quorum.
-        self.follow_leadership();
-        self.freshness.note(&self.consensus, self.is_behind());
+        self.update_leadership();
+        self.freshness.update(&self.consensus, self.is_behind());
         self.assert_invariants();
     }
 
     /// Checks whether the leader, or its ability to serve clients, has changed. If so, dispatches the waiting requests
     /// again, except those that are already in the log.
-    fn follow_leadership(&mut self) {
+    fn update_leadership(&mut self) {
         let (consensus, term) = (&self.consensus, self.consensus.term());
         let leadership = match consensus.leader() {
             None => Leadership::Leaderless,
-            Some(leader) if !consensus.leads() => Leadership::Following(leader),
+            Some(leader) if !consensus.is_leader() => Leadership::Following(leader),
             Some(_) if consensus.doubts_quorum() || self.resigns_at.is_some() => {
                 Leadership::Doubting(term)
             }
@@ -539,7 +543,7 @@ impl Member {
 
     /// Whether there are committed entries that are not applied yet.
     fn is_behind(&self) -> bool {
-        self.store.applied < self.consensus.log().commit()
+        self.store.applied < self.consensus.log().commit_index()
     }
 
     /// Applies committed entries in order, and answers the clients that wait for them. Stops early after
@@ -564,14 +568,14 @@ impl Member {
                         run_without_replies(&mut self.store.keyspace, batch);
                         // While catching up after a restart, this member replays old `PUBLISH` commands. Drop their
                         // messages, which may predate the current subscriptions.
-                        if self.age(self.consensus.now()).is_none() {
+                        if self.staleness(self.consensus.now()).is_none() {
                             self.store.keyspace.channels().messages.clear();
                         }
                     }
                 }
                 self.requests
                     .blocked
-                    .note_changes(self.store.keyspace.changed());
+                    .note_changes(self.store.keyspace.changed_keys());
                 let clock = self.store.keyspace.clock();
                 self.log_time.note_applied(&self.consensus, id, clock);
                 if self.version() != version {
@@ -597,7 +601,7 @@ impl Member {
         let now = self.consensus.now();
         if self
             .steps_down_at
-            .take_if(|at| *at <= now || !self.consensus.leads())
+            .take_if(|at| *at <= now || !self.consensus.is_leader())
             .is_some()
         {
             self.consensus.step_down();
@@ -605,8 +609,8 @@ impl Member {
         }
         let is_due = self.resigns_at.is_some_and(|at| at <= now);
         if is_due && self.can_hand_over() {
-            self.consensus.hand_over();
-            self.resigns_at = Some(now + HANDOVER_PATIENCE);
+            self.consensus.transfer_leadership();
+            self.resigns_at = Some(now + HANDOVER_RETRY_INTERVAL);
         }
     }
 
@@ -623,14 +627,14 @@ impl Member {
     /// arrived, the estimate would be too low, and keys would expire late.
     fn must_inform_successor(&self) -> bool {
         let consensus = &self.consensus;
-        let has_peers = !consensus.members().votes_alone();
+        let has_peers = !consensus.members().is_sole_voter();
         let last_at = consensus.log().held_since(consensus.log().last_index());
         let is_late = |at| at <= consensus.now() && last_at < Some(at);
         has_peers && self.resigns_at.is_some_and(is_late)
     }
 
     fn assert_invariants(&self) {
-        assert!(self.store.applied <= self.consensus.log().commit());
+        assert!(self.store.applied <= self.consensus.log().commit_index());
         assert!(
             self.requests.proposed().len() == 0 || self.leadership.term().is_some(),
             "only a leader's requests are in the log"
@@ -648,14 +652,14 @@ impl Member {
     /// The time at which to call [`advance`](Self::advance) again if no input arrives first.
     pub fn deadline(&self) -> Time {
         let now = self.consensus.now();
-        if self.is_behind() || self.must_switch() && self.can_propose() {
+        if self.is_behind() || self.must_upgrade_format() && self.can_propose() {
             return now;
         }
-        let gives_up_at = self.requests.next_give_up(&self.options);
+        let gives_up_at = self.requests.next_timeout(&self.options);
         let resigns_at = self.resigns_at.filter(|_| self.can_hand_over());
         let times = [
             gives_up_at,
-            self.next_end_of_keys(),
+            self.next_expiry_wakeup(),
             resigns_at,
             self.steps_down_at,
         ];
@@ -664,19 +668,19 @@ impl Member {
     }
 
     /// Takes the messages to send, in order. Any of them may be lost.
-    pub fn messages(&mut self) -> std::vec::Drain<'_, Envelope<Batch>> {
-        self.consensus.outbox()
+    pub fn take_messages(&mut self) -> std::vec::Drain<'_, Envelope<Batch>> {
+        self.consensus.drain_outbox()
     }
 
     /// Passes the replies to `give` and removes them. Each connection's replies are in the order of its requests.
-    pub fn replies(&mut self, give: impl FnMut(Connection, Answer<'_>)) {
-        self.requests.replies.take(give);
+    pub fn drain_replies(&mut self, give: impl FnMut(ConnectionId, Answer<'_>)) {
+        self.requests.replies.drain(give);
     }
 
     /// Returns the new changes that must be written to disk, if any. The event loop calls this after each
     /// [`advance`](Self::advance).
-    pub fn writes(&mut self) -> Option<Write<Batch>> {
-        let write = self.consensus.writes()?;
+    pub fn take_write(&mut self) -> Option<Write<Batch>> {
+        let write = self.consensus.take_write()?;
         let versions = write
             .entries
             .iter()
@@ -707,13 +711,13 @@ impl Member {
     /// Whether an [orderly shutdown](Self::resign) is complete, so that the process can exit. The member must have no
     /// replies left to send. Unless it is the only voter, it must also have stopped leading.
     pub fn has_resigned(&self) -> bool {
-        let is_alone = self.consensus.members().votes_alone();
+        let is_alone = self.consensus.members().is_sole_voter();
         let is_done = self.requests.proposed().len() == 0 && self.requests.replies.is_empty();
         self.resigns_at.is_some() && is_done && (is_alone || self.leadership.term().is_none())
     }
 
     pub fn id(&self) -> Id {
-        self.consensus.members().own()
+        self.consensus.members().own_id()
     }
 
     pub fn consensus(&self) -> &Consensus<Batch> {
@@ -739,25 +743,26 @@ impl Member {
     }
 
     /// Whether this member's log has been upgraded beyond format version 1. The upgrade cannot be undone.
-    pub fn has_switched(&self) -> bool {
+    pub fn has_upgraded_format(&self) -> bool {
         self.stored_version.max(self.version()) > FIRST_VERSION
     }
 
     /// How stale this member's data may be at `now`. An idle leader assumes for a few seconds that its data is current.
     /// `None` after a start, until the member has caught up with the leader.
-    pub fn age(&self, now: Time) -> Option<Duration> {
-        self.freshness.age(&self.consensus, now)
+    pub fn staleness(&self, now: Time) -> Option<Duration> {
+        self.freshness.staleness(&self.consensus, now)
     }
 
     /// Whether this member's keys are recent enough for `READONLY` connections.
     pub fn is_fresh(&self, now: Time) -> bool {
-        self.age(now).is_some_and(|age| age <= freshness::MAX_AGE)
+        self.staleness(now)
+            .is_some_and(|age| age <= freshness::MAX_AGE)
     }
 
-    pub fn numbers(&self) -> Numbers {
-        Numbers {
+    pub fn stats(&self) -> MemberStats {
+        MemberStats {
             applied: self.store.applied,
-            waiting: self.requests.for_log(),
+            waiting: self.requests.waiting_for_log(),
             held: self.requests.held(),
             blocked: self.requests.blocked.len(),
         }

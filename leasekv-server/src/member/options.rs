@@ -14,13 +14,13 @@ pub struct Options {
     pub shortest_lease: Duration,
     /// The maximum time that a request waits for a leader. Most clients time out after 5 seconds; they should get an
     /// error before that.
-    pub leader_patience: Duration,
+    pub leader_wait_timeout: Duration,
     /// The maximum time that a request in the log waits to be committed. Keep it long enough for several syncs on a
     /// slow disk, because a timeout leaves the client unsure whether its write took effect.
-    pub commit_patience: Duration,
+    pub commit_timeout: Duration,
     /// The maximum number of log entries that are proposed but not yet applied. At the limit, new requests wait and are
     /// then batched into one entry. This batching saves disk syncs.
-    pub max_under_way: usize,
+    pub max_in_flight: usize,
     /// The limit on buffered bytes: requests queued for the next log entry, plus pending replies. While it is exceeded,
     /// [`has_room`](super::Member::has_room) returns `false`, and the server does not read from clients.
     pub max_gathered_bytes: usize,
@@ -39,9 +39,9 @@ impl Default for Options {
         Options {
             consensus: consensus_options(),
             shortest_lease: Duration::from_millis(80),
-            leader_patience: Duration::from_secs(4),
-            commit_patience: Duration::from_secs(10),
-            max_under_way: 2,
+            leader_wait_timeout: Duration::from_secs(4),
+            commit_timeout: Duration::from_secs(10),
+            max_in_flight: 2,
             max_gathered_bytes: 16 << 20,
             max_held_requests: 65_536,
             max_held_bytes: 64 << 20,

@@ -8,7 +8,7 @@ use leasekv::consensus::Time;
 
 /// The minimum interval between log entries that carry only a timestamp. An idle leader appends such entries because
 /// keys expire by the timestamps in the log, not by each member's clock.
-const MS_BETWEEN_TIMES: u64 = 1_000;
+const TIMESTAMP_INTERVAL_MS: u64 = 1_000;
 
 impl Member {
     /// Creates a log entry from the queued requests, unless too many entries are in flight. An entry may also be
@@ -20,7 +20,7 @@ impl Member {
         let gathered = &self.requests.gathered;
         let is_idle = self.requests.proposed().len() == 0;
         let changes_something =
-            !gathered.writes.is_empty() || gathered.needs_entry || self.must_switch();
+            !gathered.writes.is_empty() || gathered.needs_entry || self.must_upgrade_format();
         if !changes_something && !gathered.is_empty() {
             // Only reads are queued. There are three cases:
             // - An entry is in flight: the reads wait.
@@ -29,7 +29,7 @@ impl Member {
             if !is_idle {
                 return;
             }
-            if self.is_leased() {
+            if self.can_read_locally() {
                 let reads = self.requests.take_gathered();
                 for (request, args) in reads.each_read() {
                     self.serve(*request, &args);
@@ -40,15 +40,15 @@ impl Member {
                 }
                 return;
             }
-        } else if !changes_something && !(is_idle && (self.must_renew() || self.must_tell_time())) {
+        } else if !changes_something && !(is_idle && (self.must_renew() || self.must_log_time())) {
             return;
         }
-        let version = match self.must_switch() {
+        let version = match self.must_upgrade_format() {
             true => self.allowed_version,
             false => FIRST_VERSION,
         };
         self.requests
-            .refuse_later_writes(self.log_time.version().max(version));
+            .refuse_too_new_writes(self.log_time.version().max(version));
         let writes = &self.requests.gathered.writes;
         let batch = self.log_time.stamp(self.consensus.now(), version, writes);
         let id = self.consensus.propose(batch);
@@ -58,26 +58,26 @@ impl Member {
 
     pub(super) fn can_propose(&self) -> bool {
         let may_lead_on = match self.leadership {
-            Leadership::Leading(_) => !self.awaits_switch(),
+            Leadership::Leading(_) => !self.awaits_format_upgrade(),
             Leadership::Doubting(_) => self.must_inform_successor(),
             Leadership::Following(_) | Leadership::Leaderless => false,
         };
-        may_lead_on && self.requests.proposed().len() < self.options.max_under_way
+        may_lead_on && self.requests.proposed().len() < self.options.max_in_flight
     }
 
     /// Whether a log format upgrade is waiting for this leader's first commit. Requests are held back meanwhile,
     /// because they may need the new format.
-    fn awaits_switch(&self) -> bool {
-        self.log_time.version() < self.allowed_version && !self.must_switch()
+    fn awaits_format_upgrade(&self) -> bool {
+        self.log_time.version() < self.allowed_version && !self.must_upgrade_format()
     }
 
     /// Whether this leader must now append an entry that upgrades the log format.
     ///
     /// The upgrade waits until the leader is sure of its quorum: it has committed in this term, or is the only voter.
-    pub(super) fn must_switch(&self) -> bool {
+    pub(super) fn must_upgrade_format(&self) -> bool {
         matches!(self.leadership, Leadership::Leading(_))
             && self.log_time.version() < self.allowed_version
-            && (self.consensus.is_up_to_date() || self.consensus.members().votes_alone())
+            && (self.consensus.is_up_to_date() || self.consensus.members().is_sole_voter())
     }
 
     /// Whether this leader must append an entry to renew its lease. There are two reasons to renew:
@@ -85,9 +85,9 @@ impl Member {
     /// - Clients are reading, and less than half of the lease is left.
     /// - The leader has been idle for a few seconds, and needs to find out whether it still has a quorum.
     fn must_renew(&self) -> bool {
-        let lease = self.consensus.lease();
+        let lease = self.consensus.lease_duration();
         let left = self.consensus.lease_left();
-        let has_peers = !self.consensus.members().votes_alone();
+        let has_peers = !self.consensus.members().is_sole_voter();
         self.has_readers && left.is_some_and(|left| left < lease / 2)
             || has_peers && self.freshness.must_renew(self.consensus.now())
     }
@@ -99,10 +99,10 @@ impl Member {
     /// - Some keys have a TTL, and a peer may have seen no timestamp since it restarted.
     /// - The wall clock has jumped, and some keys have a TTL.
     /// - A leadership transfer is about to happen, and the next leader needs the current time.
-    fn must_tell_time(&self) -> bool {
-        let has_jumped = || self.log_time.has_day_jumped(self.consensus.now());
+    fn must_log_time(&self) -> bool {
+        let has_jumped = || self.log_time.has_wall_clock_jumped(self.consensus.now());
         let is_due = |at_ms| at_ms <= self.log_ms() || has_jumped();
-        self.must_inform_successor() || self.ends_at_ms().is_some_and(is_due)
+        self.must_inform_successor() || self.next_timestamp_ms().is_some_and(is_due)
     }
 
     /// The time at which the leader must next write a timestamp to the log, so that keys expire. `None` if no key has a
@@ -110,10 +110,10 @@ impl Member {
     ///
     /// Normally this is when the next key is due. It is sooner if a peer has seen no timestamp since restarting: if
     /// elected, that peer would have to trust its own wall clock.
-    fn ends_at_ms(&self) -> Option<u64> {
+    fn next_timestamp_ms(&self) -> Option<u64> {
         let keyspace = &self.store.keyspace;
-        let next_end_ms = keyspace.next_end_ms()?;
-        let soonest = keyspace.time_ms().saturating_add(MS_BETWEEN_TIMES);
+        let next_end_ms = keyspace.next_expiry_ms()?;
+        let soonest = keyspace.time_ms().saturating_add(TIMESTAMP_INTERVAL_MS);
         match self.log_time.has_uninformed_peer(&self.consensus) {
             true => Some(soonest),
             false => Some(next_end_ms.max(soonest)),
@@ -122,10 +122,10 @@ impl Member {
 
     /// The time at which this leader must wake up and create an entry to expire keys. `None` if no key has a TTL, this
     /// member is not the leader, an entry is in flight, or a log format upgrade is pending.
-    pub(super) fn next_end_of_keys(&self) -> Option<Time> {
+    pub(super) fn next_expiry_wakeup(&self) -> Option<Time> {
         let is_leading = matches!(self.leadership, Leadership::Leading(_));
-        let at_ms = self.ends_at_ms().filter(|_| {
-            is_leading && !self.awaits_switch() && self.requests.proposed().len() == 0
+        let at_ms = self.next_timestamp_ms().filter(|_| {
+            is_leading && !self.awaits_format_upgrade() && self.requests.proposed().len() == 0
         })?;
         let left = Duration::from_millis(at_ms.saturating_sub(self.log_ms()));
         Some(self.consensus.now() + left)

@@ -4,7 +4,7 @@ use crate::redis::{Protocol, Reply};
 
 /// The ID of a client connection. IDs are never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Connection(pub u64);
+pub struct ConnectionId(pub u64);
 
 /// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,14 +22,14 @@ pub(super) struct Replies {
     bytes: Vec<u8>,
     /// One pair per request: the connection, and the offset in `bytes` where the reply ends. An offset of `None` means
     /// "close the connection instead of replying".
-    ends: Vec<(Connection, Option<usize>)>,
+    ends: Vec<(ConnectionId, Option<usize>)>,
 }
 
 impl Replies {
     /// Adds the reply that `write` encodes.
     pub(super) fn add(
         &mut self,
-        to: Connection,
+        to: ConnectionId,
         protocol: Protocol,
         write: impl FnOnce(&mut Reply<'_>),
     ) {
@@ -55,12 +55,12 @@ impl Replies {
     }
 
     /// Queues an instruction to close `connection` without a reply.
-    pub(super) fn close(&mut self, connection: Connection) {
+    pub(super) fn close(&mut self, connection: ConnectionId) {
         self.ends.push((connection, None));
     }
 
     /// Drains the buffer: calls `give` for each reply and each instruction to close a connection, oldest first.
-    pub(super) fn take(&mut self, mut give: impl FnMut(Connection, Answer<'_>)) {
+    pub(super) fn drain(&mut self, mut give: impl FnMut(ConnectionId, Answer<'_>)) {
         /// The maximum capacity that the buffer keeps, so that one large reply does not occupy memory for ever.
         const KEPT_BYTES: usize = 1 << 20;
         let mut start = 0;

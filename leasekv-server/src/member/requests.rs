@@ -20,16 +20,16 @@ use ::log::info;
 
 use super::blocked::Blocked;
 use super::options::Options;
-use super::replies::{Connection, Replies};
+use super::replies::{ConnectionId, Replies};
 use crate::redis::keyspace::clock::LATEST_VERSION;
-use crate::redis::keyspace::gap_bytes;
+use crate::redis::keyspace::padding_bytes;
 use crate::redis::{Args, Command, Error, Keyspace, Kind, Protocol, Spec, find, pack, unpack};
 use leasekv::consensus::{LogId, Time};
 
 /// A client's request without its arguments.
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
-    pub connection: Connection,
+    pub connection: ConnectionId,
     /// The protocol version for the reply.
     pub protocol: Protocol,
     /// Whether the client has sent `READONLY`, and so accepts stale reads from a follower.
@@ -42,7 +42,7 @@ pub struct Request {
 }
 
 impl Request {
-    pub(super) fn writes(&self) -> bool {
+    pub(super) fn is_write(&self) -> bool {
         self.spec.kind == Kind::Write
     }
 }
@@ -69,12 +69,12 @@ impl Group {
     }
 
     fn add(&mut self, request: Request, args: &[&[u8]]) {
-        let to = match request.writes() {
+        let to = match request.is_write() {
             true => &mut self.writes,
             false => &mut self.reads,
         };
         pack(args, to);
-        self.gap_bytes += gap_bytes(request.spec, args);
+        self.gap_bytes += padding_bytes(request.spec, args);
         self.requests.push(request);
     }
 
@@ -86,7 +86,7 @@ impl Group {
     ) -> impl Iterator<Item = (&'g Request, Args<'g>)> {
         let mut reads = &*self.reads;
         self.requests.iter().map(move |request| {
-            let from = match request.writes() {
+            let from = match request.is_write() {
                 true => &mut writes,
                 false => &mut reads,
             };
@@ -97,15 +97,15 @@ impl Group {
     /// Returns each read with its arguments, in order.
     pub(super) fn each_read(&self) -> impl Iterator<Item = (&Request, Args<'_>)> {
         let mut rest = &*self.reads;
-        let reads = self.requests.iter().filter(|request| !request.writes());
+        let reads = self.requests.iter().filter(|request| !request.is_write());
         reads.map(move |request| (request, next(&mut rest)))
     }
 }
 
 /// Decodes one request's arguments from the start of `rest`, and advances `rest` past them.
 fn next<'g>(rest: &mut &'g [u8]) -> Args<'g> {
-    let (args, behind) = unpack(rest).expect("it was packed here");
-    *rest = behind;
+    let (args, after) = unpack(rest).expect("it was packed here");
+    *rest = after;
     args
 }
 
@@ -130,14 +130,14 @@ pub(super) struct Requests {
     held_bytes: usize,
     /// The number of waiting requests of each connection, not counting those in `blocked`. Connections without waiting
     /// requests have no entry.
-    waiting: HashMap<Connection, u32, BuildHasherDefault<rustc_hash::FxHasher>>,
+    waiting: HashMap<ConnectionId, u32, BuildHasherDefault<rustc_hash::FxHasher>>,
     pub blocked: Blocked,
     pub replies: Replies,
 }
 
 impl Requests {
     /// Whether this connection has waiting requests. If so, its next request must wait too, to keep replies in order.
-    pub(super) fn has_any_of(&self, connection: Connection) -> bool {
+    pub(super) fn has_any_of(&self, connection: ConnectionId) -> bool {
         self.waiting.contains_key(&connection)
     }
 
@@ -156,7 +156,7 @@ impl Requests {
     }
 
     /// The number of requests that wait for a log entry to be applied.
-    pub(super) fn for_log(&self) -> usize {
+    pub(super) fn waiting_for_log(&self) -> usize {
         let proposed = self.proposed.iter().map(|(_, group)| group.requests.len());
         proposed.sum::<usize>() + self.gathered.requests.len()
     }
@@ -195,7 +195,7 @@ impl Requests {
         start: usize,
     ) {
         if request.spec.may_block()
-            && let Some(wait) = keyspace.wait(request.spec, args)
+            && let Some(wait) = keyspace.blocking_request(request.spec, args)
         {
             self.replies.withhold(start, |reply| {
                 self.blocked.note_run(
@@ -221,15 +221,15 @@ impl Requests {
     /// write is wrapped in `ONCE`, leasekv's command for running another command at most once. Every release accepts
     /// `ONCE` in the log, and replies with an error if the wrapped command is too new. The write thus keeps its
     /// position among its connection's replies.
-    pub(super) fn refuse_later_writes(&mut self, version: u32) {
-        let is_later = |request: &Request, args: &[&[u8]]| {
-            request.writes() && request.spec.version_for(args) > version
+    pub(super) fn refuse_too_new_writes(&mut self, version: u32) {
+        let is_too_new = |request: &Request, args: &[&[u8]]| {
+            request.is_write() && request.spec.version_for(args) > version
         };
         if version == LATEST_VERSION
             || !self
                 .gathered
                 .each(&self.gathered.writes)
-                .any(|(request, args)| is_later(request, &args))
+                .any(|(request, args)| is_too_new(request, &args))
         {
             return;
         }
@@ -238,7 +238,7 @@ impl Requests {
         let once: [&[u8]; 2] = [b"once", b""];
         for (request, args) in gathered.each(&gathered.writes) {
             let mut request = *request;
-            match is_later(&request, &args) {
+            match is_too_new(&request, &args) {
                 true => {
                     // A transaction that is too new for the log format never runs, so leave out its commands.
                     let args = match request.spec.command {
@@ -291,8 +291,8 @@ impl Requests {
         if is_deposed {
             let proposed = take(&mut self.proposed);
             let requests = proposed.iter().flat_map(|(_, group)| &group.requests);
-            let writes = requests.filter(|request| request.writes());
-            let writers: BTreeSet<Connection> = writes.map(|write| write.connection).collect();
+            let writes = requests.filter(|request| request.is_write());
+            let writers: BTreeSet<ConnectionId> = writes.map(|write| write.connection).collect();
             let reads = proposed.iter().flat_map(|(_, group)| group.each_read());
             let reads = reads.filter(|(read, _)| !writers.contains(&read.connection));
             all.extend(reads.map(|(read, args)| packed(*read, &args)));
@@ -308,7 +308,7 @@ impl Requests {
     }
 
     /// Records that a client has disconnected. Its requests may still take effect.
-    pub(super) fn note_gone(&mut self, connection: Connection) {
+    pub(super) fn note_disconnected(&mut self, connection: ConnectionId) {
         self.blocked.cancel(connection);
         self.waiting.remove(&connection);
     }
@@ -317,14 +317,14 @@ impl Requests {
     ///
     /// An uncommitted request gets no reply; its connection is closed. This is done before refusing the requests that
     /// wait for a leader, so that a client cannot mistake a refusal for the missing reply.
-    pub(super) fn give_up(&mut self, now: Time, options: &Options) {
-        while let Some(request) = self.blocked.take_late(now) {
+    pub(super) fn handle_timeouts(&mut self, now: Time, options: &Options) {
+        while let Some(request) = self.blocked.take_timed_out(now) {
             self.time_out(request);
         }
         let mut lost = BTreeSet::new();
         for (_, group) in &mut self.proposed {
             let first = group.requests.first();
-            if first.is_some_and(|first| first.arrived_at + options.commit_patience <= now) {
+            if first.is_some_and(|first| first.arrived_at + options.commit_timeout <= now) {
                 lost.extend(group.requests.iter().map(|request| request.connection));
                 // Drop the timed-out requests. Their entry stays in the log, and may still commit.
                 *group = Group::default();
@@ -334,19 +334,19 @@ impl Requests {
             info!("closing {} connections: no quorum", lost.len());
             self.close(&lost);
         }
-        let is_late = |(first, _): &Packed| first.arrived_at + options.leader_patience <= now;
+        let is_late = |(first, _): &Packed| first.arrived_at + options.leader_wait_timeout <= now;
         while self.held.front().is_some_and(is_late) {
             self.refuse_oldest_held();
         }
     }
 
     /// The earliest time at which a waiting request times out.
-    pub(super) fn next_give_up(&self, options: &Options) -> Option<Time> {
+    pub(super) fn next_timeout(&self, options: &Options) -> Option<Time> {
         let mut groups = self.proposed.iter().map(|(_, group)| group);
         let proposed = groups.find_map(|group| group.requests.first());
-        let proposed = proposed.map(|first| first.arrived_at + options.commit_patience);
+        let proposed = proposed.map(|first| first.arrived_at + options.commit_timeout);
         let held = self.held.front();
-        let held = held.map(|(first, _)| first.arrived_at + options.leader_patience);
+        let held = held.map(|(first, _)| first.arrived_at + options.leader_wait_timeout);
         proposed
             .into_iter()
             .chain(held)
@@ -375,7 +375,7 @@ impl Requests {
     }
 
     /// Closes the connections, and drops those of their requests that have not been proposed yet.
-    fn close(&mut self, connections: &BTreeSet<Connection>) {
+    fn close(&mut self, connections: &BTreeSet<ConnectionId>) {
         for connection in connections {
             // If the connection is not in `waiting`, its client has already disconnected.
             if self.waiting.remove(connection).is_some() {
@@ -425,7 +425,7 @@ mod tests {
     /// A request that arrived at time 0.
     fn request(connection: u64, line: &str) -> Request {
         Request {
-            connection: Connection(connection),
+            connection: ConnectionId(connection),
             protocol: Protocol::Resp2,
             is_readonly: false,
             spec: find(args(line)[0]).expect("a command"),
@@ -440,7 +440,7 @@ mod tests {
     /// Drains the reply buffer into `(connection number, reply text)` pairs.
     fn replies(requests: &mut Requests) -> Vec<(u64, String)> {
         let mut replies = Vec::new();
-        requests.replies.take(|connection, answer| {
+        requests.replies.drain(|connection, answer| {
             let text = match answer {
                 Answer::Reply(bytes) => String::from_utf8_lossy(bytes).into_owned(),
                 Answer::Close => "closed".to_owned(),
@@ -487,9 +487,9 @@ mod tests {
             (connection, text.to_owned())
         };
         assert_eq!(replies(&mut requests), [refused(1)]);
-        let end = Time::ZERO + options.leader_patience;
-        assert_eq!(requests.next_give_up(&options), Some(end));
-        requests.give_up(end, &options);
+        let end = Time::ZERO + options.leader_wait_timeout;
+        assert_eq!(requests.next_timeout(&options), Some(end));
+        requests.handle_timeouts(end, &options);
         assert_eq!(replies(&mut requests), [refused(2), refused(3)]);
         assert_eq!((requests.held(), requests.held_bytes), (0, 0));
     }
@@ -501,8 +501,8 @@ mod tests {
         gather(&mut requests, 1, "set a 1");
         gather(&mut requests, 2, "set a 1");
         requests.note_proposed(ENTRY);
-        requests.note_gone(Connection(1));
-        requests.give_up(Time::ZERO + options.commit_patience, &options);
+        requests.note_disconnected(ConnectionId(1));
+        requests.handle_timeouts(Time::ZERO + options.commit_timeout, &options);
         assert_eq!(replies(&mut requests), [(2, "closed".to_owned())]);
         assert_eq!(requests.proposed().len(), 1, "the entry stays in the log");
         assert!(requests.take_proposed(ENTRY).is_none());

@@ -9,12 +9,12 @@ use smallvec::SmallVec;
 
 use super::batch::Batch;
 use super::requests::{Group, Requests};
-use crate::redis::database::split;
+use crate::redis::database::split_prefix;
 use crate::redis::{Args, Frozen, Keyspace, Kind, Protocol, Reply, Spec, find_write, unpack};
-use leasekv::consensus::snapshot::{Restorable, State};
+use leasekv::consensus::snapshot::{Restorable, SnapshotState};
 use leasekv::consensus::{Compactor, Consensus, Index};
 use leasekv::stored::codec;
-use leasekv::stored::opening::Rebuilt;
+use leasekv::stored::opening::Recoverable;
 
 /// The in-memory log may always grow to 1/16 of the keyspace's size, so that snapshots of a large keyspace are rare.
 /// Snapshots are copy-on-write, so each one slows down the writes that follow it.
@@ -51,15 +51,23 @@ impl Store {
         set_clock(&mut self.keyspace, batch);
         let requests = group.each(batch.writes());
         let requests = requests.map(|(request, args)| (request.spec, args, request));
-        run_each(&mut self.keyspace, requests, |keyspace, spec, args, its| {
-            let start = all.replies.bytes();
-            all.replies
-                .add(its.connection, its.protocol, |reply| match spec.kind {
-                    Kind::Write => keyspace.write(spec, args, reply),
-                    Kind::Read | Kind::Connection => keyspace.read(spec, args, now_ms, reply),
-                });
-            all.block_if_empty(its, args, keyspace, start);
-        });
+        run_each(
+            &mut self.keyspace,
+            requests,
+            |keyspace, spec, args, request| {
+                let start = all.replies.bytes();
+                all.replies
+                    .add(request.connection, request.protocol, |reply| {
+                        match spec.kind {
+                            Kind::Write => keyspace.write(spec, args, reply),
+                            Kind::Read | Kind::Connection => {
+                                keyspace.read(spec, args, now_ms, reply)
+                            }
+                        }
+                    });
+                all.block_if_empty(request, args, keyspace, start);
+            },
+        );
     }
 
     /// Takes a snapshot if the log has become too long. Also does a little cleanup on each call, freeing old log
@@ -77,7 +85,7 @@ impl Store {
     pub(super) fn take_snapshot(&mut self, consensus: &mut Consensus<Batch>) {
         if self.applied > consensus.snapshot_last().index {
             let state = self.compactor.copy(&self.keyspace);
-            self.compactor.keep(consensus, self.applied, state);
+            self.compactor.set_snapshot(consensus, self.applied, state);
         }
     }
 
@@ -87,7 +95,7 @@ impl Store {
         if let Some(mut old) = self.compactor.install(consensus, &mut self.keyspace) {
             let last = consensus.snapshot_last();
             info!("a snapshot through {last} has replaced the log");
-            self.keyspace.take_unshared(&mut old);
+            self.keyspace.take_local_state(&mut old);
             self.applied = last.index;
         }
     }
@@ -97,20 +105,20 @@ impl Store {
 pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
     set_clock(keyspace, batch);
     let requests = batch.requests().map(|args| {
-        let spec = find_write(split(&args).1[0]).expect("it was checked on arrival");
+        let spec = find_write(split_prefix(&args).1[0]).expect("it was checked on arrival");
         (spec, args, ())
     });
-    let mut unheard = Vec::new();
+    let mut discarded = Vec::new();
     run_each(keyspace, requests, |keyspace, spec, args, ()| {
-        unheard.clear();
-        keyspace.write(spec, args, &mut Reply::new(Protocol::Resp2, &mut unheard));
+        discarded.clear();
+        keyspace.write(spec, args, &mut Reply::new(Protocol::Resp2, &mut discarded));
     });
 }
 
 /// Applies the batch's timestamp and metadata records to the keyspace's clock.
 fn set_clock(keyspace: &mut Keyspace, batch: &Batch) {
     let mut clock = keyspace.clock();
-    batch.set(&mut clock);
+    batch.update_clock(&mut clock);
     keyspace.set_clock(clock);
 }
 
@@ -129,9 +137,9 @@ fn run_each<'r, W>(
         }
         // Assume that all requests use the first one's database, as they usually do. A wrong guess only wastes a
         // prefetch.
-        let (database, _) = split(&some[0].1);
+        let (database, _) = split_prefix(&some[0].1);
         let keys = some.iter().filter_map(|(spec, args, _)| {
-            let (_, args) = split(args);
+            let (_, args) = split_prefix(args);
             spec.keys(args).next()
         });
         keyspace.prefetch(database, keys);
@@ -141,22 +149,22 @@ fn run_each<'r, W>(
     }
 }
 
-impl State for Frozen {
-    fn items(&self) -> u64 {
-        Frozen::items(self)
+impl SnapshotState for Frozen {
+    fn item_count(&self) -> u64 {
+        Frozen::end_number(self)
     }
 
-    fn dismantle(&mut self) -> bool {
-        Frozen::dismantle(self)
+    fn free_some(&mut self) -> bool {
+        Frozen::free_some(self)
     }
 
-    fn part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {
-        Frozen::part(self, start, max_bytes)
+    fn encode_part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {
+        Frozen::encode_chunk(self, start, max_bytes)
     }
 }
 
 impl Restorable for Keyspace {
-    fn state(&self) -> Arc<dyn State> {
+    fn snapshot_state(&self) -> Arc<dyn SnapshotState> {
         Arc::new(self.freeze())
     }
 
@@ -164,28 +172,28 @@ impl Restorable for Keyspace {
         Keyspace::new(self.seed())
     }
 
-    fn take_in(&mut self, items: &[u8]) -> Result<(), String> {
-        Keyspace::take_in(self, items)
+    fn load_part(&mut self, items: &[u8]) -> Result<(), String> {
+        Keyspace::load_chunk(self, items)
     }
 }
 
-impl Rebuilt<Batch> for Keyspace {
-    fn are_whole(items: &[u8]) -> bool {
+impl Recoverable<Batch> for Keyspace {
+    fn ends_with_whole_item(items: &[u8]) -> bool {
         let mut rest = items;
         while !rest.is_empty() {
             match unpack(rest) {
-                Ok((_, behind)) => rest = behind,
+                Ok((_, after)) => rest = after,
                 Err(_) => return false,
             }
         }
         true
     }
 
-    fn committed(beside: &[u8]) -> Result<Option<Index>, String> {
+    fn commit_index(metadata: &[u8]) -> Result<Option<Index>, String> {
         // The bytes are empty if they come from an older release, which did not store the commit index.
-        match beside.is_empty() {
+        match metadata.is_empty() {
             true => Ok(Some(Index::ZERO)),
-            false => codec::read_index(beside).map(Some),
+            false => codec::read_index(metadata).map(Some),
         }
     }
 

@@ -51,15 +51,15 @@ fn info(spec: &Spec, reply: &mut Reply) {
     reply.integer(spec.arity.into());
     reply.set(words(spec.flags).count());
     words(spec.flags).for_each(|flag| reply.simple(flag));
-    for place in [first, last, step] {
-        reply.integer(place.into());
+    for position in [first, last, step] {
+        reply.integer(position.into());
     }
     reply.set(words(spec.categories).count());
     words(spec.categories).for_each(|category| reply.simple(&format!("@{category}")));
     reply.set(words(spec.tips).count());
     words(spec.tips).for_each(|tip| reply.bulk(tip.as_bytes()));
     match first {
-        _ if spec.has_movable_keys() => counted_keys(spec, reply),
+        _ if spec.has_movable_keys() => movable_key_specs(spec, reply),
         0 => reply.set(0),
         _ => key_specs(spec, reply),
     }
@@ -86,20 +86,20 @@ fn key_specs(spec: &Spec, reply: &mut Reply) {
 
 fn key_spec(flags: &str, (first, range, step): (i8, i8, i8), reply: &mut Reply) {
     let numbers = [("lastkey", range), ("keystep", step), ("limit", 0)];
-    search(flags, ("index", first), ("range", &numbers), reply);
+    write_key_spec(flags, ("index", first), ("range", &numbers), reply);
 }
 
 /// Writes the key specifications for a command whose arguments say where its keys are, such as
 /// `ZUNIONSTORE destination numkeys key...` or XREAD.
-fn counted_keys(spec: &Spec, reply: &mut Reply) {
+fn movable_key_specs(spec: &Spec, reply: &mut Reply) {
     let mut flags = spec.key_flags;
     reply.set(flags.split('|').count());
     if let Some((destination, others)) = flags.split_once('|') {
         key_spec(destination, (1, 0, 1), reply);
         flags = others;
     }
-    match spec.count_at() {
-        Some(at) => search(
+    match spec.numkeys_position() {
+        Some(at) => write_key_spec(
             flags,
             ("index", at as i8),
             (
@@ -111,7 +111,7 @@ fn counted_keys(spec: &Spec, reply: &mut Reply) {
         // XREAD and XREADGROUP end with `STREAMS key1 key2 id1 id2`. Tell clients to search for STREAMS, starting at
         // the position that it has in the shortest valid request. `limit` is a divisor: 2 means that the first half of
         // the remaining arguments are keys.
-        None => search(
+        None => write_key_spec(
             flags,
             ("keyword", spec.arity.abs() - 3),
             ("range", &[("lastkey", -1), ("keystep", 1), ("limit", 2)]),
@@ -121,7 +121,12 @@ fn counted_keys(spec: &Spec, reply: &mut Reply) {
 }
 
 /// Writes the fields `flags`, `begin_search` and `find_keys` of a key specification.
-fn search(flags: &str, (how, first): (&str, i8), find: (&str, &[(&str, i8)]), reply: &mut Reply) {
+fn write_key_spec(
+    flags: &str,
+    (how, first): (&str, i8),
+    find: (&str, &[(&str, i8)]),
+    reply: &mut Reply,
+) {
     reply.map(3);
     reply.bulk(b"flags");
     reply.set(words(flags).count());
@@ -199,11 +204,11 @@ fn doc(spec: &Spec, reply: &mut Reply) {
 /// Splits a command's syntax into its arguments, at spaces that are not inside brackets.
 fn arguments(syntax: &str) -> Vec<&str> {
     let mut depth = 0;
-    let is_between = |c: char| {
+    let is_separator = |c: char| {
         depth += i32::from(c == '[') - i32::from(c == ']');
         c == ' ' && depth == 0
     };
-    let arguments = syntax.split(is_between);
+    let arguments = syntax.split(is_separator);
     arguments.filter(|argument| !argument.is_empty()).collect()
 }
 

@@ -15,9 +15,9 @@ pub type Subscribers = BTreeMap<Arc<[u8]>, BTreeSet<u64>>;
 #[derive(Debug, Default)]
 pub struct Channels {
     /// The `SUBSCRIBE` subscribers, by channel name.
-    pub named: Subscribers,
+    pub by_name: Subscribers,
     /// The `PSUBSCRIBE` subscribers, by pattern.
-    pub patterns: Subscribers,
+    pub by_pattern: Subscribers,
     /// Published messages that await delivery, as (channel, payload). Messages without subscribers are dropped.
     pub messages: Vec<(Vec<u8>, Vec<u8>)>,
 }
@@ -27,13 +27,13 @@ impl Channels {
     /// with `PSUBSCRIBE`.
     pub fn receivers(&self, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
         let named = self
-            .named
+            .by_name
             .get(channel)
             .into_iter()
             .flatten()
             .map(|number| (*number, None));
         let matching = self
-            .patterns
+            .by_pattern
             .iter()
             .filter(|(pattern, _)| matches(pattern, channel));
         named.chain(

@@ -20,7 +20,7 @@ const PREFIXES: [&str; DATABASES] = [
 /// # Panics
 ///
 /// If the database does not exist.
-pub fn address<'a>(database: usize, args: &[&'a [u8]]) -> Args<'a> {
+pub fn with_prefix<'a>(database: usize, args: &[&'a [u8]]) -> Args<'a> {
     let prefix = (database > 0).then_some(PREFIXES[database].as_bytes());
     prefix.into_iter().chain(args.iter().copied()).collect()
 }
@@ -29,7 +29,7 @@ pub fn address<'a>(database: usize, args: &[&'a [u8]]) -> Args<'a> {
 /// request without a prefix is for database 0.
 ///
 /// An invalid prefix, or one with no command after it, is not removed. The request then fails as an unknown command.
-pub fn split<'a, 'b>(args: &'a [&'b [u8]]) -> (usize, &'a [&'b [u8]]) {
+pub fn split_prefix<'a, 'b>(args: &'a [&'b [u8]]) -> (usize, &'a [&'b [u8]]) {
     match args {
         [prefix @ [b'#', ..], rest @ ..] if !rest.is_empty() => {
             let found = PREFIXES.iter().position(|it| it.as_bytes() == *prefix);
@@ -47,13 +47,13 @@ mod tests {
     fn a_request_comes_back_with_its_database() {
         let request: &[&[u8]] = &[b"get", b"#1"];
         for database in 0..DATABASES {
-            let addressed = address(database, request);
-            assert_eq!(split(&addressed), (database, request));
+            let prefixed = with_prefix(database, request);
+            assert_eq!(split_prefix(&prefixed), (database, request));
         }
         for wrong in ["#", "#0", "#01", "#16", "#day"] {
             let request: &[&[u8]] = &[wrong.as_bytes(), b"get", b"a"];
-            assert_eq!(split(request), (0, request));
+            assert_eq!(split_prefix(request), (0, request));
         }
-        assert_eq!(split(&[b"#1"]), (0, &[&b"#1"[..]][..]));
+        assert_eq!(split_prefix(&[b"#1"]), (0, &[&b"#1"[..]][..]));
     }
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 /// The error for an unknown command quotes at most this many bytes of its name, and as many of its arguments.
-const MAX_REPEATED_BYTES: usize = 128;
+const MAX_QUOTED_BYTES: usize = 128;
 
 /// The text of an error reply: a code in capital letters, a space and a sentence, without line ends.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -45,16 +45,16 @@ impl Error {
     /// Creates the error for an unknown command. `args` is the whole request, which must not be empty.
     pub fn unknown_command(args: &[&[u8]]) -> Error {
         let mut text = b"ERR unknown command '".to_vec();
-        text.extend_from_slice(repeated(args[0], MAX_REPEATED_BYTES));
+        text.extend_from_slice(truncated(args[0], MAX_QUOTED_BYTES));
         text.extend_from_slice(b"', with args beginning with: ");
         let start = text.len();
         for arg in &args[1..] {
             let bytes = text.len() - start;
-            if bytes >= MAX_REPEATED_BYTES {
+            if bytes >= MAX_QUOTED_BYTES {
                 break;
             }
             text.push(b'\'');
-            text.extend_from_slice(repeated(arg, MAX_REPEATED_BYTES - bytes));
+            text.extend_from_slice(truncated(arg, MAX_QUOTED_BYTES - bytes));
             text.extend_from_slice(b"' ");
         }
         Error::new(text)
@@ -63,9 +63,9 @@ impl Error {
     /// Creates the error for an unknown subcommand. `args[0]` is the command, and `args[1]` is the subcommand.
     pub fn unknown_subcommand(args: &[&[u8]]) -> Error {
         let mut text = b"ERR unknown subcommand '".to_vec();
-        text.extend_from_slice(repeated(args[1], MAX_REPEATED_BYTES));
+        text.extend_from_slice(truncated(args[1], MAX_QUOTED_BYTES));
         text.extend_from_slice(b"'. Try ");
-        text.extend(repeated(args[0], usize::MAX).to_ascii_uppercase());
+        text.extend(truncated(args[0], usize::MAX).to_ascii_uppercase());
         text.extend_from_slice(b" HELP.");
         Error::new(text)
     }
@@ -84,17 +84,17 @@ impl Error {
 
     /// Creates the error for a subcommand with invalid arguments. `args` is the whole request.
     pub fn wrong_subcommand(args: &[&[u8]]) -> Error {
-        Error::quoting(
+        Error::from_template(
             "ERR unknown subcommand or wrong number of arguments for '%'. Try % HELP.",
             &[args[1], &args[0].to_ascii_uppercase()],
         )
     }
 
     /// Creates an error from a template, replacing each `%` by the next of `words`.
-    pub fn quoting(text: &str, words: &[&[u8]]) -> Error {
+    pub fn from_template(text: &str, words: &[&[u8]]) -> Error {
         let words = words
             .iter()
-            .map(|word| repeated(word, 8 * MAX_REPEATED_BYTES))
+            .map(|word| truncated(word, 8 * MAX_QUOTED_BYTES))
             .chain([&b""[..]]);
         Error::new(
             text.split('%')
@@ -132,7 +132,7 @@ impl fmt::Display for Error {
 impl std::error::Error for Error {}
 
 /// Shortens `text` to at most `max_bytes`, for quoting in an error message. As in Redis, a zero byte ends the text.
-fn repeated(text: &[u8], max_bytes: usize) -> &[u8] {
+fn truncated(text: &[u8], max_bytes: usize) -> &[u8] {
     let end = text.iter().position(|&byte| byte == 0);
     &text[..end.unwrap_or(text.len()).min(max_bytes)]
 }

@@ -17,7 +17,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
             // The text has ended before the pattern. Extending the match of the last `*` would leave even less text for
             // the rest of the pattern, so there is no match.
             None => return false,
-            Some(&byte) => one(&pattern[p..], byte),
+            Some(&byte) => match_one(&pattern[p..], byte),
         };
         match (fits, star) {
             (Some(used), _) => {
@@ -36,7 +36,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
 
 /// Matches `byte` against the first element of `pattern`, such as `a`, `?` or `[a-c]`. Returns the element's length if
 /// it matches.
-fn one(pattern: &[u8], byte: u8) -> Option<usize> {
+fn match_one(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,
         [b'?', ..] => Some(1),
@@ -52,8 +52,8 @@ fn one(pattern: &[u8], byte: u8) -> Option<usize> {
 /// Matches `byte` against a character class such as `[a-c]`. `class` starts after the opening bracket. Returns whether
 /// the byte matches, and how many bytes of `class` were consumed.
 fn class_has(class: &[u8], byte: u8) -> (bool, usize) {
-    let is_not = class.first() == Some(&b'^');
-    let mut at = usize::from(is_not);
+    let is_negated = class.first() == Some(&b'^');
+    let mut at = usize::from(is_negated);
     let mut is_in = false;
     loop {
         match &class[at..] {
@@ -76,7 +76,7 @@ fn class_has(class: &[u8], byte: u8) -> (bool, usize) {
             }
         }
     }
-    (is_in != is_not, at)
+    (is_in != is_negated, at)
 }
 
 #[cfg(test)]

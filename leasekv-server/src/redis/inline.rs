@@ -9,15 +9,15 @@ use std::ops::Range;
 pub(super) fn split(line: &[u8], words: &mut Vec<u8>, found: &mut Vec<Range<usize>>) -> bool {
     let mut rest = line;
     loop {
-        while let [b' ' | b'\t'..=b'\r', behind @ ..] = rest {
-            rest = behind;
+        while let [b' ' | b'\t'..=b'\r', after @ ..] = rest {
+            rest = after;
         }
         if rest.is_empty() {
             return true;
         }
         let start = words.len();
         match word(rest, words) {
-            Some(behind) => rest = behind,
+            Some(after) => rest = after,
             None => return false,
         }
         found.push(start..words.len());
@@ -30,32 +30,32 @@ fn word<'a>(mut rest: &'a [u8], words: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         rest = match rest {
             [] | [b' ' | b'\n' | b'\r' | b'\t', ..] => return Some(rest),
-            [b'"', behind @ ..] => return closed(double(behind, words)?),
-            [b'\'', behind @ ..] => return closed(single(behind, words)?),
-            [byte, behind @ ..] => {
+            [b'"', after @ ..] => return check_word_end(double_quoted(after, words)?),
+            [b'\'', after @ ..] => return check_word_end(single_quoted(after, words)?),
+            [byte, after @ ..] => {
                 words.push(*byte);
-                behind
+                after
             }
         }
     }
 }
 
-fn closed(behind: &[u8]) -> Option<&[u8]> {
-    matches!(behind, [] | [b' ' | b'\t'..=b'\r', ..]).then_some(behind)
+fn check_word_end(after: &[u8]) -> Option<&[u8]> {
+    matches!(after, [] | [b' ' | b'\t'..=b'\r', ..]).then_some(after)
 }
 
 /// Reads up to the closing double quote, decoding escapes such as `\n`. Returns the rest of the line.
-fn double<'a>(mut rest: &'a [u8], words: &mut Vec<u8>) -> Option<&'a [u8]> {
+fn double_quoted<'a>(mut rest: &'a [u8], words: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
-        let (byte, behind) = match rest {
+        let (byte, after) = match rest {
             [] => return None,
-            [b'"', behind @ ..] => return Some(behind),
-            [b'\\', b'x', high, low, behind @ ..]
+            [b'"', after @ ..] => return Some(after),
+            [b'\\', b'x', high, low, after @ ..]
                 if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
             {
-                (hex(*high) << 4 | hex(*low), behind)
+                (hex(*high) << 4 | hex(*low), after)
             }
-            [b'\\', escaped, behind @ ..] => {
+            [b'\\', escaped, after @ ..] => {
                 let byte = match escaped {
                     b'n' => b'\n',
                     b'r' => b'\r',
@@ -64,26 +64,26 @@ fn double<'a>(mut rest: &'a [u8], words: &mut Vec<u8>) -> Option<&'a [u8]> {
                     b'a' => 7,
                     other => *other,
                 };
-                (byte, behind)
+                (byte, after)
             }
-            [byte, behind @ ..] => (*byte, behind),
+            [byte, after @ ..] => (*byte, after),
         };
         words.push(byte);
-        rest = behind;
+        rest = after;
     }
 }
 
 /// Reads up to the closing single quote. The only escape is `\'`. Returns the rest of the line.
-fn single<'a>(mut rest: &'a [u8], words: &mut Vec<u8>) -> Option<&'a [u8]> {
+fn single_quoted<'a>(mut rest: &'a [u8], words: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
-        let (byte, behind) = match rest {
+        let (byte, after) = match rest {
             [] => return None,
-            [b'\'', behind @ ..] => return Some(behind),
-            [b'\\', b'\'', behind @ ..] => (b'\'', behind),
-            [byte, behind @ ..] => (*byte, behind),
+            [b'\'', after @ ..] => return Some(after),
+            [b'\\', b'\'', after @ ..] => (b'\'', after),
+            [byte, after @ ..] => (*byte, after),
         };
         words.push(byte);
-        rest = behind;
+        rest = after;
     }
 }
 

@@ -35,10 +35,10 @@ fn read(bytes: &[u8]) -> Option<(Args<'_>, &[u8])> {
     }
     let mut args = Args::with_capacity(count);
     for _ in 0..count {
-        let (bytes, behind) = length(rest)?;
-        let (arg, behind) = behind.split_at_checked(bytes)?;
+        let (bytes, after) = length(rest)?;
+        let (arg, after) = after.split_at_checked(bytes)?;
         args.push(arg);
-        rest = behind;
+        rest = after;
     }
     Some((args, rest))
 }
@@ -57,10 +57,10 @@ fn put_length(mut length: usize, to: &mut Vec<u8>) {
 /// than 32 bits.
 fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let mut length = 0_usize;
-    for (place, &byte) in bytes.iter().enumerate().take(5) {
-        length |= usize::from(byte & 0x7f) << (7 * place);
+    for (position, &byte) in bytes.iter().enumerate().take(5) {
+        length |= usize::from(byte & 0x7f) << (7 * position);
         if byte < 0x80 {
-            return (length <= u32::MAX as usize).then_some((length, &bytes[place + 1..]));
+            return (length <= u32::MAX as usize).then_some((length, &bytes[position + 1..]));
         }
     }
     None
@@ -84,12 +84,12 @@ mod tests {
         }
         let mut rest = &bytes[..];
         for request in requests {
-            let (args, behind) = unpack(rest).expect("a request");
-            for end in 0..(rest.len() - behind.len()).min(20) {
+            let (args, after) = unpack(rest).expect("a request");
+            for end in 0..(rest.len() - after.len()).min(20) {
                 assert!(unpack(&rest[..end]).is_err());
             }
             assert_eq!(&args[..], request);
-            rest = behind;
+            rest = after;
         }
         assert_eq!(rest, b"");
     }

@@ -13,9 +13,9 @@ use super::packed::Args;
 /// The maximum length in bytes of an inline request, or of a header line such as `*3` or `$5`.
 const MAX_LINE_BYTES: usize = 64 * 1024;
 /// The limits for an unauthenticated client: (arguments per request, bytes per argument).
-const MAX_UNKNOWN: (usize, usize) = (10, 16 * 1024);
+const UNAUTHENTICATED_LIMITS: (usize, usize) = (10, 16 * 1024);
 /// After each request, the parser's list of arguments is shrunk to this capacity.
-const MAX_KEPT: usize = 256;
+const MAX_KEPT_CAPACITY: usize = 256;
 
 /// The limits for requests. If a request exceeds one, the parser returns an error, and the connection must be closed.
 #[derive(Clone, Copy, Debug)]
@@ -44,27 +44,27 @@ impl Default for Limits {
 pub struct Parser {
     /// The byte ranges of the arguments parsed so far, relative to the start of the request. For an inline request, the
     /// ranges refer to the `inline` buffer instead.
-    found: Vec<Range<usize>>,
+    arg_ranges: Vec<Range<usize>>,
     /// The number of arguments still to be parsed.
-    missing: usize,
+    remaining_args: usize,
     /// The position where parsing continues, relative to the beginning of the request.
     position: usize,
     /// The length of the next argument, if it is already known.
-    bulk: Option<usize>,
+    bulk_len: Option<usize>,
     /// The number of bytes of this request that must have arrived before parsing can continue.
-    needed: usize,
+    needed_bytes: usize,
     /// The arguments of an inline request, without their quotes.
     inline: Vec<u8>,
 }
 
 /// The result of parsing the beginning of the input.
-enum Found {
+enum Parsed {
     /// A complete request in RESP array form, with its length in bytes. An empty array is ignored.
     Array(usize),
     /// A complete inline request, with the length of its line.
     Inline(usize),
     /// An incomplete request.
-    Part,
+    Incomplete,
 }
 
 impl Parser {
@@ -89,107 +89,108 @@ impl Parser {
         loop {
             let rest = &input[*at..];
             let (bytes, is_inline) = match self.request(rest, limits)? {
-                Found::Part => return Ok(None),
-                Found::Array(bytes) => (bytes, false),
-                Found::Inline(bytes) => (bytes, true),
+                Parsed::Incomplete => return Ok(None),
+                Parsed::Array(bytes) => (bytes, false),
+                Parsed::Inline(bytes) => (bytes, true),
             };
             *at += bytes;
             self.position = 0;
-            self.needed = 0;
-            if !self.found.is_empty() {
+            self.needed_bytes = 0;
+            if !self.arg_ranges.is_empty() {
                 let source = if is_inline { &self.inline } else { rest };
-                let args = self.found.iter().map(|arg| &source[arg.clone()]);
+                let args = self.arg_ranges.iter().map(|arg| &source[arg.clone()]);
                 let args = args.collect();
-                self.found.clear();
-                self.found.shrink_to(MAX_KEPT);
+                self.arg_ranges.clear();
+                self.arg_ranges.shrink_to(MAX_KEPT_CAPACITY);
                 return Ok(Some(args));
             }
         }
     }
 
-    fn request(&mut self, rest: &[u8], limits: &Limits) -> Result<Found, Error> {
+    fn request(&mut self, rest: &[u8], limits: &Limits) -> Result<Parsed, Error> {
         match rest.first() {
-            None => Ok(Found::Part),
-            _ if rest.len() < self.needed => Ok(Found::Part),
+            None => Ok(Parsed::Incomplete),
+            _ if rest.len() < self.needed_bytes => Ok(Parsed::Incomplete),
             Some(b'*') => self.array(rest, limits),
             Some(_) => self.line(rest),
         }
     }
 
-    fn array(&mut self, rest: &[u8], limits: &Limits) -> Result<Found, Error> {
+    fn array(&mut self, rest: &[u8], limits: &Limits) -> Result<Parsed, Error> {
         if self.position == 0 {
-            let Some((line, behind)) = header(rest, 0, "mbulk count")? else {
-                return Ok(Found::Part);
+            let Some((line, after)) = header(rest, 0, "mbulk count")? else {
+                return Ok(Parsed::Incomplete);
             };
-            let count = integer(&line[1..]).ok_or_else(|| wrong("invalid multibulk length"))?;
-            self.missing = usize::try_from(count).unwrap_or(0);
-            if self.missing > limits.args {
-                return Err(wrong("invalid multibulk length"));
+            let count =
+                integer(&line[1..]).ok_or_else(|| protocol_error("invalid multibulk length"))?;
+            self.remaining_args = usize::try_from(count).unwrap_or(0);
+            if self.remaining_args > limits.args {
+                return Err(protocol_error("invalid multibulk length"));
             }
-            if self.missing > MAX_UNKNOWN.0 && !limits.is_authenticated {
-                return Err(wrong("unauthenticated multibulk length"));
+            if self.remaining_args > UNAUTHENTICATED_LIMITS.0 && !limits.is_authenticated {
+                return Err(protocol_error("unauthenticated multibulk length"));
             }
-            self.position = behind;
+            self.position = after;
         }
-        while self.missing > 0 {
-            let bulk = match self.bulk {
+        while self.remaining_args > 0 {
+            let bulk = match self.bulk_len {
                 Some(bulk) => bulk,
                 None => {
-                    let Some((line, behind)) = header(rest, self.position, "bulk count")? else {
-                        return Ok(Found::Part);
+                    let Some((line, after)) = header(rest, self.position, "bulk count")? else {
+                        return Ok(Parsed::Incomplete);
                     };
                     let bulk = bulk_length(line, limits)?;
-                    self.position = behind;
+                    self.position = after;
                     bulk
                 }
             };
             let end = self.position + bulk;
             if end + 2 > limits.request_bytes {
-                return Err(wrong(&format!(
+                return Err(protocol_error(&format!(
                     "request larger than {} bytes",
                     limits.request_bytes
                 )));
             }
             if rest.len() < end + 2 {
-                self.bulk = Some(bulk);
-                self.needed = end + 2;
-                return Ok(Found::Part);
+                self.bulk_len = Some(bulk);
+                self.needed_bytes = end + 2;
+                return Ok(Parsed::Incomplete);
             }
-            self.bulk = None;
-            self.found.push(self.position..end);
+            self.bulk_len = None;
+            self.arg_ranges.push(self.position..end);
             // Like Redis, this does not check that the two bytes after an argument are a line end.
             self.position = end + 2;
-            self.missing -= 1;
+            self.remaining_args -= 1;
         }
-        Ok(Found::Array(self.position))
+        Ok(Parsed::Array(self.position))
     }
 
-    fn line(&mut self, rest: &[u8]) -> Result<Found, Error> {
+    fn line(&mut self, rest: &[u8]) -> Result<Parsed, Error> {
         let Some(end) = find(rest, b'\n') else {
             return match rest.len() > MAX_LINE_BYTES {
-                true => Err(wrong("too big inline request")),
-                false => Ok(Found::Part),
+                true => Err(protocol_error("too big inline request")),
+                false => Ok(Parsed::Incomplete),
             };
         };
         let line = rest[..end].strip_suffix(b"\r").unwrap_or(&rest[..end]);
         self.inline.clear();
-        if !inline::split(line, &mut self.inline, &mut self.found) {
-            return Err(wrong("unbalanced quotes in request"));
+        if !inline::split(line, &mut self.inline, &mut self.arg_ranges) {
+            return Err(protocol_error("unbalanced quotes in request"));
         }
         // A web page can make a browser send HTTP requests to this server. The lines of such a request must not be run
         // as commands.
         let name = self
-            .found
+            .arg_ranges
             .first()
             .map_or(&b""[..], |name| &self.inline[name.clone()]);
         if name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:") {
-            return Err(wrong("this is no HTTP server"));
+            return Err(protocol_error("this is no HTTP server"));
         }
-        Ok(Found::Inline(end + 1))
+        Ok(Parsed::Inline(end + 1))
     }
 }
 
-fn wrong(what: &str) -> Error {
+fn protocol_error(what: &str) -> Error {
     Error::new(format!("ERR Protocol error: {what}"))
 }
 
@@ -204,7 +205,9 @@ fn header<'a>(rest: &'a [u8], from: usize, what: &str) -> Result<Option<(&'a [u8
     let line = &rest[from..];
     match find(line, b'\r') {
         Some(end) if end + 2 <= line.len() => Ok(Some((&line[..end], from + end + 2))),
-        None if line.len() > MAX_LINE_BYTES => Err(wrong(&format!("too big {what} string"))),
+        None if line.len() > MAX_LINE_BYTES => {
+            Err(protocol_error(&format!("too big {what} string")))
+        }
         _ => Ok(None),
     }
 }
@@ -220,10 +223,12 @@ fn bulk_length(line: &[u8], limits: &Limits) -> Result<usize, Error> {
     let bulk = integer(digits).and_then(|bulk| usize::try_from(bulk).ok());
     match bulk {
         Some(bulk) if bulk <= limits.request_bytes => match limits.is_authenticated {
-            false if bulk > MAX_UNKNOWN.1 => Err(wrong("unauthenticated bulk length")),
+            false if bulk > UNAUTHENTICATED_LIMITS.1 => {
+                Err(protocol_error("unauthenticated bulk length"))
+            }
             _ => Ok(bulk),
         },
-        _ => Err(wrong("invalid bulk length")),
+        _ => Err(protocol_error("invalid bulk length")),
     }
 }
 

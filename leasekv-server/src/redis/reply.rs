@@ -22,8 +22,8 @@ pub struct Reply<'a> {
     protocol: Protocol,
     /// Whether to write an internal format that can later be converted to either RESP2 or RESP3.
     is_stored: bool,
-    /// The approximate size of the reply so far, in bytes; see [`weight`](Self::weight).
-    weight: usize,
+    /// The approximate size of the reply so far, in bytes; see [`approx_bytes`](Self::approx_bytes).
+    approx_bytes: usize,
     to: &'a mut Vec<u8>,
 }
 
@@ -33,7 +33,7 @@ impl<'a> Reply<'a> {
         Reply {
             protocol,
             is_stored: false,
-            weight: 0,
+            approx_bytes: 0,
             to,
         }
     }
@@ -41,12 +41,12 @@ impl<'a> Reply<'a> {
     /// Creates an encoder for a reply that is saved in case the client retries its request.
     ///
     /// The retry may use either protocol version. So the encoder writes an internal superset of RESP3, which
-    /// [`again`](Self::again) can convert to both.
-    pub(super) fn stored(to: &'a mut Vec<u8>) -> Reply<'a> {
+    /// [`replay`](Self::replay) can convert to both.
+    pub(super) fn for_storage(to: &'a mut Vec<u8>) -> Reply<'a> {
         Reply {
             protocol: Protocol::Resp3,
             is_stored: true,
-            weight: 0,
+            approx_bytes: 0,
             to,
         }
     }
@@ -82,7 +82,7 @@ impl<'a> Reply<'a> {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text),
             Protocol::Resp3 => {
-                self.weight += text.len() + FRAME_BYTES;
+                self.approx_bytes += text.len() + FRAME_BYTES;
                 self.line(b',', text);
             }
         }
@@ -111,7 +111,7 @@ impl<'a> Reply<'a> {
 
     /// Writes a bulk string, which may have any bytes.
     pub fn bulk(&mut self, bytes: &[u8]) {
-        self.weight += bytes.len() + FRAME_BYTES;
+        self.approx_bytes += bytes.len() + FRAME_BYTES;
         self.to.reserve(bytes.len() + 16);
         self.header(b'$', bytes.len());
         self.to.extend_from_slice(bytes);
@@ -183,8 +183,8 @@ impl<'a> Reply<'a> {
     }
 
     /// Begins a reply in the style of XREAD: a map in RESP3, and an array of `[name, value]` arrays in RESP2. Start
-    /// each of the `len` entries with [`named`](Self::named).
-    pub(super) fn all_named(&mut self, len: usize) {
+    /// each of the `len` entries with [`entry_name`](Self::entry_name).
+    pub(super) fn named_entries(&mut self, len: usize) {
         match self.protocol {
             _ if self.is_stored => self.header(b'M', len),
             Protocol::Resp2 => self.array(len),
@@ -193,12 +193,12 @@ impl<'a> Reply<'a> {
     }
 
     /// Writes the key of a map entry, such as a stream's name in the reply to XREAD. The caller writes the value next.
-    pub(super) fn named(&mut self, name: &[u8]) {
-        self.begin_named();
+    pub(super) fn entry_name(&mut self, name: &[u8]) {
+        self.begin_named_entry();
         self.bulk(name);
     }
 
-    fn begin_named(&mut self) {
+    fn begin_named_entry(&mut self) {
         match self.protocol {
             _ if self.is_stored => self.line(b'm', b""),
             Protocol::Resp2 => self.array(2),
@@ -208,7 +208,7 @@ impl<'a> Reply<'a> {
 
     /// Inserts the output of `write` at position `at` of the buffer.
     pub(super) fn insert(&mut self, at: usize, write: impl FnOnce(&mut Self)) {
-        let end = self.end();
+        let end = self.position();
         write(self);
         self.to[at..].rotate_left(end - at);
     }
@@ -241,7 +241,7 @@ impl<'a> Reply<'a> {
     }
 
     /// The length of the buffer, including what it contained before this encoder was created.
-    pub(super) fn end(&self) -> usize {
+    pub(super) fn position(&self) -> usize {
         self.to.len()
     }
 
@@ -250,17 +250,17 @@ impl<'a> Reply<'a> {
     ///
     /// A size limit that can stop a write must use this instead of the exact length. Every member applies the write and
     /// must reach the same result, but followers do not know the client's protocol version.
-    pub(super) fn weight(&self) -> usize {
-        self.weight
+    pub(super) fn approx_bytes(&self) -> usize {
+        self.approx_bytes
     }
 
     /// Removes everything after position `end` of the buffer, so that another reply can replace it.
-    pub(super) fn take_back(&mut self, end: usize) {
+    pub(super) fn truncate(&mut self, end: usize) {
         self.to.truncate(end);
     }
 
     /// Writes a reply that was encoded earlier, converting it to this encoder's protocol version.
-    pub(super) fn again(&mut self, mut reply: &[u8]) {
+    pub(super) fn replay(&mut self, mut reply: &[u8]) {
         while let Some(end) = memchr::memchr(b'\r', reply) {
             let (kind, line) = (reply[0], &reply[1..end]);
             reply = &reply[end + 2..];
@@ -273,8 +273,8 @@ impl<'a> Reply<'a> {
                 b'N' => self.null_array(),
                 b'P' => self.pairs(count()),
                 b'p' => self.pair(),
-                b'M' => self.all_named(count()),
-                b'm' => self.begin_named(),
+                b'M' => self.named_entries(count()),
+                b'm' => self.begin_named_entry(),
                 b'%' => self.map(count()),
                 b'~' => self.set(count()),
                 b'$' | b'=' => {
@@ -352,10 +352,10 @@ mod tests {
             bytes
         });
         let mut again = Vec::new();
-        Reply::new(Protocol::Resp2, &mut again).again(&bytes[1]);
+        Reply::new(Protocol::Resp2, &mut again).replay(&bytes[1]);
         assert_eq!(again, bytes[0]);
         again.clear();
-        Reply::new(Protocol::Resp3, &mut again).again(&bytes[1]);
+        Reply::new(Protocol::Resp3, &mut again).replay(&bytes[1]);
         assert_eq!(again, std::mem::take(&mut bytes[1]));
     }
 }

@@ -6,9 +6,9 @@ pub const SLOTS: u16 = 16_384;
 /// The slot of a key. If the key has a non-empty part between the first `{` and the next `}`, only this part counts.
 pub fn slot(key: &[u8]) -> u16 {
     let tag = key.iter().position(|&byte| byte == b'{').and_then(|open| {
-        let behind = &key[open + 1..];
-        let close = behind.iter().position(|&byte| byte == b'}')?;
-        (close > 0).then_some(&behind[..close])
+        let after = &key[open + 1..];
+        let close = after.iter().position(|&byte| byte == b'}')?;
+        (close > 0).then_some(&after[..close])
     });
     crc16(tag.unwrap_or(key)) % SLOTS
 }

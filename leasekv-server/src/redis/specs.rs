@@ -3,12 +3,12 @@
 use super::keyspace::clock::{FIRST_VERSION, TYPES_VERSION};
 use super::keyspace::streams::{entries, groups, info, reading};
 use super::keyspace::{
-    Reader, Writer, combining, ends, hashes, lists, names, ranges, scans, sets, sorted_sets,
-    strings, tables,
+    ReadHandler, WriteHandler, combining, expiry, hashes, lists, names, ranges, scans, sets,
+    sorted_sets, strings, tables,
 };
 use super::table::Command::*;
 use super::table::Kind::{Connection, Read, Write};
-use super::table::{Command, Kind, Run, Spec};
+use super::table::{Command, Handler, Kind, Spec};
 use super::types::{Hash, Set, SortedSet};
 
 /// A template for the `Spec` of a command without a handler function. The keyspace or the server runs such a command in
@@ -28,17 +28,17 @@ const fn special(command: Command, kind: Kind) -> Spec {
 }
 
 /// A template for the `Spec` of a read command. `function` implements the command.
-const fn read(function: Reader) -> Spec {
+const fn read(function: ReadHandler) -> Spec {
     Spec {
-        run: Run::Read(function),
+        handler: Handler::Read(function),
         ..special(Plain, Read)
     }
 }
 
 /// A template for the `Spec` of a write command. `function` implements the command.
-const fn write(function: Writer) -> Spec {
+const fn write(function: WriteHandler) -> Spec {
     Spec {
-        run: Run::Write(function),
+        handler: Handler::Write(function),
         ..special(Plain, Write)
     }
 }
@@ -48,7 +48,7 @@ const EXEC: Spec = Spec {
     name: "exec",
     command: Exec,
     kind: Connection,
-    run: Run::Special,
+    handler: Handler::Special,
     version: 2,
     arity: 1,
     flags: "noscript loading stale skip_slowlog",
@@ -67,7 +67,7 @@ const WATCH: Spec = Spec {
     name: "watch",
     command: Watch,
     kind: Connection,
-    run: Run::Special,
+    handler: Handler::Special,
     version: 2,
     arity: -2,
     flags: "noscript loading stale fast allow_busy",
@@ -721,7 +721,7 @@ pub(super) static SPECS: &[Spec] = &[
     Spec { name: "persist", version: 1, arity: 2, flags: "write fast", keys: (1, 1, 1),
         key_flags: "RW update", categories: "keyspace write fast",
         group: "generic", since: "2.2.0", syntax: "key",
-        summary: "Remove the time to live of a key", ..write(ends::persist) },
+        summary: "Remove the time to live of a key", ..write(expiry::persist) },
     Spec { name: "pexpire", version: 1, arity: -3, flags: "write fast", keys: (1, 1, 1),
         key_flags: "RW update", categories: "keyspace write fast",
         group: "generic", since: "2.6.0", syntax: "key milliseconds [NX|XX|GT|LT]",

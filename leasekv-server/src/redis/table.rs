@@ -1,19 +1,15 @@
 //! The command table: describes each command, finds commands by name, and checks their argument counts.
 
-use super::database::split;
+use super::database::split_prefix;
 use super::errors::Error;
 use super::keyspace::clock::TYPES_VERSION;
-use super::keyspace::streams::reading::Reading;
-use super::keyspace::{Reader, Writer};
+use super::keyspace::streams::reading::XreadArgs;
+use super::keyspace::{ReadHandler, WriteHandler};
 use super::number::integer;
 use super::specs::{EXEC_WRITES, SPECS, WATCH_WRITE};
 use super::transaction::commands;
 
 /// The commands and subcommands that need special handling. All others are `Plain`.
-#[allow(
-    missing_docs,
-    reason = "they are called as clients call them; their rows say what they do"
-)]
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Command {
     /// A command that needs no special handling, and so has no variant of its own.
@@ -132,9 +128,9 @@ pub enum Kind {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Run {
-    Read(Reader),
-    Write(Writer),
+pub(super) enum Handler {
+    Read(ReadHandler),
+    Write(WriteHandler),
     /// No handler in the table. The command is dispatched by a `match` on `Command`, as PUBLISH and EVAL are.
     Special,
 }
@@ -147,7 +143,7 @@ pub struct Spec {
     pub command: Command,
     /// The command's class: a read, a write, or a command about the connection or the server.
     pub kind: Kind,
-    pub(super) run: Run,
+    pub(super) handler: Handler,
     /// The first version of the [log format](super::keyspace::clock) that supports the command.
     pub version: u32,
     /// The number of words in a request, including the command's name. A negative value is a minimum.
@@ -184,9 +180,11 @@ pub fn look_up(args: &[&[u8]]) -> Result<&'static Spec, Error> {
         .filter(|spec| !spec.is_subcommand())
         .ok_or_else(|| Error::unknown_command(args))?;
     let spec = match args.get(1) {
-        Some(second) if spec.has_subcommands() => (spec
-            .subcommands()
-            .find(|sub| sub.own_name().as_bytes().eq_ignore_ascii_case(second)))
+        Some(second) if spec.has_subcommands() => (spec.subcommands().find(|sub| {
+            sub.subcommand_name()
+                .as_bytes()
+                .eq_ignore_ascii_case(second)
+        }))
         .ok_or_else(|| Error::unknown_subcommand(args))?,
         _ => spec,
     };
@@ -196,15 +194,15 @@ pub fn look_up(args: &[&[u8]]) -> Result<&'static Spec, Error> {
 
 /// Finds a command by its name in lower or upper case. The name of a subcommand has the form `client|id`.
 pub fn find(name: &[u8]) -> Option<&'static Spec> {
-    let mut place = place(name);
+    let mut slot = first_slot(name);
     loop {
         // Linear probing ends at an empty slot. There always is one, because the table has more slots than there are
         // commands.
-        let spec = SPECS.get(usize::from(PLACES[place]))?;
+        let spec = SPECS.get(usize::from(NAME_INDEX[slot]))?;
         if spec.name.as_bytes().eq_ignore_ascii_case(name) {
             return Some(spec);
         }
-        place = (place + 1) % PLACES.len();
+        slot = (slot + 1) % NAME_INDEX.len();
     }
 }
 
@@ -225,22 +223,22 @@ pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
 }
 
 /// A hash table from command names to indices in `SPECS`. Empty slots have an index that is out of range.
-static PLACES: [u16; 1024] = {
-    let mut places = [u16::MAX; 1024];
+static NAME_INDEX: [u16; 1024] = {
+    let mut slots = [u16::MAX; 1024];
     let mut number = 0;
     while number < SPECS.len() {
-        let mut place = place(SPECS[number].name.as_bytes());
-        while places[place] != u16::MAX {
-            place = (place + 1) % places.len();
+        let mut slot = first_slot(SPECS[number].name.as_bytes());
+        while slots[slot] != u16::MAX {
+            slot = (slot + 1) % slots.len();
         }
-        places[place] = number as u16;
+        slots[slot] = number as u16;
         number += 1;
     }
-    places
+    slots
 };
 
 /// The first slot to probe for a command's name, ignoring case.
-const fn place(name: &[u8]) -> usize {
+const fn first_slot(name: &[u8]) -> usize {
     let mut hash = 0_u32;
     let mut at = 0;
     while at < name.len() && at < 16 {
@@ -302,15 +300,15 @@ impl Spec {
         if !self.has_movable_keys() {
             return None;
         }
-        let Some(at) = self.count_at() else {
-            return Reading::read(args).ok().map(|reading| reading.keys);
+        let Some(at) = self.numkeys_position() else {
+            return XreadArgs::parse(args).ok().map(|reading| reading.keys);
         };
         let count = usize::try_from(integer(args.get(at)?)?).ok()?;
         args[at + 1..].get(..count)
     }
 
     /// The position of the `numkeys` argument, if the command has one.
-    pub(super) fn count_at(&self) -> Option<usize> {
+    pub(super) fn numkeys_position(&self) -> Option<usize> {
         Some(1 + self.syntax.split(' ').position(|word| word == "numkeys")?)
     }
 
@@ -339,7 +337,7 @@ impl Spec {
     /// in it.
     pub fn version_for(&self, args: &[&[u8]]) -> u32 {
         match self.command {
-            Command::Exec => commands(split(args).1)
+            Command::Exec => commands(split_prefix(args).1)
                 .map(|(spec, _)| spec.version)
                 .fold(self.version, u32::max),
             _ => self.version,
@@ -347,7 +345,7 @@ impl Spec {
     }
 
     /// The error reply for when this command needs a newer log format than the cluster uses.
-    pub(super) fn too_new(&self) -> Error {
+    pub(super) fn too_new_error(&self) -> Error {
         Error::new(format!(
             "ERR '{}' needs an upgrade of all members, and none may run with --hold-version",
             self.name
@@ -355,7 +353,7 @@ impl Spec {
     }
 
     /// Whether the command needs log format version 3 or later, as the commands for hashes, sets and streams do.
-    pub fn is_typed(&self) -> bool {
+    pub fn needs_types_version(&self) -> bool {
         self.version >= TYPES_VERSION
     }
 
@@ -377,7 +375,7 @@ impl Spec {
         self.name.contains('|')
     }
 
-    fn own_name(&self) -> &'static str {
+    fn subcommand_name(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(_, own)| own)
     }
 }

@@ -5,7 +5,7 @@
 //! - `WATCHES` holds the client's `WATCH` requests, each with a random ID appended: `watch KEY … ID`. The commands run
 //!   only if no watched key has changed.
 
-use super::database::split;
+use super::database::split_prefix;
 use super::packed::{Args, unpack};
 use super::table::{Spec, find};
 
@@ -15,7 +15,7 @@ pub use super::specs::{EXEC_READS, EXEC_WRITES, WATCH_WRITE};
 pub fn commands<'a>(
     args: &[&'a [u8]],
 ) -> impl Iterator<Item = (&'static Spec, Args<'a>)> + use<'a> {
-    requests(args.get(1)).map_while(|args| Some((find(split(&args).1[0])?, args)))
+    requests(args.get(1)).map_while(|args| Some((find(split_prefix(&args).1[0])?, args)))
 }
 
 /// Returns the `watch` requests of a transaction, in order.
@@ -26,8 +26,8 @@ pub fn watches<'a>(args: &[&'a [u8]]) -> impl Iterator<Item = Args<'a>> + use<'a
 fn requests<'a>(packed: Option<&&'a [u8]>) -> impl Iterator<Item = Args<'a>> + use<'a> {
     let mut rest = packed.copied().unwrap_or_default();
     std::iter::from_fn(move || {
-        let (args, behind) = unpack(rest).ok()?;
-        rest = behind;
+        let (args, after) = unpack(rest).ok()?;
+        rest = after;
         Some(args)
     })
 }
@@ -43,13 +43,13 @@ pub fn check(args: &[&[u8]]) -> Result<(), String> {
     for packed in &args[1..] {
         let mut rest = *packed;
         while !rest.is_empty() {
-            let (args, behind) = unpack(rest)?;
-            let name = split(&args).1[0];
+            let (args, after) = unpack(rest)?;
+            let name = split_prefix(&args).1[0];
             find(name).ok_or_else(|| {
                 let name = String::from_utf8_lossy(name);
                 format!("{name:?} is no command for a transaction")
             })?;
-            rest = behind;
+            rest = after;
         }
     }
     Ok(())

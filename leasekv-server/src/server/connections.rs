@@ -7,7 +7,7 @@ use super::stream::{Output, Stream};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
-/// The number of low bits in `Connection::number` that hold the connection's slot index.
+/// The number of low bits in `Connection::id` that hold the connection's slot index.
 const INDEX_BITS: u32 = 20;
 
 /// An idle connection's output buffer shrinks to this capacity. It is small, because thousands of connections may be
@@ -18,7 +18,7 @@ const KEPT_BYTES: usize = 4 << 10;
 #[derive(Debug)]
 pub struct Connection {
     /// The connection's ID, which this process never reuses. Its low bits are the slot index in [`Connections`].
-    pub number: u64,
+    pub id: u64,
     /// The address of the other side.
     pub from: SocketAddr,
     /// The time at which the connection was accepted.
@@ -31,7 +31,7 @@ pub struct Connection {
     /// The program on the other side, such as a Redis client or another member.
     pub remote: Remote,
     /// Whether the server has finished reading from the connection, and will close it once all replies are sent.
-    pub is_ending: bool,
+    pub is_closing: bool,
     /// Whether the other side has closed its sending direction. Bytes that it sent before may still have to be read.
     pub is_half_closed: bool,
     /// Whether the connection is in the event loop's list of connections to read from.
@@ -39,24 +39,24 @@ pub struct Connection {
     /// Whether the connection is on the event loop's dirty list, because it may need flushing or closing.
     pub is_dirty: bool,
     /// Whether the server has paused reading from this connection, because too many requests or replies are pending.
-    pub is_stopped: bool,
+    pub is_paused: bool,
     /// The start of the current stall, or `None` if all output is sent. A connection is stalled while it has output
     /// waiting and no bytes move in either direction.
     pub stuck_since: Option<Time>,
     /// The memory that the connection used when it was last measured.
-    pub counted: Held,
+    pub measured_usage: BufferUsage,
 }
 
 /// The memory that the buffers of a client's connection use, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct BufferUsage {
     /// The memory for what the client has sent, such as unprocessed input, queued MULTI commands and subscriptions.
     pub requests: usize,
     /// The memory for unsent replies, including the estimated size of replies that are still to come.
     pub replies: usize,
 }
 
-impl Held {
+impl BufferUsage {
     pub fn bytes(self) -> usize {
         self.requests + self.replies
     }
@@ -69,7 +69,7 @@ pub enum Remote {
     Unknown {
         /// Whether the server was already at its client limit when it accepted the connection. If so, the connection is
         /// kept only if it comes from another member.
-        is_one_too_many: bool,
+        is_over_limit: bool,
     },
     Client(Box<Client>),
     Member(Id),
@@ -99,14 +99,14 @@ impl Connection {
     }
 
     /// The connection's current memory use. Memory limits apply only to Redis clients, so other connections report 0.
-    fn held(&mut self) -> Held {
+    fn buffer_usage(&mut self) -> BufferUsage {
         match &self.remote {
-            Remote::Client(client) => Held {
+            Remote::Client(client) => BufferUsage {
                 requests: self.input.len() + client.queued_bytes(),
                 // Count the whole output buffer, including bytes that were sent but not yet freed.
-                replies: self.output.end().len() + client.held_bytes(),
+                replies: self.output.buffer_mut().len() + client.held_bytes(),
             },
-            _ => Held::default(),
+            _ => BufferUsage::default(),
         }
     }
 
@@ -131,7 +131,7 @@ pub struct Connections {
     /// The number of open connections from clients.
     pub clients: usize,
     /// The memory that the buffers of all clients use, as last measured.
-    pub held: Held,
+    pub buffer_usage: BufferUsage,
 }
 
 impl Connections {
@@ -152,20 +152,20 @@ impl Connections {
         assert!(index < Self::MAX, "too many connections");
         self.total += 1;
         let connection = Box::new(Connection {
-            number: self.total << INDEX_BITS | index as u64,
+            id: self.total << INDEX_BITS | index as u64,
             from,
             since: now,
             stream,
             input: Vec::new(),
-            output: Output::keeping(KEPT_BYTES),
+            output: Output::with_idle_capacity(KEPT_BYTES),
             remote,
-            is_ending: false,
+            is_closing: false,
             is_half_closed: false,
             is_ready: false,
             is_dirty: false,
-            is_stopped: false,
+            is_paused: false,
             stuck_since: None,
-            counted: Held::default(),
+            measured_usage: BufferUsage::default(),
         });
         match index < self.slots.len() {
             true => self.slots[index] = Some(connection),
@@ -177,9 +177,9 @@ impl Connections {
         self.slots.len() - self.free.len()
     }
 
-    /// Extracts the slot index from a `Connection::number`.
-    pub fn index_of(number: u64) -> usize {
-        (number & (Self::MAX as u64 - 1)) as usize
+    /// Extracts the slot index from a `Connection::id`.
+    pub fn index_of(id: u64) -> usize {
+        (id & (Self::MAX as u64 - 1)) as usize
     }
 
     /// The connection at an index. `None` if it is closed or [taken out](Self::take).
@@ -188,14 +188,14 @@ impl Connections {
     }
 
     /// Returns mutable access to the connection at an index. `None` if it is closed or [taken out](Self::take).
-    pub fn at(&mut self, index: usize) -> Option<&mut Connection> {
+    pub fn get_mut(&mut self, index: usize) -> Option<&mut Connection> {
         self.slots.get_mut(index)?.as_deref_mut()
     }
 
-    /// Looks up a connection by its unique ID (`Connection::number`). Returns `None` if the connection has been closed.
-    pub fn numbered(&mut self, number: u64) -> Option<&mut Connection> {
-        let found = self.at(Self::index_of(number));
-        found.filter(|connection| connection.number == number)
+    /// Looks up a connection by its unique ID (`Connection::id`). Returns `None` if the connection has been closed.
+    pub fn by_id(&mut self, id: u64) -> Option<&mut Connection> {
+        let found = self.get_mut(Self::index_of(id));
+        found.filter(|connection| connection.id == id)
     }
 
     /// Moves a connection out of its slot, so that the caller can modify it while accessing other connections. The slot
@@ -206,19 +206,19 @@ impl Connections {
 
     /// Returns a connection to its slot after `take`, and updates the total memory use of all clients.
     pub fn put_back(&mut self, mut connection: Box<Connection>) {
-        let (before, now) = (connection.counted, connection.held());
-        self.held.requests = self.held.requests - before.requests + now.requests;
-        self.held.replies = self.held.replies - before.replies + now.replies;
-        connection.counted = now;
-        let index = Self::index_of(connection.number);
+        let (before, now) = (connection.measured_usage, connection.buffer_usage());
+        self.buffer_usage.requests = self.buffer_usage.requests - before.requests + now.requests;
+        self.buffer_usage.replies = self.buffer_usage.replies - before.replies + now.replies;
+        connection.measured_usage = now;
+        let index = Self::index_of(connection.id);
         self.slots[index] = Some(connection);
     }
 
     /// Frees the slot of a closed connection. Call this after `take`, instead of `put_back`.
     pub fn remove(&mut self, connection: &Connection) {
-        self.held.requests -= connection.counted.requests;
-        self.held.replies -= connection.counted.replies;
-        self.free.push(Self::index_of(connection.number));
+        self.buffer_usage.requests -= connection.measured_usage.requests;
+        self.buffer_usage.replies -= connection.measured_usage.replies;
+        self.free.push(Self::index_of(connection.id));
     }
 
     /// Iterates mutably over the open connections. Skips any that a caller has borrowed with `take`.
@@ -236,6 +236,6 @@ impl Connections {
 /// Adds a connection to the `dirty` list, at most once. The event loop flushes or closes the connections on that list.
 pub fn mark_dirty(connection: &mut Connection, dirty: &mut Vec<usize>) {
     if !std::mem::replace(&mut connection.is_dirty, true) {
-        dirty.push(Connections::index_of(connection.number));
+        dirty.push(Connections::index_of(connection.id));
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use log::info;
 
 use super::identity::Identity;
-use crate::member::{Batch, Member, Memory};
+use crate::member::{Batch, Member, Recovered};
 use leasekv::consensus::{Time, Write};
 use leasekv::disk::{Failure, Job, Writer};
 use leasekv::stored::{codec, jobs, opening};
@@ -33,16 +33,16 @@ pub struct Directory {
     format: u32,
     /// Metadata that is stored outside the Raft log, such as the list of this member's startups. It is read once, when
     /// the directory is opened.
-    pub kept: BTreeMap<u8, Vec<u8>>,
+    pub metadata: BTreeMap<u8, Vec<u8>>,
     /// The Raft writes that the disk thread has not yet made durable, oldest first. Each has the disk thread's ticket,
     /// the sequence number that Raft gave it, and the time of submission.
-    under_way: VecDeque<(Ticket, u64, Time)>,
+    in_flight: VecDeque<(Ticket, u64, Time)>,
     /// The latencies of recent disk writes. The event loop drains this list into the metrics.
-    pub synced: Vec<Duration>,
+    pub sync_latencies: Vec<Duration>,
     /// The approximate size on disk of the snapshot plus the log.
     stored_bytes: usize,
     /// Whether the disk is short of space: the next snapshot would leave less free space than the configured reserve.
-    pub is_short: bool,
+    pub is_low_on_space: bool,
 }
 
 impl Directory {
@@ -56,19 +56,19 @@ impl Directory {
         path: &Path,
         identity: &Identity,
         wake: impl Fn() + Send + 'static,
-    ) -> Result<(Directory, Option<Memory>), String> {
+    ) -> Result<(Directory, Option<Recovered>), String> {
         let (writer, contents) = opening::open(path, identity.starting(), wake)?;
         let directory = Directory {
             writer,
             submitted: Ticket(0),
             format: 0,
-            kept: contents.kept,
-            under_way: VecDeque::new(),
-            synced: Vec::new(),
-            is_short: false,
+            metadata: contents.metadata,
+            in_flight: VecDeque::new(),
+            sync_latencies: Vec::new(),
+            is_low_on_space: false,
             stored_bytes: contents.bytes,
         };
-        Ok((directory, contents.memory))
+        Ok((directory, contents.recovered))
     }
 
     /// If more of Raft's writes have become durable since the last call, returns the sequence number of the newest one.
@@ -80,10 +80,10 @@ impl Directory {
         let durable = self.writer.newly_durable()?.map(Ticket);
         let mut last = None;
         while let Some((_, number, since)) = self
-            .under_way
+            .in_flight
             .pop_front_if(|(ticket, ..)| Some(*ticket) <= durable)
         {
-            self.synced.push(now.since(since));
+            self.sync_latencies.push(now.since(since));
             last = Some(number);
         }
         Ok(last)
@@ -104,38 +104,38 @@ impl Directory {
     /// Passes the member's new entries, votes and snapshots to the disk thread.
     pub fn store(&mut self, member: &mut Member, now: Time) {
         let keys = member.keyspace().bytes();
-        if let Some(write) = member.writes() {
+        if let Some(write) = member.take_write() {
             if write.snapshot.is_some() {
                 self.stored_bytes = keys;
             }
             self.stored_bytes += log_bytes(&write);
-            let commit = codec::write_index(member.consensus().log().commit());
+            let commit = codec::write_index(member.consensus().log().commit_index());
             let mut jobs = jobs::jobs(&write, &commit);
             if member.disk_format() > self.format {
                 self.format = member.disk_format();
                 jobs.insert(0, Job::RaiseFormat(self.format));
             }
             let ticket = self.submit(jobs);
-            self.under_way.push_back((ticket, write.number, now));
+            self.in_flight.push_back((ticket, write.number, now));
         }
-        let excess = match self.is_short {
+        let excess = match self.is_low_on_space {
             true => SHORT_EXCESS_BYTES.max(keys / 8),
             false => MIN_EXCESS_BYTES.max(keys / 4 * 3),
         };
         if self.stored_bytes > keys + excess
-            && !self.writer.progress().is_copying
+            && !self.writer.progress().is_compacting
             && let Some(snapshot) = member.take_snapshot()
         {
             info!("storing a snapshot through {}", snapshot.last);
             self.writer
-                .copy(jobs::about(&snapshot), jobs::pieces(&snapshot));
+                .compact(jobs::snapshot_meta(&snapshot), jobs::pieces(&snapshot));
             self.stored_bytes = keys;
         }
     }
 
     /// The number of writes that are not durable yet.
     pub fn unsynced(&self) -> usize {
-        self.under_way.len()
+        self.in_flight.len()
     }
 }
 

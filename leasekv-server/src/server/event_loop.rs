@@ -20,8 +20,8 @@ use rustix::net::{AddressFamily, SocketType};
 use super::Shared;
 use super::commands::{channels, transactions};
 use super::connections::{Connection, Connections, Remote, mark_dirty};
-use super::figures::Figures;
 use super::links::Links;
+use super::metrics::Metrics;
 use super::node::Node;
 use super::settings::Settings;
 use super::signals::Signals;
@@ -41,24 +41,24 @@ const FIRST_LINK: usize = 4;
 const FIRST_CONNECTION: usize = 1_024;
 
 /// The backlog passed to `listen`. The operating system may lower it.
-const MAX_UNACCEPTED: i32 = 4_096;
+const LISTEN_BACKLOG: i32 = 4_096;
 /// The number of extra connections allowed above the client limit, so that other members can still connect. Members and
 /// clients look alike until they send their first bytes.
 const SPARE_CONNECTIONS: usize = 32;
 /// The maximum number of bytes to read from one connection per iteration of the event loop.
 const READ_BYTES: usize = 256 << 10;
 /// A connection with unsent output is closed if no bytes move in either direction for this long.
-const READER_PATIENCE: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// When reply buffers exceed the memory limit, a client that has neither read nor sent anything for this long may be
 /// disconnected.
-const CROWDED_PATIENCE: Duration = Duration::from_secs(5);
+const LOW_MEMORY_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// When the client limit is reached, a new connection has this long to identify itself as a cluster member. Otherwise
 /// it is closed.
-const SPARE_PATIENCE: Duration = Duration::from_secs(5);
+const SPARE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time between two checks for connections that must be closed.
 const TICK: Duration = Duration::from_secs(1);
 /// The longest wait for pending replies at shutdown.
-const ENDING_PATIENCE: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason why the server could not start or has stopped, as an error message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,10 +97,10 @@ struct Server {
     /// The indices of connections that may have to be written to or closed.
     dirty: Vec<usize>,
     /// The indices of connections from which reading is suspended.
-    stopped: Vec<usize>,
+    paused: Vec<usize>,
     next_tick: Time,
     /// The shutdown deadline. `None` until a shutdown is requested.
-    ends_at: Option<Time>,
+    shutdown_deadline: Option<Time>,
 }
 
 /// Binds a socket to `address` without listening yet. Connections are refused until [`listen`] is called.
@@ -117,7 +117,7 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 fn listen(mut listener: TcpListener, poll: &Poll, token: Token) -> io::Result<TcpListener> {
-    rustix::net::listen(&listener, MAX_UNACCEPTED)?;
+    rustix::net::listen(&listener, LISTEN_BACKLOG)?;
     poll.registry()
         .register(&mut listener, token, Interest::READABLE)?;
     Ok(listener)
@@ -125,8 +125,8 @@ fn listen(mut listener: TcpListener, poll: &Poll, token: Token) -> io::Result<Tc
 
 /// Cancels a blocking command such as BLPOP if the client has disconnected, so that no element is popped and then lost.
 fn unblock_if_closed(connection: &Connection, node: &mut Node) {
-    if (connection.is_half_closed || connection.is_ending) && connection.is_blocking() {
-        node.member.unblock(member::Connection(connection.number));
+    if (connection.is_half_closed || connection.is_closing) && connection.is_blocking() {
+        node.member.unblock(member::ConnectionId(connection.id));
     }
 }
 
@@ -136,7 +136,7 @@ impl Server {
         if settings.ends_with_parent {
             machine::end_with_parent()?;
         }
-        settings.max_clients = machine::allow_clients(settings.max_clients);
+        settings.max_clients = machine::raise_file_limit(settings.max_clients);
         let poll = Poll::new().map_err(system)?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(system)?);
         let tls = settings.tls.as_ref().map(Tls::read).transpose()?;
@@ -172,7 +172,7 @@ impl Server {
             FIRST_LINK,
             waker,
         );
-        links.follow(&node);
+        links.update_members(&node);
         // Do not listen any earlier. The steps above can take seconds, and a client that is refused meanwhile can try
         // another member instead of waiting.
         let listener = listen(listener, &poll, LISTENER).map_err(unusable)?;
@@ -188,15 +188,15 @@ impl Server {
             shared: Shared {
                 settings,
                 node,
-                figures: Figures::default(),
+                metrics: Metrics::default(),
                 connections: Connections::default(),
-                is_to_end: false,
+                is_shutdown_requested: false,
             },
             buffer: vec![0; READ_BYTES],
             ready: Vec::new(),
             dirty: Vec::new(),
-            stopped: Vec::new(),
-            ends_at: None,
+            paused: Vec::new(),
+            shutdown_deadline: None,
         })
     }
 
@@ -205,27 +205,27 @@ impl Server {
         loop {
             self.wait(&mut events);
             for event in &events {
-                self.note(event);
+                self.handle_event(event);
             }
             for index in std::mem::take(&mut self.ready) {
                 self.read(index);
             }
             let before = self.shared.node.known_leader();
             self.shared.node.step()?;
-            for removed in self.links.follow(&self.shared.node) {
+            for removed in self.links.update_members(&self.shared.node) {
                 // Disconnect the removed member. When it tries to reconnect, it is told that it was removed.
                 self.disconnect(removed, "the member was removed");
             }
-            self.shared.node.speak(&mut self.links);
+            self.shared.node.send_messages(&mut self.links);
             // Start replicating and saving new log entries before replying to clients, so that the entries commit
             // sooner.
             let now = self.shared.node.now();
-            self.links.go_on(now, &mut self.shared.node.peers);
+            self.links.advance(now, &mut self.shared.node.peers);
             self.shared.node.store();
-            let is_replaced = self.shared.node.is_replaced();
+            let is_replaced = self.shared.node.take_replaced();
             self.answer(is_replaced);
             if is_replaced {
-                self.dismiss();
+                self.disconnect_leader_clients();
             }
             if let Some(before) = before
                 && before != self.shared.node.leader()
@@ -239,7 +239,7 @@ impl Server {
                 self.send(index);
             }
             self.resume();
-            self.tend();
+            self.do_housekeeping();
             if self.shared.node.peers.is_removed() {
                 let id = self.shared.node.identity.id;
                 error!(
@@ -247,7 +247,7 @@ impl Server {
                 );
                 return Ok(());
             }
-            if self.is_over() {
+            if self.drive_shutdown() {
                 info!("ending");
                 return Ok(());
             }
@@ -278,24 +278,24 @@ impl Server {
         }
     }
 
-    fn note(&mut self, event: &Event) {
+    fn handle_event(&mut self, event: &Event) {
         match event.token() {
             LISTENER | HTTP => self.accept(event.token()),
             WAKER => {}
-            SIGNALS => self.heed_signals(),
+            SIGNALS => self.handle_signals(),
             Token(token) if token < FIRST_CONNECTION => {
                 let now = self.shared.node.now();
                 let peers = &mut self.shared.node.peers;
-                self.links.note_event(event.token(), now, peers);
+                self.links.handle_event(event.token(), now, peers);
             }
             Token(token) => {
                 let index = token - FIRST_CONNECTION;
-                let Some(connection) = self.shared.connections.at(index) else {
+                let Some(connection) = self.shared.connections.get_mut(index) else {
                     return;
                 };
                 connection.is_half_closed |= event.is_read_closed();
                 unblock_if_closed(connection, &mut self.shared.node);
-                if !connection.is_ready && !connection.is_stopped {
+                if !connection.is_ready && !connection.is_paused {
                     connection.is_ready = true;
                     self.ready.push(index);
                 }
@@ -307,10 +307,10 @@ impl Server {
     }
 
     /// Handles the signals that have arrived: stops the server or reloads files.
-    fn heed_signals(&mut self) {
-        let asked = self.signals.take();
-        self.shared.is_to_end |= asked.end;
-        if asked.reload {
+    fn handle_signals(&mut self) {
+        let requested = self.signals.take();
+        self.shared.is_shutdown_requested |= requested.shutdown;
+        if requested.reload {
             self.reload();
         }
     }
@@ -320,7 +320,7 @@ impl Server {
         let (Some(tls), Some(files)) = (&self.tls, &self.shared.settings.tls) else {
             return info!("SIGHUP: there are no TLS files to read again");
         };
-        match tls.read_again(files) {
+        match tls.reload(files) {
             Ok(()) => info!("SIGHUP: new connections use the TLS files as they are now"),
             Err(problem) => {
                 warn!("SIGHUP: the TLS files that were read before stay in use: {problem}")
@@ -337,21 +337,21 @@ impl Server {
             };
             match accepted {
                 Ok((socket, from)) => {
-                    if let Err(problem) = self.take_in(socket, from, listener) {
+                    if let Err(problem) = self.add_connection(socket, from, listener) {
                         warn!("a connection from {from}: {problem}");
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    // Give up for now. `tend` tries again.
+                    // Give up for now. `do_housekeeping` tries again.
                     return warn!("no connection can be accepted: {error}");
                 }
             }
         }
     }
 
-    fn take_in(
+    fn add_connection(
         &mut self,
         mut socket: TcpStream,
         from: SocketAddr,
@@ -384,10 +384,10 @@ impl Server {
         let both = Interest::READABLE | Interest::WRITABLE;
         let registered = self.poll.registry().register(stream.socket(), token, both);
         registered.map_err(|error| error.to_string())?;
-        let is_one_too_many = count >= allowed;
+        let is_over_limit = count >= allowed;
         let remote = match listener {
             HTTP => Remote::Http,
-            _ => Remote::Unknown { is_one_too_many },
+            _ => Remote::Unknown { is_over_limit },
         };
         connections.add(from, stream, remote, node.now());
         Ok(())
@@ -403,10 +403,10 @@ impl Server {
             return self.close(&connection, &reason);
         }
         unblock_if_closed(&connection, &mut self.shared.node);
-        if connection.is_stopped {
-            self.stopped.push(index);
+        if connection.is_paused {
+            self.paused.push(index);
         }
-        if !connection.output.is_empty() || connection.is_ending {
+        if !connection.output.is_empty() || connection.is_closing {
             mark_dirty(&mut connection, &mut self.dirty);
         }
         self.shared.connections.put_back(connection);
@@ -419,12 +419,12 @@ impl Server {
     ///
     /// The reason to close the connection.
     fn read_from(&mut self, connection: &mut Connection) -> Result<(), String> {
-        if connection.is_ending {
+        if connection.is_closing {
             return Ok(());
         }
-        if std::mem::take(&mut connection.is_stopped) {
+        if std::mem::take(&mut connection.is_paused) {
             self.feed(connection, 0)?;
-            if connection.is_stopped || connection.is_ending {
+            if connection.is_paused || connection.is_closing {
                 return Ok(());
             }
         }
@@ -432,7 +432,7 @@ impl Server {
             Ok(0) if connection.is_done() => return Err("it was closed".to_owned()),
             // EOF. The other side may only have half-closed the connection, so still send the pending replies.
             Ok(0) => {
-                connection.is_ending = true;
+                connection.is_closing = true;
                 return Ok(());
             }
             Ok(count) => {
@@ -446,7 +446,7 @@ impl Server {
         };
         if connection.is_half_closed || connection.stream.may_have_more(count, READ_BYTES) {
             connection.is_ready = true;
-            self.ready.push(Connections::index_of(connection.number));
+            self.ready.push(Connections::index_of(connection.id));
         }
         self.feed(connection, count)
     }
@@ -482,11 +482,11 @@ impl Server {
         let now = self.shared.node.now();
         let mut at = 0;
         if let Remote::Unknown { .. } = connection.remote {
-            at = greeting::greet(connection, bytes, &mut self.shared, now)?;
+            at = greeting::identify(connection, bytes, &mut self.shared, now)?;
             if let Remote::Member(from) = connection.remote {
                 // A peer may reconnect before this server notices that the old connection is broken. Close the old one.
                 self.disconnect(from, "the member has opened another one");
-                self.links.hurry(from, now);
+                self.links.reset_backoff(from, now);
             }
         }
         match connection.remote {
@@ -500,13 +500,18 @@ impl Server {
             }
             Remote::Member(from) => {
                 while let Some(frame) = frames::next_frame(bytes, &mut at)? {
-                    self.shared.node.hear(now, from, frame);
+                    self.shared.node.receive(now, from, frame);
                 }
                 Ok(at)
             }
             Remote::Http => {
-                if http::answer(bytes, &self.shared, &self.links, connection.output.end()) {
-                    connection.is_ending = true;
+                if http::answer(
+                    bytes,
+                    &self.shared,
+                    &self.links,
+                    connection.output.buffer_mut(),
+                ) {
+                    connection.is_closing = true;
                     at = bytes.len();
                 }
                 Ok(at)
@@ -518,13 +523,13 @@ impl Server {
     fn disconnect(&mut self, member: Id, reason: &str) {
         let connections = &mut self.shared.connections;
         let is_old = |old: &&Connection| matches!(old.remote, Remote::Member(id) if id == member);
-        let old = connections.iter().find(is_old).map(|old| old.number);
+        let old = connections.iter().find(is_old).map(|old| old.id);
         let old = old.and_then(|number| connections.take(Connections::index_of(number)));
         if let Some(mut old) = old {
             // For a member's connection, `close` would tell Raft that the member may have failed. Avoid that by making
             // the connection anonymous.
             old.remote = Remote::Unknown {
-                is_one_too_many: false,
+                is_over_limit: false,
             };
             self.close(&old, reason);
         }
@@ -532,21 +537,22 @@ impl Server {
 
     /// Copies finished replies to the clients' output buffers.
     ///
-    /// `is_replaced` means that this member has just learned who replaced it as the leader. A client that would get
-    /// `MOVED` is then disconnected instead, unless it is `READONLY`. See [`dismiss`](Self::dismiss) for the reason.
+    /// `take_replaced` means that this member has just learned who replaced it as the leader. A client that would get
+    /// `MOVED` is then disconnected instead, unless it is `READONLY`. See
+    /// [`disconnect_leader_clients`](Self::disconnect_leader_clients) for the reason.
     fn answer(&mut self, is_replaced: bool) {
         let Shared {
             node,
-            figures,
+            metrics,
             connections,
             ..
         } = &mut self.shared;
         let now = node.now();
-        for duration in node.directory.synced.drain(..) {
-            figures.note_sync(duration);
+        for duration in node.directory.sync_latencies.drain(..) {
+            metrics.note_sync(duration);
         }
-        node.member.replies(|to, answer| {
-            let Some(connection) = connections.numbered(to.0) else {
+        node.member.drain_replies(|to, answer| {
+            let Some(connection) = connections.by_id(to.0) else {
                 return;
             };
             let Remote::Client(client) = &mut connection.remote else {
@@ -556,15 +562,15 @@ impl Server {
                 |reply: &[u8]| is_replaced && !client.is_readonly && reply.starts_with(b"-MOVED ");
             match answer {
                 member::Answer::Reply(bytes) if !closes_instead(bytes) => {
-                    if let Some(asked) = client.answer(bytes, &mut connection.output)
-                        && asked.blocking_bytes.is_none()
+                    if let Some(request) = client.answer(bytes, &mut connection.output)
+                        && request.blocking_bytes.is_none()
                     {
-                        figures.note_answer(asked.is_write, now.since(asked.at));
+                        metrics.note_answer(request.is_write, now.since(request.at));
                     }
                 }
                 member::Answer::Reply(_) | member::Answer::Close => {
-                    client.give_up();
-                    connection.is_ending = true;
+                    client.drop_pending();
+                    connection.is_closing = true;
                 }
             }
             mark_dirty(connection, &mut self.dirty);
@@ -575,11 +581,11 @@ impl Server {
     /// look for the new leader only when their connection closes.
     ///
     /// Pending replies are sent first. A client stays connected if it is `READONLY` or has never accessed a key.
-    fn dismiss(&mut self) {
+    fn disconnect_leader_clients(&mut self) {
         for connection in self.shared.connections.iter_mut() {
             let client = connection.client();
             if client.is_some_and(|client| client.needs_leader && !client.is_readonly) {
-                connection.is_ending = true;
+                connection.is_closing = true;
                 mark_dirty(connection, &mut self.dirty);
             }
         }
@@ -603,7 +609,7 @@ impl Server {
             Ok(true) => connection.stuck_since = None,
             Ok(false) => {
                 // Free memory if most of the buffer is unused.
-                let bytes = connection.output.end();
+                let bytes = connection.output.buffer_mut();
                 if bytes.capacity() > 4 * bytes.len() {
                     bytes.shrink_to(2 * bytes.len());
                 }
@@ -613,7 +619,7 @@ impl Server {
                 connection.stuck_since = since.or(Some(now));
             }
         }
-        if connection.is_ending && connection.is_done() {
+        if connection.is_closing && connection.is_done() {
             self.close(&connection, "it has ended");
             return export::send(*connection, self.poll.registry());
         }
@@ -630,15 +636,18 @@ impl Server {
             Remote::Client(client) => {
                 debug!("client {}: {reason}", connection.from);
                 connections.clients -= 1;
-                client.subscriptions.end(connection.number, &node.member);
-                node.member.gone(member::Connection(connection.number));
+                client
+                    .subscriptions
+                    .unsubscribe_all(connection.id, &node.member);
+                node.member
+                    .note_client_disconnected(member::ConnectionId(connection.id));
                 let now = node.now();
                 transactions::unwatch(&client.watches, &mut node.member, now);
             }
             Remote::Member(id) => {
                 info!("the connection from member {id} is closed: {reason}");
                 let now = node.now();
-                node.member.lost(now, *id);
+                node.member.note_peer_disconnected(now, *id);
             }
             Remote::Unknown { .. } | Remote::Http => debug!("{}: {reason}", connection.from),
         }
@@ -650,28 +659,28 @@ impl Server {
     fn resume(&mut self) {
         let now = self.shared.node.now();
         // Rotate the paused clients for fairness: whichever is resumed first may use up all the free buffer space.
-        let mut stopped = std::mem::take(&mut self.stopped);
-        let first = 1.min(stopped.len());
-        stopped.rotate_left(first);
-        for index in stopped {
+        let mut paused = std::mem::take(&mut self.paused);
+        let first = 1.min(paused.len());
+        paused.rotate_left(first);
+        for index in paused {
             let Some(connection) = self.shared.connections.get(index) else {
                 continue;
             };
             match serving::must_wait(connection, &self.shared, now) {
-                true => self.stopped.push(index),
+                true => self.paused.push(index),
                 false => self.ready.push(index),
             }
         }
         let limit = self.shared.settings.max_buffer_bytes;
-        while self.shared.connections.held.requests > limit
-            && self.cut_off_largest(|connection| connection.counted.requests)
+        while self.shared.connections.buffer_usage.requests > limit
+            && self.cut_off_largest(|connection| connection.measured_usage.requests)
         {}
         // If unsent replies exceed the memory limit, disconnect a client that is not reading its replies at all. Slow
         // readers can stay, because backpressure keeps their buffers from growing.
-        if self.shared.connections.held.replies > limit && now >= self.next_tick {
-            let is_stuck = |since: Time| now.since(since) >= CROWDED_PATIENCE;
+        if self.shared.connections.buffer_usage.replies > limit && now >= self.next_tick {
+            let is_stuck = |since: Time| now.since(since) >= LOW_MEMORY_STALL_TIMEOUT;
             self.cut_off_largest(|connection| match connection.stuck_since {
-                Some(since) if is_stuck(since) => connection.counted.replies,
+                Some(since) if is_stuck(since) => connection.measured_usage.replies,
                 _ => 0,
             });
         }
@@ -680,7 +689,7 @@ impl Server {
     /// Disconnects the client that uses the most memory, as measured by `bytes`. Returns `false` if no client uses any.
     fn cut_off_largest(&mut self, bytes: impl Fn(&Connection) -> usize) -> bool {
         let connections = self.shared.connections.iter();
-        let sizes = connections.map(|it| (bytes(it), it.number, it.from));
+        let sizes = connections.map(|it| (bytes(it), it.id, it.from));
         let Some((bytes @ 1.., number, from)) = sizes.max() else {
             return false;
         };
@@ -697,24 +706,24 @@ impl Server {
 
     /// Does the housekeeping, once per [`TICK`]: closes stalled connections, and retries `accept` in case it has
     /// failed.
-    fn tend(&mut self) {
+    fn do_housekeeping(&mut self) {
         let now = self.shared.node.now();
         if now < self.next_tick {
             return;
         }
         self.next_tick = now + TICK;
         let late = self.shared.connections.iter().filter(|connection| {
-            let is_stuck = |since: Time| now.since(since) > READER_PATIENCE;
+            let is_stuck = |since: Time| now.since(since) > STALL_TIMEOUT;
             let is_spare = matches!(
                 connection.remote,
                 Remote::Unknown {
-                    is_one_too_many: true
+                    is_over_limit: true
                 }
             );
             connection.stuck_since.is_some_and(is_stuck)
-                || is_spare && now.since(connection.since) > SPARE_PATIENCE
+                || is_spare && now.since(connection.since) > SPARE_CONNECTION_TIMEOUT
         });
-        let late: Vec<u64> = late.map(|connection| connection.number).collect();
+        let late: Vec<u64> = late.map(|connection| connection.id).collect();
         for number in late {
             self.cut_off(Connections::index_of(number));
         }
@@ -725,15 +734,15 @@ impl Server {
     }
 
     /// Drives a graceful shutdown, if one was requested, and returns whether the server can exit now. The server gets
-    /// up to [`ENDING_PATIENCE`] to hand over leadership and send its pending replies.
-    fn is_over(&mut self) -> bool {
+    /// up to [`SHUTDOWN_TIMEOUT`] to hand over leadership and send its pending replies.
+    fn drive_shutdown(&mut self) -> bool {
         let node = &mut self.shared.node;
         let now = node.now();
-        let Some(ends_at) = self.ends_at else {
-            if self.shared.is_to_end {
+        let Some(ends_at) = self.shutdown_deadline else {
+            if self.shared.is_shutdown_requested {
                 info!("a stop was requested");
                 node.member.resign(now);
-                self.ends_at = Some(now + ENDING_PATIENCE);
+                self.shutdown_deadline = Some(now + SHUTDOWN_TIMEOUT);
                 self.next_tick = now;
             }
             return false;

@@ -28,7 +28,7 @@ use crate::redis::Error;
 pub const COMMAND: &str = "LEASEKV.DUMP";
 
 /// The send timeout: an export fails if the receiver reads nothing for this long.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size of an export's chunks, in bytes. A chunk is larger only if a single key or value exceeds this size.
 const PART_BYTES: usize = 1 << 18;
 
@@ -37,7 +37,7 @@ const PART_BYTES: usize = 1 << 18;
 /// # Errors
 ///
 /// If the directory cannot be accessed.
-pub fn identity(directory: &Path) -> io::Result<String> {
+pub fn directory_id(directory: &Path) -> io::Result<String> {
     let found = fs::metadata(directory)?;
     Ok(format!("{}:{}", found.dev(), found.ino()))
 }
@@ -45,7 +45,7 @@ pub fn identity(directory: &Path) -> io::Result<String> {
 /// Handles the two forms of [`COMMAND`]:
 ///
 /// - `LEASEKV.DUMP DIRECTORY id` lets the client check that it has reached the right server. The command fails unless
-///   `id` is the [`identity`] of this server's data directory.
+///   `id` is the [`directory_id`] of this server's data directory.
 /// - `LEASEKV.DUMP KEYS n` exports all keys as Redis commands, of at most `n` bytes each where possible. The reply is a
 ///   series of bulk strings that ends with an empty one.
 ///
@@ -72,7 +72,7 @@ pub fn answer(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Optio
 
 fn check_directory(wanted: &[u8], shared: &Shared) -> Result<Option<Export>, Error> {
     let directory = &shared.settings.data;
-    match identity(directory) {
+    match directory_id(directory) {
         Ok(own) if own.as_bytes() == wanted => Ok(None),
         _ => {
             let directory = directory.display();
@@ -118,10 +118,10 @@ pub fn send(connection: Connection, registry: &Registry) {
 }
 
 fn copy(export: &Export, mut stream: Stream) -> io::Result<()> {
-    machine::yield_to_others();
+    machine::lower_thread_priority();
     let socket = stream.socket();
     rustix::io::ioctl_fionbio(&*socket, false)?;
-    set_socket_timeout(&*socket, Timeout::Send, Some(PATIENCE))?;
+    set_socket_timeout(&*socket, Timeout::Send, Some(SEND_TIMEOUT))?;
     let mut to = BufWriter::with_capacity(PART_BYTES, Bulks(stream));
     export.write(&mut to)?;
     to.flush()?;

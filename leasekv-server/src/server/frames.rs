@@ -3,18 +3,18 @@
 //! A connection begins with [`MAGIC`], which no Redis client sends, and the protocol version. The rest consists of
 //! frames, each prefixed with the length of its data (four bytes, little-endian). Structs are encoded with postcard.
 //!
-//! 1. The connecting member sends a frame with a [`Hello`] and an [`Introduction`].
-//! 2. The peer replies with one frame: a zero byte and an [`Answer`], or a plain-text reason for refusing.
-//! 3. Each further frame holds a consensus message or, if the highest bit of the length is set, a [`Notice`].
+//! 1. The connecting member sends a frame with a [`Hello`] and an [`Handshake`].
+//! 2. The peer replies with one frame: a zero byte and an [`HandshakeResponse`], or a plain-text reason for refusing.
+//! 3. Each further frame holds a consensus message or, if the highest bit of the length is set, a [`StatusUpdate`].
 //!
-//! Members that run the previous release (commit 3f83848) ignore the `Introduction` and do not support `Notice`. In
+//! Members that run the previous release (commit 3f83848) ignore the `Handshake` and do not support `StatusUpdate`. In
 //! step 2, they use only plain text, and an empty frame means "accepted".
 
 use serde::{Deserialize, Serialize};
 
 use super::settings::read_address;
 use crate::member::Batch;
-use crate::member::peers::introduction::{Answer, Introduction, Notice};
+use crate::member::peers::handshake::{Handshake, HandshakeResponse, StatusUpdate};
 use leasekv::consensus::{Body, Message};
 use leasekv::id::Id;
 
@@ -42,8 +42,8 @@ pub struct Hello<'a> {
     pub password: &'a str,
 }
 
-/// A flag in a frame's length field. If it is set, the frame holds a `Notice` instead of a consensus message.
-const NOTICE: u32 = 1 << 31;
+/// A flag in a frame's length field. If it is set, the frame holds a `StatusUpdate` instead of a consensus message.
+const STATUS_FLAG: u32 = 1 << 31;
 
 /// A frame that another member sends after the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,42 +51,42 @@ pub enum Frame {
     /// A Raft message.
     Message(Message<Batch>),
     /// An update on the sender's status.
-    Notice(Notice),
+    StatusUpdate(StatusUpdate),
 }
 
 /// Writes the beginning of a connection: [`MAGIC`], the version, and the first frame.
-pub fn open(hello: &Hello<'_>, introduction: &Introduction, to: &mut Vec<u8>) {
+pub fn write_opening(hello: &Hello<'_>, handshake: &Handshake, to: &mut Vec<u8>) {
     to.extend_from_slice(&MAGIC);
     to.extend_from_slice(&VERSION.to_le_bytes());
     write(to, |to| {
         encode(hello, to);
-        encode(introduction, to);
-        if let Some(address) = &introduction.address {
+        encode(handshake, to);
+        if let Some(address) = &handshake.address {
             encode(address, to);
         }
     });
 }
 
-/// Decodes the first frame of a connection. The previous release sends only the `Hello`, so the `Introduction` is
+/// Decodes the first frame of a connection. The previous release sends only the `Hello`, so the `Handshake` is
 /// optional.
 ///
 /// # Errors
 ///
 /// If the frame is invalid.
-pub fn read_hello(frame: &[u8]) -> Result<(Hello<'_>, Option<Introduction>), String> {
+pub fn read_hello(frame: &[u8]) -> Result<(Hello<'_>, Option<Handshake>), String> {
     let (hello, rest) = take(frame)?;
-    let introduction = match rest.is_empty() {
+    let handshake = match rest.is_empty() {
         true => None,
         false => {
-            let (introduction, rest) = take(rest)?;
+            let (handshake, rest) = take(rest)?;
             let address = take_if_any(rest)?.and_then(read_address);
-            Some(Introduction {
+            Some(Handshake {
                 address,
-                ..introduction
+                ..handshake
             })
         }
     };
-    Ok((hello, introduction))
+    Ok((hello, handshake))
 }
 
 /// Writes a frame with a consensus message.
@@ -102,10 +102,10 @@ pub fn write_message(message: &Message<Batch>, to: &mut Vec<u8>) {
 }
 
 /// Writes a frame with a notice.
-pub fn write_notice(notice: &Notice, to: &mut Vec<u8>) {
+pub fn write_status(update: &StatusUpdate, to: &mut Vec<u8>) {
     let start = to.len();
-    write(to, |to| encode(notice, to));
-    to[start + 3] |= (NOTICE >> 24) as u8;
+    write(to, |to| encode(update, to));
+    to[start + 3] |= (STATUS_FLAG >> 24) as u8;
 }
 
 /// Writes a frame that refuses a peer's handshake, with `reason` as plain text.
@@ -116,7 +116,7 @@ pub fn write_refusal(reason: &str, to: &mut Vec<u8>) {
 }
 
 /// Writes the frame that answers a peer's handshake.
-pub fn write_answer(answer: &Answer, to: &mut Vec<u8>) {
+pub fn write_response(answer: &HandshakeResponse, to: &mut Vec<u8>) {
     write(to, |to| {
         to.push(0);
         encode(answer, to);
@@ -129,7 +129,7 @@ pub fn write_answer(answer: &Answer, to: &mut Vec<u8>) {
 /// # Errors
 ///
 /// If the peer refused the connection, or the frame is invalid.
-pub fn read_answer(frame: &[u8]) -> Result<Option<Answer>, String> {
+pub fn read_response(frame: &[u8]) -> Result<Option<HandshakeResponse>, String> {
     match frame.split_first() {
         None => Ok(None),
         Some((0, answer)) => Ok(Some(take(answer)?.0)),
@@ -144,12 +144,12 @@ pub fn read_answer(frame: &[u8]) -> Result<Option<Answer>, String> {
 ///
 /// If the frame is longer than [`MAX_BYTES`] or invalid.
 pub fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String> {
-    let is_notice = bytes.get(*at + 3).is_some_and(|byte| byte & 0x80 != 0);
+    let is_status = bytes.get(*at + 3).is_some_and(|byte| byte & 0x80 != 0);
     let Some(frame) = next(bytes, at, MAX_BYTES)? else {
         return Ok(None);
     };
-    Ok(Some(match is_notice {
-        true => Frame::Notice(take(frame)?.0),
+    Ok(Some(match is_status {
+        true => Frame::StatusUpdate(take(frame)?.0),
         false => {
             let (mut message, rest): (Message<Batch>, _) = take(frame)?;
             if let Body::Snapshot(part) = &mut message.body {
@@ -198,7 +198,7 @@ pub fn next<'a>(bytes: &'a [u8], at: &mut usize, max: usize) -> Result<Option<&'
     let Some((length, rest)) = bytes[*at..].split_first_chunk() else {
         return Ok(None);
     };
-    let length = (u32::from_le_bytes(*length) & !NOTICE) as usize;
+    let length = (u32::from_le_bytes(*length) & !STATUS_FLAG) as usize;
     if length > max {
         return Err(format!("a frame of {length} bytes, {max} are allowed"));
     }
@@ -223,8 +223,8 @@ fn take<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), String
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::member::peers::handshake::{LogEnd, Refusal, Status};
     use crate::member::peers::history::History;
-    use crate::member::peers::introduction::{LogEnd, Refusal, State};
     use leasekv::consensus::message::Append;
     use leasekv::consensus::{Entry, Incarnation, Index, LogId, Payload, Term, Time};
 
@@ -266,13 +266,13 @@ mod tests {
         }
     }
 
-    fn introduction() -> Introduction {
+    fn introduction() -> Handshake {
         let mut history = History::default();
-        history.begin(77);
-        Introduction {
+        history.record_start(77);
+        Handshake {
             version: 2,
             history,
-            state: State::default(),
+            state: Status::default(),
             log: LogEnd::default(),
             address: Some("a.example:7001".to_owned()),
         }
@@ -280,14 +280,14 @@ mod tests {
 
     #[test]
     fn a_connection_is_read_as_it_was_written() {
-        let notice = Notice {
-            moment: introduction().history.now(),
-            state: State::default(),
+        let notice = StatusUpdate {
+            moment: introduction().history.stamp(),
+            state: Status::default(),
         };
         let mut bytes = Vec::new();
-        open(&HELLO, &introduction(), &mut bytes);
+        write_opening(&HELLO, &introduction(), &mut bytes);
         write_message(&message(), &mut bytes);
-        write_notice(&notice, &mut bytes);
+        write_status(&notice, &mut bytes);
         assert_eq!(version(&bytes), Ok(Some(VERSION)));
         let mut at = OPENING_BYTES;
         let hello = next(&bytes, &mut at, MAX_HELLO_BYTES).expect("short");
@@ -296,7 +296,7 @@ mod tests {
         let frame = next_frame(&bytes, &mut at);
         assert_eq!(frame, Ok(Some(Frame::Message(message()))));
         let frame = next_frame(&bytes, &mut at);
-        assert_eq!(frame, Ok(Some(Frame::Notice(notice))));
+        assert_eq!(frame, Ok(Some(Frame::StatusUpdate(notice))));
         assert_eq!(at, bytes.len());
     }
 
@@ -308,16 +308,16 @@ mod tests {
         encode(&introduction(), &mut bytes);
         // The previous release decodes only the `Hello`, and ignores the bytes after it.
         assert_eq!(postcard::from_bytes(&bytes), Ok(HELLO));
-        assert_eq!(read_answer(b""), Ok(None));
-        assert_eq!(read_answer(b"no"), Err("refused: no".to_owned()));
+        assert_eq!(read_response(b""), Ok(None));
+        assert_eq!(read_response(b"no"), Err("refused: no".to_owned()));
     }
 
     #[test]
     fn the_longest_hello_fits_into_its_frame() {
         let mut introduction = introduction();
         for mark in 0..1_000 {
-            introduction.history.begin(u32::MAX - mark);
-            introduction.history.count(1 << 40);
+            introduction.history.record_start(u32::MAX - mark);
+            introduction.history.set_count(1 << 40);
         }
         let password = "x".repeat(512);
         let hello = Hello {
@@ -325,7 +325,7 @@ mod tests {
             ..HELLO
         };
         let mut bytes = Vec::new();
-        open(&hello, &introduction, &mut bytes);
+        write_opening(&hello, &introduction, &mut bytes);
         let frame = next(&bytes, &mut { OPENING_BYTES }, MAX_HELLO_BYTES).expect("short enough");
         let read = read_hello(frame.expect("whole"));
         assert_eq!(read, Ok((hello, Some(introduction))));
@@ -333,13 +333,13 @@ mod tests {
 
     #[test]
     fn an_answer_is_read_as_it_was_written() {
-        let answer = Answer {
+        let answer = HandshakeResponse {
             refusal: Some(Refusal::OldCopy),
         };
         let mut bytes = Vec::new();
-        write_answer(&answer, &mut bytes);
+        write_response(&answer, &mut bytes);
         let frame = next(&bytes, &mut 0, MAX_HELLO_BYTES).expect("short enough");
-        assert_eq!(read_answer(frame.expect("whole")), Ok(Some(answer)));
+        assert_eq!(read_response(frame.expect("whole")), Ok(Some(answer)));
     }
 
     #[test]
@@ -371,7 +371,7 @@ mod tests {
                 .collect();
             let _ = take::<Message<Batch>>(&garbage);
             let _ = read_hello(&garbage);
-            let _ = read_answer(&garbage);
+            let _ = read_response(&garbage);
         }
     }
 }

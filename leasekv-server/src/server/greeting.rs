@@ -22,7 +22,7 @@ pub const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 /// # Errors
 ///
 /// If the bytes begin like a member's handshake, but the rest is invalid.
-pub fn greet(
+pub fn identify(
     connection: &mut Connection,
     bytes: &[u8],
     shared: &mut Shared,
@@ -33,11 +33,11 @@ pub fn greet(
     };
     if *first != frames::MAGIC[0] {
         if let Remote::Unknown {
-            is_one_too_many: true,
+            is_over_limit: true,
         } = connection.remote
         {
-            connection.output.end().extend_from_slice(TOO_MANY);
-            connection.is_ending = true;
+            connection.output.buffer_mut().extend_from_slice(TOO_MANY);
+            connection.is_closing = true;
             return Ok(bytes.len());
         }
         let needs_password = shared.settings.password.is_some();
@@ -54,15 +54,15 @@ pub fn greet(
             let Some(frame) = frames::next(bytes, &mut at, frames::MAX_HELLO_BYTES)? else {
                 return Ok(0);
             };
-            let (hello, introduction) = frames::read_hello(frame)?;
+            let (hello, handshake) = frames::read_hello(frame)?;
             let checked = check(&hello, connection.stream.is_certified(), shared);
             let from = hello.from;
-            checked.and_then(|()| {
-                match shared.node.peers.may_be_member(from, introduction.as_ref()) {
-                    true => Ok((from, introduction)),
+            checked.and_then(
+                |()| match shared.node.peers.may_be_member(from, handshake.as_ref()) {
+                    true => Ok((from, handshake)),
                     false => Err(format!("there is no other member {from}")),
-                }
-            })
+                },
+            )
         }
         _ => Err(format!(
             "it uses version {version} of the members' protocol, this one uses {}",
@@ -70,12 +70,12 @@ pub fn greet(
         )),
     };
     let refusal = match checked {
-        Ok((from, introduction)) => {
+        Ok((from, handshake)) => {
             let peers = &mut shared.node.peers;
-            let answer = peers.greet(from, introduction.as_ref());
+            let answer = peers.receive_handshake(from, handshake.as_ref());
             match &answer {
-                None => frames::write_refusal("", connection.output.end()),
-                Some(answer) => frames::write_answer(answer, connection.output.end()),
+                None => frames::write_refusal("", connection.output.buffer_mut()),
+                Some(answer) => frames::write_response(answer, connection.output.buffer_mut()),
             }
             let refusal = answer.and_then(|answer| answer.refusal);
             match refusal {
@@ -84,16 +84,16 @@ pub fn greet(
                     connection.remote = Remote::Member(from);
                     return Ok(at);
                 }
-                Some(refusal) => peers::refusal_of(from, refusal),
+                Some(refusal) => peers::refusal_message(from, refusal),
             }
         }
         Err(refusal) => {
-            frames::write_refusal(&refusal, connection.output.end());
+            frames::write_refusal(&refusal, connection.output.buffer_mut());
             refusal
         }
     };
     warn!("refusing a member from {}: {refusal}", connection.from);
-    connection.is_ending = true;
+    connection.is_closing = true;
     Ok(bytes.len())
 }
 
@@ -108,7 +108,7 @@ fn check(hello: &Hello<'_>, is_certified: bool, shared: &Shared) -> Result<(), S
     if shared.settings.tls.is_some() && !is_certified {
         return Err("it has sent no certificate".to_owned());
     }
-    if password.is_some_and(|password| !password.is(hello.password.as_bytes())) {
+    if password.is_some_and(|password| !password.matches(hello.password.as_bytes())) {
         return Err("its password is wrong".to_owned());
     }
     if hello.cluster != cluster {

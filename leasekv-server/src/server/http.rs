@@ -20,7 +20,7 @@ fn page(path: &str, shared: &Shared, links: &Links) -> Option<Response> {
     let node = &shared.node;
     Some(match path {
         "/metrics" => {
-            let text = shared.figures.text(node, &shared.connections, links);
+            let text = shared.metrics.text(node, &shared.connections, links);
             ("200 OK", text)
         }
         "/live" => ("200 OK", "it lives\n".to_owned()),

@@ -11,7 +11,7 @@ use crate::member;
 use crate::redis::Keyspace;
 use leasekv::disk::{DirectoryOwner, header};
 use leasekv::id::Id;
-use leasekv::stored::opening::{self, LOG_BYTES, Starting};
+use leasekv::stored::opening::{self, LOG_BYTES, RecoveryOptions};
 
 #[derive(Clone, Debug)]
 pub struct Identity {
@@ -22,7 +22,7 @@ pub struct Identity {
     /// The cluster's initial members and their addresses, used until the log has a configuration entry. They come from
     /// `--peers`, plus this server. Empty if the cluster was in fact created with a different set of members, for
     /// example because this member joined later.
-    pub founders: BTreeMap<Id, String>,
+    pub initial_members: BTreeMap<Id, String>,
 }
 
 /// Whether the data directory belongs to a member already.
@@ -39,42 +39,44 @@ impl Identity {
     ///
     /// An error message: the directory's header cannot be read.
     pub fn read(settings: &Settings) -> Result<Identity, String> {
-        let stored = exists(settings).then(|| header::owner(ReadOnly(&settings.data)));
+        let stored = exists(settings).then(|| header::read_owner(ReadOnly(&settings.data)));
         let stored = stored.transpose().map_err(|error| error.to_string())?;
         let id = settings.id.or(stored.map(|it| it.replica)).unwrap_or(Id(1));
-        let mut founders = settings.peers.clone();
-        founders.insert(id, settings.own_address(id, None));
-        let derived = opening::whose(id, member::founders(id, &founders).peers()).cluster;
+        let mut initial_members = settings.peers.clone();
+        initial_members.insert(id, settings.own_address(id, None));
+        let derived =
+            opening::directory_owner(id, member::initial_members(id, &initial_members).peers())
+                .cluster;
         // Use the stored cluster ID and seed if both exist. A new directory has neither, and older releases stored no
         // seed. In those cases, derive both from the members' IDs.
         let stored = stored.and_then(|it| Some((it.cluster, it.seed?)));
         let (cluster, seed) = stored.unwrap_or((derived, derived as u64));
         if seed != derived as u64 {
-            founders.clear();
+            initial_members.clear();
         }
         Ok(Identity {
             id,
             cluster: settings.cluster.unwrap_or(cluster),
             seed,
-            founders,
+            initial_members,
         })
     }
 
     /// Whether the cluster was created with `id` as its only member. The seed reveals this, because it is derived from
     /// the initial members' IDs.
-    pub fn is_only_founder(&self, id: Id) -> bool {
-        opening::whose(id, &[]).cluster as u64 == self.seed
+    pub fn is_only_initial_member(&self, id: Id) -> bool {
+        opening::directory_owner(id, &[]).cluster as u64 == self.seed
     }
 
     /// Returns what is needed to open the data directory: its owner, the initial members and an empty keyspace.
-    pub fn starting(&self) -> Starting<Keyspace> {
-        Starting {
-            whose: DirectoryOwner {
+    pub fn starting(&self) -> RecoveryOptions<Keyspace> {
+        RecoveryOptions {
+            owner: DirectoryOwner {
                 cluster: self.cluster,
                 replica: self.id,
                 seed: Some(self.seed),
             },
-            members: member::founders(self.id, &self.founders),
+            members: member::initial_members(self.id, &self.initial_members),
             store: Keyspace::new(self.seed),
             log_bytes: LOG_BYTES,
         }

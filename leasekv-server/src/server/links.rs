@@ -25,8 +25,8 @@ use super::node::Node;
 use super::settings::Settings;
 use super::stream::{Output, Stream};
 use super::tls::Tls;
-use crate::member::peers::Link as Contact;
-use crate::member::peers::introduction::Notice;
+use crate::member::peers::LinkState as Contact;
+use crate::member::peers::handshake::StatusUpdate;
 use crate::member::{Batch, Peers};
 use leasekv::consensus::{Message, Time};
 use leasekv::id::Id;
@@ -36,14 +36,14 @@ const MAX_WAITING_BYTES: usize = 64 << 20;
 /// The capacity that a link's buffer keeps when it is empty.
 const KEPT_BYTES: usize = 1 << 20;
 /// The pause before a broken link is opened again. It doubles with each failure.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
 /// The upper limit for the reconnect backoff.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The delay before reconnecting to a peer that has refused this member. The delay ends early if that peer successfully
 /// connects to this member.
-const REFUSED_PAUSE: Duration = Duration::from_secs(10);
+const REFUSED_BACKOFF: Duration = Duration::from_secs(10);
 /// A link is closed if connecting or sending makes no progress for this long.
-const PATIENCE: Duration = Duration::from_secs(3);
+const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The links to all other members.
 #[derive(Debug)]
@@ -59,12 +59,12 @@ pub struct Links {
     own: Id,
     password: String,
     /// A channel for the results of address lookups, which run on separate threads.
-    found: (Sender<Found>, Receiver<Found>),
+    lookups: (Sender<Lookup>, Receiver<Lookup>),
     wake: Arc<Waker>,
 }
 
 /// A finished address lookup, as `(member, host and port, result)`.
-type Found = (Id, String, io::Result<SocketAddr>);
+type Lookup = (Id, String, io::Result<SocketAddr>);
 
 #[derive(Debug)]
 struct Link {
@@ -76,9 +76,9 @@ struct Link {
     token: Token,
     state: State,
     output: Output,
-    /// Whether the peer's release understands status updates (`Notice`).
-    takes_notices: bool,
-    pause: Duration,
+    /// Whether the peer's release understands status updates (`StatusUpdate`).
+    takes_status_updates: bool,
+    backoff: Duration,
     /// The last logged reason why the link cannot be opened.
     problem: String,
 }
@@ -88,7 +88,7 @@ enum State {
     /// The link is closed, and will be opened again at this time.
     Broken(Time),
     /// The address of the other member is being looked up.
-    Sought,
+    Resolving,
     /// The link is connecting, or waiting for the peer's handshake response. Holds the response bytes received so far,
     /// and the start time of the attempt.
     Opening(Stream, Vec<u8>, Time),
@@ -100,7 +100,7 @@ enum State {
 #[derive(Debug)]
 enum Problem {
     /// The other member cannot be reached, or the connection is broken.
-    Absent(String),
+    Unreachable(String),
     /// A connection was established, but the other member does not answer.
     Silent,
     /// The other member refuses the connection, for this reason.
@@ -109,7 +109,7 @@ enum Problem {
 
 impl From<String> for Problem {
     fn from(text: String) -> Problem {
-        Problem::Absent(text)
+        Problem::Unreachable(text)
     }
 }
 
@@ -122,8 +122,8 @@ impl From<io::Error> for Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Problem::Absent(text) | Problem::Refused(text) => f.write_str(text),
-            Problem::Silent => write!(f, "no answer for {} s", PATIENCE.as_secs()),
+            Problem::Unreachable(text) | Problem::Refused(text) => f.write_str(text),
+            Problem::Silent => write!(f, "no answer for {} s", STALL_TIMEOUT.as_secs()),
         }
     }
 }
@@ -148,14 +148,14 @@ impl Links {
             cluster: identity.cluster,
             own: identity.id,
             password: password.map_or(String::new(), |it| it.text().to_owned()),
-            found: channel(),
+            lookups: channel(),
             wake,
         }
     }
 
     /// Adds and removes links, and updates their addresses, as the members change. Returns the members whose links
     /// were removed.
-    pub fn follow(&mut self, node: &Node) -> Vec<Id> {
+    pub fn update_members(&mut self, node: &Node) -> Vec<Id> {
         let gone = self.links.extract_if(.., |link| !node.peers.knows(link.to));
         let gone = gone.map(|link| link.to).collect();
         for to in node.peers.ids() {
@@ -199,33 +199,33 @@ impl Links {
     pub fn send(&mut self, to: Id, message: &Message<Batch>) {
         let link = self.links.iter_mut().find(|link| link.to == to);
         if let Some(link) = link.filter(|link| link.has_room()) {
-            frames::write_message(message, link.output.end());
+            frames::write_message(message, link.output.buffer_mut());
         }
     }
 
     /// Sends a status update to the other members. Skips members whose release is too old to understand it.
-    pub fn tell(&mut self, notice: &Notice) {
+    pub fn broadcast_status(&mut self, update: &StatusUpdate) {
         let links = self.links.iter_mut();
-        for link in links.filter(|link| link.takes_notices && link.has_room()) {
-            frames::write_notice(notice, link.output.end());
+        for link in links.filter(|link| link.takes_status_updates && link.has_room()) {
+            frames::write_status(update, link.output.buffer_mut());
         }
     }
 
     /// Handles a mio readiness event for a link's socket: reads from the socket, and closes the link if that fails.
-    pub fn note_event(&mut self, token: Token, now: Time, peers: &mut Peers) {
+    pub fn handle_event(&mut self, token: Token, now: Time, peers: &mut Peers) {
         let link = self.links.iter_mut().find(|link| link.token == token);
         if let Some(link) = link
-            && let Err(problem) = link.listen(peers)
+            && let Err(problem) = link.receive(peers)
         {
-            link.give_up(now, &problem, peers);
+            link.close_and_retry(now, &problem, peers);
         }
     }
 
     /// Resets the reconnect backoff for member `to`. Call this when `to` has connected to this member, which shows that
     /// `to` is up.
-    pub fn hurry(&mut self, to: Id, now: Time) {
+    pub fn reset_backoff(&mut self, to: Id, now: Time) {
         for link in self.links.iter_mut().filter(|link| link.to == to) {
-            link.pause = FIRST_PAUSE;
+            link.backoff = MIN_BACKOFF;
             if let State::Broken(until) = &mut link.state {
                 *until = now.min(*until);
             }
@@ -233,10 +233,10 @@ impl Links {
     }
 
     /// Flushes the send buffers of all links, and reconnects broken links once their backoff has elapsed.
-    pub fn go_on(&mut self, now: Time, peers: &mut Peers) {
-        while let Ok((to, address, found)) = self.found.1.try_recv() {
+    pub fn advance(&mut self, now: Time, peers: &mut Peers) {
+        while let Ok((to, address, found)) = self.lookups.1.try_recv() {
             let is_waiting = |link: &Link| {
-                link.to == to && link.address == address && matches!(link.state, State::Sought)
+                link.to == to && link.address == address && matches!(link.state, State::Resolving)
             };
             let Some(index) = self.links.iter().position(is_waiting) else {
                 continue;
@@ -245,35 +245,37 @@ impl Links {
                 .map_err(Problem::from)
                 .and_then(|address| self.open(index, address, now, peers))
             {
-                self.links[index].give_up(now, &problem, peers);
+                self.links[index].close_and_retry(now, &problem, peers);
             }
         }
         for index in 0..self.links.len() {
             let link = &mut self.links[index];
             match link.state {
-                State::Broken(until) if until <= now => self.seek(index, now, peers),
-                State::Broken(_) | State::Sought => {}
+                State::Broken(until) if until <= now => self.resolve_and_open(index, now, peers),
+                State::Broken(_) | State::Resolving => {}
                 State::Opening(..) | State::Open(..) => {
-                    if let Err(problem) = link.speak(now, peers) {
-                        link.give_up(now, &problem, peers);
+                    if let Err(problem) = link.flush(now, peers) {
+                        link.close_and_retry(now, &problem, peers);
                     }
                 }
             }
         }
     }
 
-    /// The time by which [`go_on`](Self::go_on) must be called again, to reconnect a link or detect a timeout.
+    /// The time by which [`advance`](Self::advance) must be called again, to reconnect a link or detect a timeout.
     pub fn deadline(&self) -> Option<Time> {
         let deadlines = self.links.iter().filter_map(|link| match link.state {
             State::Broken(until) => Some(until),
-            State::Sought | State::Open(_, None) => None,
-            State::Opening(_, _, since) | State::Open(_, Some(since)) => Some(since + PATIENCE),
+            State::Resolving | State::Open(_, None) => None,
+            State::Opening(_, _, since) | State::Open(_, Some(since)) => {
+                Some(since + STALL_TIMEOUT)
+            }
         });
         deadlines.min()
     }
 
     /// Returns the number of open links, and the number of unsent bytes on all links.
-    pub fn figures(&self) -> (usize, usize) {
+    pub fn stats(&self) -> (usize, usize) {
         let open = self.links.iter();
         let open = open.filter(|link| matches!(link.state, State::Open(..)));
         (
@@ -284,22 +286,22 @@ impl Links {
 
     /// Looks up the address of a link, and opens the link. Host names are looked up on a separate thread, because this
     /// may take seconds.
-    fn seek(&mut self, index: usize, now: Time, peers: &mut Peers) {
+    fn resolve_and_open(&mut self, index: usize, now: Time, peers: &mut Peers) {
         let (to, address) = (self.links[index].to, self.links[index].address.clone());
         if address == peers.own_address() {
             // This member may have taken over the address of a failed peer. Do not connect to ourselves: treat the peer
             // as unreachable.
-            let problem = Problem::Absent("that is this member's own address".to_owned());
-            return self.links[index].give_up(now, &problem, peers);
+            let problem = Problem::Unreachable("that is this member's own address".to_owned());
+            return self.links[index].close_and_retry(now, &problem, peers);
         }
-        self.links[index].state = State::Sought;
+        self.links[index].state = State::Resolving;
         if let Ok(address) = address.parse() {
             if let Err(problem) = self.open(index, address, now, peers) {
-                self.links[index].give_up(now, &problem, peers);
+                self.links[index].close_and_retry(now, &problem, peers);
             }
             return;
         }
-        let (found, wake) = (self.found.0.clone(), self.wake.clone());
+        let (found, wake) = (self.lookups.0.clone(), self.wake.clone());
         let look_up = move || {
             let first = address.to_socket_addrs().and_then(|mut all| {
                 let none = || io::Error::new(ErrorKind::NotFound, "the name has no address");
@@ -311,7 +313,7 @@ impl Links {
         };
         let thread = std::thread::Builder::new().name("names".to_owned());
         if let Err(error) = thread.spawn(look_up) {
-            self.links[index].give_up(now, &error.into(), peers);
+            self.links[index].close_and_retry(now, &error.into(), peers);
         }
     }
 
@@ -341,8 +343,8 @@ impl Links {
             to: link.to,
             password: &self.password,
         };
-        link.output = Output::keeping(KEPT_BYTES);
-        frames::open(&hello, &peers.introduction(), link.output.end());
+        link.output = Output::with_idle_capacity(KEPT_BYTES);
+        frames::write_opening(&hello, &peers.handshake(), link.output.buffer_mut());
         link.state = State::Opening(stream, Vec::new(), now);
         Ok(())
     }
@@ -356,9 +358,9 @@ impl Link {
             addresses,
             token,
             state: State::Broken(Time::ZERO),
-            output: Output::keeping(KEPT_BYTES),
-            takes_notices: false,
-            pause: FIRST_PAUSE,
+            output: Output::with_idle_capacity(KEPT_BYTES),
+            takes_status_updates: false,
+            backoff: MIN_BACKOFF,
             problem: String::new(),
         }
     }
@@ -372,8 +374,8 @@ impl Link {
     ///
     /// # Errors
     ///
-    /// If the connection is broken, or nothing was accepted for [`PATIENCE`].
-    fn speak(&mut self, now: Time, peers: &mut Peers) -> Result<(), Problem> {
+    /// If the connection is broken, or nothing was accepted for [`STALL_TIMEOUT`].
+    fn flush(&mut self, now: Time, peers: &mut Peers) -> Result<(), Problem> {
         let stuck_since = match &mut self.state {
             State::Opening(stream, _, since) => {
                 // Ignore `NotConnected`: the socket is still connecting, and mio will report when it is ready.
@@ -383,7 +385,7 @@ impl Link {
                     }
                     _ => {
                         if stream.socket().peer_addr().is_ok() {
-                            peers.note_link(self.to, Contact::Silent);
+                            peers.note_link(self.to, Contact::Unaccepted);
                         }
                         Some(*since)
                     }
@@ -399,23 +401,23 @@ impl Link {
                 };
                 *stuck_since
             }
-            State::Broken(_) | State::Sought => None,
+            State::Broken(_) | State::Resolving => None,
         };
-        match stuck_since.is_some_and(|since| now.since(since) >= PATIENCE) {
-            true if peers.is_silent(self.to) => Err(Problem::Silent),
-            true => Err(format!("no answer for {} s", PATIENCE.as_secs()).into()),
+        match stuck_since.is_some_and(|since| now.since(since) >= STALL_TIMEOUT) {
+            true if peers.is_unaccepted(self.to) => Err(Problem::Silent),
+            true => Err(format!("no answer for {} s", STALL_TIMEOUT.as_secs()).into()),
             false => Ok(()),
         }
     }
 
     /// Reads the peer's handshake response. The peer sends nothing else on this connection, so later reads only detect
     /// a disconnect.
-    fn listen(&mut self, peers: &mut Peers) -> Result<(), Problem> {
+    fn receive(&mut self, peers: &mut Peers) -> Result<(), Problem> {
         let mut buffer = [0; 1_024];
         loop {
             let stream = match &mut self.state {
                 State::Opening(stream, ..) | State::Open(stream, _) => stream,
-                State::Broken(_) | State::Sought => return Ok(()),
+                State::Broken(_) | State::Resolving => return Ok(()),
             };
             let count = match stream.read(&mut buffer) {
                 Ok(0) => {
@@ -437,10 +439,10 @@ impl Link {
             };
             answer.extend_from_slice(&buffer[..count]);
             if let Some(frame) = frames::next(answer, &mut 0, frames::MAX_HELLO_BYTES)? {
-                let answer = frames::read_answer(frame).map_err(Problem::Refused)?;
-                let heard = peers.hear_answer(self.to, answer.as_ref());
+                let answer = frames::read_response(frame).map_err(Problem::Refused)?;
+                let heard = peers.receive_response(self.to, answer.as_ref());
                 heard.map_err(Problem::Refused)?;
-                self.takes_notices = answer.is_some();
+                self.takes_status_updates = answer.is_some();
                 self.note_open(peers);
             }
         }
@@ -449,10 +451,10 @@ impl Link {
     fn note_open(&mut self, peers: &mut Peers) {
         info!("linked to member {} at {}", self.to, self.address);
         peers.note_link(self.to, Contact::Open);
-        peers.note_linked_at(self.to, &self.address);
-        self.pause = FIRST_PAUSE;
+        peers.note_reached_address(self.to, &self.address);
+        self.backoff = MIN_BACKOFF;
         self.problem.clear();
-        let opening = std::mem::replace(&mut self.state, State::Sought);
+        let opening = std::mem::replace(&mut self.state, State::Resolving);
         if let State::Opening(stream, ..) = opening {
             self.state = State::Open(stream, None);
         }
@@ -461,16 +463,16 @@ impl Link {
     /// Closes the link, and schedules the next attempt to open it. If opening has failed and the peer has another
     /// address, that address is tried at once. Otherwise the link starts over with the first address after a backoff.
     /// Logs the problem only if it is new and concerns the first address.
-    fn give_up(&mut self, now: Time, problem: &Problem, peers: &mut Peers) {
+    fn close_and_retry(&mut self, now: Time, problem: &Problem, peers: &mut Peers) {
         let text = problem.to_string();
         if self.problem != text && self.address == self.addresses[0] {
             warn!("no link to member {} at {}: {text}", self.to, self.address);
             self.problem = text;
         }
-        let (contact, pause) = match problem {
-            Problem::Absent(_) => (Contact::Absent, self.pause),
-            Problem::Silent => (Contact::Silent, self.pause),
-            Problem::Refused(_) => (Contact::Silent, REFUSED_PAUSE),
+        let (contact, backoff) = match problem {
+            Problem::Unreachable(_) => (Contact::Unreachable, self.backoff),
+            Problem::Silent => (Contact::Unaccepted, self.backoff),
+            Problem::Refused(_) => (Contact::Unaccepted, REFUSED_BACKOFF),
         };
         peers.note_link(self.to, contact);
         let next = self
@@ -479,9 +481,9 @@ impl Link {
             .skip_while(|it| **it != self.address)
             .nth(1)
             .filter(|_| !matches!(self.state, State::Open(..)));
-        self.state = State::Broken(now + next.map_or(pause, |_| Duration::ZERO));
+        self.state = State::Broken(now + next.map_or(backoff, |_| Duration::ZERO));
         self.address = next.unwrap_or(&self.addresses[0]).clone();
-        self.output = Output::keeping(KEPT_BYTES);
-        self.pause = LONGEST_PAUSE.min(self.pause * 2);
+        self.output = Output::with_idle_capacity(KEPT_BYTES);
+        self.backoff = MAX_BACKOFF.min(self.backoff * 2);
     }
 }

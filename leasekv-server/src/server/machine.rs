@@ -11,7 +11,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// The number of file descriptors that are reserved for everything but clients: files, links to other members,
 /// listeners and the like.
-const OTHERS: u64 = 128;
+const RESERVED_FILES: u64 = 128;
 
 /// The idle time after which the system probes a connection, as in Redis. The connection fails if three probes in a row
 /// are not answered.
@@ -31,7 +31,7 @@ pub fn keep_alive(socket: impl AsFd) -> io::Result<()> {
 }
 
 /// Lowers the calling thread's priority. Works only on Linux, which has per-thread priorities.
-pub fn yield_to_others() {
+pub fn lower_thread_priority() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(10) {
         warn!("a thread's priority cannot be lowered: {error}");
@@ -40,8 +40,8 @@ pub fn yield_to_others() {
 
 /// Tries to raise the open-file limit enough for `clients` connections. Returns the number of clients that the server
 /// can accept: `clients`, or fewer if the system does not allow that many files.
-pub fn allow_clients(clients: usize) -> usize {
-    let needed = clients as u64 + OTHERS;
+pub fn raise_file_limit(clients: usize) -> usize {
+    let needed = clients as u64 + RESERVED_FILES;
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current.is_none_or(|current| current >= needed) {
         return clients;
@@ -55,7 +55,7 @@ pub fn allow_clients(clients: usize) -> usize {
     if open >= needed {
         return clients;
     }
-    let fewer = usize::try_from(open.saturating_sub(OTHERS)).unwrap_or(clients);
+    let fewer = usize::try_from(open.saturating_sub(RESERVED_FILES)).unwrap_or(clients);
     let fewer = fewer.clamp(1, clients);
     warn!(
         "--max-clients {clients}: the system allows {open} open files, so {fewer} clients; raise it with ulimit -n or LimitNOFILE="

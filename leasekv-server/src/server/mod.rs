@@ -6,7 +6,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | [`words`] | the options of the command line and the config file |
+//! | [`options`] | the options of the command line and the config file |
 //! | [`settings`] | the checked values of the options |
 //! | [`event_loop`] | accepts connections, reads requests and sends replies |
 //! | [`connections`] | the connections that clients and other members have opened |
@@ -24,19 +24,19 @@
 //! | [`identity`] | the IDs of the member and its cluster |
 //! | [`members`] | lists and changes the cluster's members |
 //! | [`remote`] | a blocking connection to a server, for `--dump`, `--join` and `member` |
-//! | [`room`] | watches the free space on the disk |
+//! | [`disk_space`] | watches the free space on the disk |
 //! | [`dump`], [`export`] | print all keys as requests: the program's side and the server's side |
-//! | [`figures`], [`http`] | metrics and health checks, and the HTTP server for them |
+//! | [`metrics`], [`http`] | metrics and health checks, and the HTTP server for them |
 //! | [`signals`], [`machine`] | signals and other services of the operating system |
 
 pub mod client;
 pub mod commands;
 pub mod connections;
 pub mod directory;
+pub mod disk_space;
 pub mod dump;
 pub mod event_loop;
 pub mod export;
-pub mod figures;
 pub mod frames;
 pub mod greeting;
 pub mod http;
@@ -44,19 +44,19 @@ pub mod identity;
 pub mod links;
 pub mod machine;
 pub mod members;
+pub mod metrics;
 pub mod node;
+pub mod options;
 pub mod problem;
 pub mod remote;
-pub mod room;
 pub mod serving;
 pub mod settings;
 pub mod signals;
 pub mod stream;
 pub mod tls;
-pub mod words;
 
 use connections::Connections;
-use figures::Figures;
+use metrics::Metrics;
 use node::Node;
 use settings::Settings;
 
@@ -67,9 +67,9 @@ pub struct Shared {
     pub settings: Settings,
     /// This server's Raft node, including its storage.
     pub node: Node,
-    pub figures: Figures,
+    pub metrics: Metrics,
     /// All connections except the one that is being served.
     pub connections: Connections,
     /// Whether a signal or the command `SHUTDOWN` has requested a stop.
-    pub is_to_end: bool,
+    pub is_shutdown_requested: bool,
 }

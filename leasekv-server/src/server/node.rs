@@ -6,13 +6,13 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use log::{info, warn};
 
 use super::directory::{Directory, Ticket};
+use super::disk_space::DiskSpace;
 use super::frames::Frame;
 use super::identity::Identity;
 use super::links::Links;
 use super::problem::Problem;
-use super::room::Room;
 use super::settings::{NEEDS_AUTHORITIES, Settings};
-use crate::member::peers::introduction::State;
+use crate::member::peers::handshake::Status;
 use crate::member::{Batch, Member, Options, Peers};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use leasekv::consensus::message::Body;
@@ -22,10 +22,10 @@ use leasekv::id::Id;
 use leasekv::stored::jobs;
 
 /// After this long without a leader, new requests fail immediately instead of waiting.
-const HELD_FOR: Duration = Duration::from_secs(5);
+const FAIL_FAST_AFTER: Duration = Duration::from_secs(5);
 /// `CLUSTER INFO` reports a failure only after this long without a leader. A normal election should not show as a
 /// failure, because some clients would refuse to connect.
-const UNNOTICED_FOR: Duration = Duration::from_secs(1);
+const REPORT_FAILURE_AFTER: Duration = Duration::from_secs(1);
 
 /// This server's Raft member, together with its data directory and clocks.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub struct Node {
     pub peers: Peers,
     pub identity: Identity,
     pub directory: Directory,
-    room: Room,
+    disk_space: DiskSpace,
     started: Instant,
     /// The last known leader, or this member if none has been known yet. Reported to clients as the Redis master.
     last_leader: Id,
@@ -44,7 +44,7 @@ pub struct Node {
     /// was for itself. Cleared once another leader is known.
     has_led: bool,
     /// The last time that this member knew of a working leader, one that could reach a majority.
-    led_at: Option<Time>,
+    working_leader_at: Option<Time>,
     /// The reason why this member is not ready to serve clients, as last logged. `None` if it is ready.
     problem: Option<Problem>,
     /// The Raft state last submitted to the disk thread, as (term, vote, last log entry).
@@ -69,7 +69,7 @@ impl Node {
         let identity = Identity::read(settings)?;
         let (id, path) = (identity.id, &settings.data);
         let (woken, wakes) = sync_channel(1);
-        let (mut directory, memory) = Directory::open(path, &identity, move || {
+        let (mut directory, recovered) = Directory::open(path, &identity, move || {
             // Wake the loop below that waits for the first disk write. After startup, this send fails harmlessly.
             let _ = woken.try_send(());
             wake();
@@ -77,10 +77,10 @@ impl Node {
         let now = Time::from_epoch(started.elapsed());
         let member = Member::start(
             id,
-            identity.founders.clone(),
+            identity.initial_members.clone(),
             identity.seed,
             Options::default(),
-            memory,
+            recovered,
             rand::random(),
             now,
         );
@@ -90,15 +90,15 @@ impl Node {
             true => FIRST_VERSION,
             false => LATEST_VERSION,
         };
-        let kept = std::mem::take(&mut directory.kept);
+        let metadata = std::mem::take(&mut directory.metadata);
         check_options(settings, &member)?;
         let (members, log) = (member.consensus().members(), member.consensus().log());
-        let seat = log
+        let own_entry = log
             .configuration()
             .and_then(|it| it.seats.get(&id))
             .filter(|_| !members.peers().is_empty());
-        let address = settings.own_address(id, seat.map(|seat| &*seat.address));
-        let peers = Peers::start(members, address, version, &kept, now);
+        let address = settings.own_address(id, own_entry.map(|seat| &*seat.address));
+        let peers = Peers::start(members, address, version, &metadata, now);
         let peers = peers.map_err(|problem| format!("{}: {problem}", path.display()))?;
         let (cluster, keys) = (identity.cluster, member.keyspace().len());
         info!("member {id} of cluster {cluster:032x} with {keys} keys");
@@ -108,16 +108,16 @@ impl Node {
             peers,
             identity,
             directory,
-            room: Room::watch(path, settings.disk_reserve)?,
+            disk_space: DiskSpace::watch(path, settings.disk_reserve)?,
             started,
             last_leader: id,
             has_led,
-            led_at: None,
+            working_leader_at: None,
             problem: None,
             written: Default::default(),
             storing_peers: None,
         };
-        node.peers.begin(rand::random());
+        node.peers.record_start(rand::random());
         let failed = |failure: Failure| failure.to_string();
         node.store();
         let ticket = node.storing_peers.expect("a start is to be kept");
@@ -143,14 +143,14 @@ impl Node {
 
     /// The last known leader. `None` if this member has not yet seen any leader that could reach a majority.
     pub fn known_leader(&self) -> Option<Id> {
-        self.led_at.map(|_| self.last_leader)
+        self.working_leader_at.map(|_| self.last_leader)
     }
 
     /// Whether another member has replaced this one as the leader. Returns `true` only once for each replacement.
-    pub fn is_replaced(&mut self) -> bool {
+    pub fn take_replaced(&mut self) -> bool {
         let consensus = self.member.consensus();
-        self.has_led |= consensus.leads();
-        let is_other = consensus.leader().is_some() && !consensus.leads();
+        self.has_led |= consensus.is_leader();
+        let is_other = consensus.leader().is_some() && !consensus.is_leader();
         is_other && std::mem::take(&mut self.has_led)
     }
 
@@ -163,7 +163,7 @@ impl Node {
     pub fn step(&mut self) -> Result<(), Failure> {
         let now = self.now();
         if let Some(number) = self.directory.durable(now)? {
-            self.member.durable(now, number);
+            self.member.note_durable(now, number);
         }
         let ticket = self.storing_peers;
         if ticket.is_some_and(|ticket| self.directory.is_durable(ticket)) {
@@ -173,14 +173,14 @@ impl Node {
         // Exit if the data files were deleted. But a standalone server keeps running, because its memory holds the only
         // remaining copy of the keys.
         if !self.member.consensus().members().peers().is_empty() {
-            self.room.check()?;
+            self.disk_space.check_files_exist()?;
         }
-        self.directory.is_short = self.room.is_short(self.member.keyspace().bytes());
-        self.peers.set_state(State {
+        self.directory.is_low_on_space = self.disk_space.is_low(self.member.keyspace().bytes());
+        self.peers.set_state(Status {
             has_log: self.member.consensus().has_log(),
-            lacks_room: self.directory.is_short,
+            lacks_room: self.directory.is_low_on_space,
         });
-        self.member.consult(now, &mut self.peers);
+        self.member.sync_with_peers(now, &mut self.peers);
         let wall = SystemTime::now().duration_since(UNIX_EPOCH);
         let wall = wall.unwrap_or_default().as_millis();
         let now = self.now();
@@ -190,8 +190,8 @@ impl Node {
             self.last_leader = leader;
         }
         self.note_problem();
-        if self.is_led() {
-            self.led_at = Some(now);
+        if self.has_working_leader() {
+            self.working_leader_at = Some(now);
         }
         Ok(())
     }
@@ -205,9 +205,9 @@ impl Node {
     }
 
     /// Processes a frame from another member. `now` must not be earlier than the frame's arrival.
-    pub fn hear(&mut self, now: Time, from: Id, frame: Frame) {
+    pub fn receive(&mut self, now: Time, from: Id, frame: Frame) {
         match frame {
-            Frame::Notice(notice) => self.peers.hear(now, from, notice),
+            Frame::StatusUpdate(notice) => self.peers.receive_status(now, from, notice),
             Frame::Message(message) => {
                 if let Some(has_log) = has_log(&message) {
                     self.peers.note_message(from, has_log);
@@ -220,15 +220,15 @@ impl Node {
     }
 
     /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
-    pub fn speak(&mut self, links: &mut Links) {
+    pub fn send_messages(&mut self, links: &mut Links) {
         let now = self.now();
         // Send the status update before any vote, so that the peers know of this startup. They can then refuse an older
         // backup of the data directory, which lacks the vote and would let this member vote twice.
-        if let Some(notice) = self.peers.notice(now) {
-            links.tell(&notice);
+        if let Some(notice) = self.peers.take_status_update(now) {
+            links.broadcast_status(&notice);
         }
         let takes_part = self.peers.takes_part(now);
-        for envelope in self.member.messages() {
+        for envelope in self.member.take_messages() {
             if takes_part && self.peers.is_reachable(envelope.to) {
                 links.send(envelope.to, &envelope.message);
             }
@@ -237,13 +237,13 @@ impl Node {
 
     /// Whether this server can send messages to `member`. A server can always reach itself.
     pub fn is_reachable(&self, member: Id) -> bool {
-        self.member.consensus().members().own() == member || self.peers.is_reachable(member)
+        self.member.consensus().members().own_id() == member || self.peers.is_reachable(member)
     }
 
     /// An upper bound on how stale this member's data is. `None` after a start, until the member has caught up with a
     /// leader.
-    pub fn age(&self) -> Option<Duration> {
-        self.member.age(self.now())
+    pub fn staleness(&self) -> Option<Duration> {
+        self.member.staleness(self.now())
     }
 
     /// Queues unsaved state, such as log entries and the vote, for writing to disk. Must be called after each
@@ -259,14 +259,17 @@ impl Node {
         if std::mem::replace(&mut self.written, written) != written {
             self.peers.note_write();
         }
-        for (number, bytes) in self.peers.to_keep(now) {
-            self.storing_peers = Some(self.directory.submit(vec![jobs::keep(number, &bytes)]));
+        for (number, bytes) in self.peers.take_metadata_to_save(now) {
+            self.storing_peers = Some(
+                self.directory
+                    .submit(vec![jobs::set_metadata(number, &bytes)]),
+            );
         }
         self.directory.store(&mut self.member, now);
     }
 
     /// Whether there is a leader that can reach a majority, as far as this member can tell.
-    pub fn is_led(&self) -> bool {
+    pub fn has_working_leader(&self) -> bool {
         matches!(self.problem, None | Some(Problem::Behind))
     }
 
@@ -275,16 +278,16 @@ impl Node {
     /// This is normally true only after a long time without a working leader. The wait is skipped if a peer has
     /// rejected this member's handshake, because this member may have lost its data and must not serve an empty store.
     pub fn is_down(&self, now: Time) -> bool {
-        !self.is_led()
-            && (now.since(self.led_at.unwrap_or(Time::ZERO)) >= HELD_FOR
+        !self.has_working_leader()
+            && (now.since(self.working_leader_at.unwrap_or(Time::ZERO)) >= FAIL_FAST_AFTER
                 || self.peers.refused().is_some())
     }
 
     /// Whether the cluster has a working leader, or had one a moment ago. `CLUSTER INFO` reports this as the cluster's
     /// state.
     pub fn is_working(&self, now: Time) -> bool {
-        let is_recent = |at: Time| now.since(at) < UNNOTICED_FOR;
-        self.is_led() || self.led_at.is_some_and(is_recent)
+        let is_recent = |at: Time| now.since(at) < REPORT_FAILURE_AFTER;
+        self.has_working_leader() || self.working_leader_at.is_some_and(is_recent)
     }
 
     /// The reason why this member cannot serve up-to-date keys, as a message for the operator. `None` if it can.
@@ -304,9 +307,11 @@ impl Node {
             return Some(Problem::NotAdmitted(problem));
         }
         if consensus.leader().is_none() {
-            return Some(Problem::NoLeader(self.peers.missed()));
+            return Some(Problem::NoLeader(
+                self.peers.refused_peer_without_majority(),
+            ));
         }
-        if !consensus.leads() {
+        if !consensus.is_leader() {
             return (!self.member.is_fresh(now)).then_some(Problem::Behind);
         }
         // Once a leader counts as cut off, it stays so until a majority answers. The timeout in `doubts_quorum` is not
@@ -314,8 +319,8 @@ impl Node {
         let was_cut_off = matches!(self.problem, Some(Problem::NoMajority(_)));
         let is_cut_off = consensus.doubts_quorum()
             || !self.peers.reaches_majority()
-            || was_cut_off && consensus.doubts_from().is_some();
-        is_cut_off.then(|| Problem::NoMajority(self.peers.missed()))
+            || was_cut_off && consensus.doubts_quorum_at().is_some();
+        is_cut_off.then(|| Problem::NoMajority(self.peers.refused_peer_without_majority()))
     }
 
     /// Logs a line if this member's readiness to serve clients has changed.
@@ -349,7 +354,7 @@ fn check_options(settings: &Settings, member: &Member) -> Result<(), String> {
         member.consensus().members(),
         member.consensus().log().configuration(),
     );
-    let is_alone = members.votes_alone() && members.peers().is_empty();
+    let is_alone = members.is_sole_voter() && members.peers().is_empty();
     let was_always_alone = is_alone && configuration.is_none_or(|it| it.removed.is_empty());
     let names_strangers = settings.peers.keys().any(|id| !members.contains(*id));
     if was_always_alone && (names_strangers || !settings.join.is_empty()) {

@@ -28,11 +28,11 @@ impl fmt::Display for Problem {
         match self {
             Problem::NotAdmitted(problem) => problem.fmt(f),
             Problem::Joining => f.write_str("this member is new, and waits for the leader's data. If this lasts, see its address and state in `leasekv-server member list`"),
-            Problem::NoLeader(missed) => write!(f, "there is no leader{}", Missed(*missed)),
+            Problem::NoLeader(missed) => write!(f, "there is no leader{}", RefusedPeer(*missed)),
             Problem::NoMajority(missed) => write!(
                 f,
                 "this member leads, but a majority of the members does not answer{}",
-                Missed(*missed)
+                RefusedPeer(*missed)
             ),
             Problem::Behind => f.write_str("this member has not caught up with its leader"),
         }
@@ -40,9 +40,9 @@ impl fmt::Display for Problem {
 }
 
 /// The member that has lost its data, if any. Displays as recovery advice for the operator.
-struct Missed(Option<Id>);
+struct RefusedPeer(Option<Id>);
 
-impl fmt::Display for Missed {
+impl fmt::Display for RefusedPeer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(id) => write!(

@@ -13,25 +13,25 @@ const MAX_BYTES: u64 = 16 << 10;
 
 /// The reason why a request has failed.
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub(super) enum RequestError {
     /// The server cannot be reached, or the connection has broken.
     Connection(String),
     /// The server has replied with this error.
     Reply(String),
 }
 
-impl From<io::Error> for Trouble {
-    fn from(error: io::Error) -> Trouble {
-        Trouble::Connection(match error.kind() {
+impl From<io::Error> for RequestError {
+    fn from(error: io::Error) -> RequestError {
+        RequestError::Connection(match error.kind() {
             ErrorKind::WouldBlock => "it does not reply".to_owned(),
             _ => error.to_string(),
         })
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for RequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Trouble::Connection(text) | Trouble::Reply(text)) = self;
+        let (RequestError::Connection(text) | RequestError::Reply(text)) = self;
         f.write_str(text)
     }
 }
@@ -69,16 +69,16 @@ pub(super) struct Server {
 
 impl Server {
     /// Looks up an address of the form "host:port", and [connects](Self::connect) to it.
-    pub(super) fn find(
+    pub(super) fn resolve_and_connect(
         name: &str,
         settings: &Settings,
-        patience: Duration,
-    ) -> Result<Server, Trouble> {
+        timeout: Duration,
+    ) -> Result<Server, RequestError> {
         Server::connect(
-            resolve(name).map_err(Trouble::Connection)?,
+            resolve(name).map_err(RequestError::Connection)?,
             name,
             settings,
-            patience,
+            timeout,
         )
     }
 
@@ -86,43 +86,47 @@ impl Server {
     ///
     /// - `name`: the server's advertised "host:port". With TLS, its certificate must be valid for this host, or be the
     ///   one in `--tls-cert`.
-    /// - `patience`: the timeout for connecting, and for each read or write.
+    /// - `timeout`: the timeout for connecting, and for each read or write.
     pub(super) fn connect(
         address: SocketAddr,
         name: &str,
         settings: &Settings,
-        patience: Duration,
-    ) -> Result<Server, Trouble> {
-        let socket = TcpStream::connect_timeout(&address, patience)?;
-        socket.set_read_timeout(Some(patience))?;
-        socket.set_write_timeout(Some(patience))?;
+        timeout: Duration,
+    ) -> Result<Server, RequestError> {
+        let socket = TcpStream::connect_timeout(&address, timeout)?;
+        socket.set_read_timeout(Some(timeout))?;
+        socket.set_write_timeout(Some(timeout))?;
         socket.set_nodelay(true)?;
         let wire: Box<dyn Wire> = match &settings.tls {
-            Some(files) => Box::new(tls::ask(files, socket, name).map_err(Trouble::Connection)?),
+            Some(files) => Box::new(
+                tls::connect_blocking(files, socket, name).map_err(RequestError::Connection)?,
+            ),
             None => Box::new(socket),
         };
         let mut server = Server {
             address,
             wire: BufReader::new(wire),
         };
-        let asked = match &settings.password {
-            Some(password) => server.ask(&["AUTH", password.text()]),
-            None => server.ask(&["PING"]),
+        let reply = match &settings.password {
+            Some(password) => server.request(&["AUTH", password.text()]),
+            None => server.request(&["PING"]),
         };
-        match asked {
+        match reply {
             // `ERR AUTH` means that we sent a password, but the server needs none. Ignore the error: the password may
             // just happen to be set in our environment.
-            Err(Trouble::Reply(problem)) if problem.starts_with("ERR AUTH") => Ok(server),
-            Err(Trouble::Reply(problem)) => Err(Trouble::Reply(match &settings.no_password {
-                Some(reason) => format!("{problem} {reason}"),
-                None => problem,
-            })),
-            Err(Trouble::Connection(problem)) if settings.tls.is_none() => {
-                Err(Trouble::Connection(format!(
+            Err(RequestError::Reply(problem)) if problem.starts_with("ERR AUTH") => Ok(server),
+            Err(RequestError::Reply(problem)) => {
+                Err(RequestError::Reply(match &settings.password_error {
+                    Some(reason) => format!("{problem} {reason}"),
+                    None => problem,
+                }))
+            }
+            Err(RequestError::Connection(problem)) if settings.tls.is_none() => {
+                Err(RequestError::Connection(format!(
                     "{problem}. If it uses TLS, --tls-ca FILE is needed"
                 )))
             }
-            asked => asked.map(|_| server),
+            reply => reply.map(|_| server),
         }
     }
 
@@ -131,11 +135,11 @@ impl Server {
     /// # Errors
     ///
     /// The error in the reply, or the error of the connection.
-    pub(super) fn ask(&mut self, words: &[&str]) -> Result<String, Trouble> {
+    pub(super) fn request(&mut self, words: &[&str]) -> Result<String, RequestError> {
         self.send(words)?;
-        let line = self.line()?;
+        let line = self.read_line()?;
         match line.strip_prefix('-') {
-            Some(problem) => Err(Trouble::Reply(problem.to_owned())),
+            Some(problem) => Err(RequestError::Reply(problem.to_owned())),
             None if line.starts_with('$') => {
                 let mut text = Vec::new();
                 self.copy_bulk(&line, MAX_BYTES, &mut text)?;
@@ -155,7 +159,7 @@ impl Server {
         wire.flush()
     }
 
-    pub(super) fn line(&mut self) -> io::Result<String> {
+    pub(super) fn read_line(&mut self) -> io::Result<String> {
         let mut line = String::new();
         (&mut self.wire).take(MAX_BYTES).read_line(&mut line)?;
         match line.strip_suffix("\r\n") {
@@ -181,7 +185,7 @@ impl Server {
             .ok_or_else(|| io::Error::other(line))?;
         let copied = io::copy(&mut (&mut self.wire).take(bytes), to)?;
         // The string is followed by CRLF.
-        match copied == bytes && self.line()?.is_empty() {
+        match copied == bytes && self.read_line()?.is_empty() {
             true => Ok(bytes),
             false => Err(ErrorKind::UnexpectedEof.into()),
         }

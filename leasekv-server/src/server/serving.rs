@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use super::Shared;
-use super::client::{Asked, Client};
+use super::client::{Client, PendingRequest};
 use super::commands::{self, channels, scripts, transactions};
 use super::connections::{Connection, Remote};
 use super::{export, members};
 use crate::member::{self, Member};
-use crate::redis::database::address;
+use crate::redis::database::with_prefix;
 use crate::redis::transaction::WATCH_WRITE;
 use crate::redis::{self, Command, Error, Kind, Limits, Spec, pack};
 use leasekv::consensus::Time;
@@ -30,7 +30,7 @@ const REDIRECTED_FOR: Duration = Duration::from_secs(1);
 
 /// The server's decision on a client's next request: run, delay or refuse it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum Admission {
     /// The request is run.
     Run,
     /// The request stays unread for now, which applies backpressure to the client.
@@ -48,46 +48,46 @@ pub enum Turn {
 /// The reply buffers of all clients share one memory budget. A single client may use the whole budget, because clients
 /// often send a long pipeline before reading any replies. Once the budget is used up, a client is served only if it
 /// uses less than `budget / number of clients`.
-fn turn(
+fn admit(
     client: &Client,
     own_bytes: usize,
     others_bytes: usize,
     stuck_since: Option<Time>,
     shared: &Shared,
     now: Time,
-) -> Turn {
+) -> Admission {
     if client.is_refused() {
-        return Turn::Refuse;
+        return Admission::Refuse;
     }
     if client.blocking_bytes().is_some() {
-        return Turn::Wait;
+        return Admission::Wait;
     }
     let room = shared.settings.max_buffer_bytes;
     if own_bytes + others_bytes >= room && own_bytes >= room / shared.connections.clients.max(1) {
         return match stuck_since {
-            Some(since) if now.since(since) >= REFUSED_AFTER => Turn::Refuse,
-            _ => Turn::Wait,
+            Some(since) if now.since(since) >= REFUSED_AFTER => Admission::Refuse,
+            _ => Admission::Wait,
         };
     }
     let waits_for_little =
         client.waiting() < MAX_WAITING && client.expected_bytes() < MAX_EXPECTED_BYTES;
     match waits_for_little && shared.node.member.has_room() {
-        true => Turn::Run,
-        false => Turn::Wait,
+        true => Admission::Run,
+        false => Admission::Wait,
     }
 }
 
-/// Whether a [paused](Connection::is_stopped) client connection must stay paused.
+/// Whether a [paused](Connection::is_paused) client connection must stay paused.
 pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
-    let (own_bytes, stuck_since) = (connection.counted.replies, connection.stuck_since);
-    let others_bytes = shared.connections.held.replies - own_bytes;
+    let (own_bytes, stuck_since) = (connection.measured_usage.replies, connection.stuck_since);
+    let others_bytes = shared.connections.buffer_usage.replies - own_bytes;
     connection.client().is_some_and(|client| {
-        turn(client, own_bytes, others_bytes, stuck_since, shared, now) == Turn::Wait
+        admit(client, own_bytes, others_bytes, stuck_since, shared, now) == Admission::Wait
     })
 }
 
 /// Processes requests from the start of `bytes`, and returns the number of bytes consumed. If a request must wait,
-/// reading from the connection is [paused](Connection::is_stopped).
+/// reading from the connection is [paused](Connection::is_paused).
 ///
 /// The caller must measure `now` after receiving the bytes. A leader answers reads locally while its lease is valid,
 /// and an outdated `now` could make an expired lease look valid.
@@ -96,7 +96,7 @@ pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
 ///
 /// If the connection is not a client's.
 pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now: Time) -> usize {
-    let others_bytes = shared.connections.held.replies - connection.counted.replies;
+    let others_bytes = shared.connections.buffer_usage.replies - connection.measured_usage.replies;
     let Connection {
         remote: Remote::Client(client),
         output,
@@ -109,12 +109,12 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     // Move the parser out of `client`, so that `client` can be modified while parsed arguments borrow the parser.
     let mut parser = std::mem::take(&mut client.parser);
     let mut at = 0;
-    let mut is_ending = false;
-    while at < bytes.len() && !is_ending {
-        let own_bytes = output.end().len() + client.held_bytes();
-        let turn = turn(client, own_bytes, others_bytes, *stuck_since, shared, now);
-        if turn == Turn::Wait {
-            connection.is_stopped = true;
+    let mut is_closing = false;
+    while at < bytes.len() && !is_closing {
+        let own_bytes = output.buffer_mut().len() + client.held_bytes();
+        let admission = admit(client, own_bytes, others_bytes, *stuck_since, shared, now);
+        if admission == Admission::Wait {
+            connection.is_paused = true;
             break;
         }
         let limits = Limits {
@@ -123,19 +123,19 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
             ..Limits::default()
         };
         match parser.next(bytes, &mut at, &limits) {
-            Ok(Some(args)) if turn == Turn::Refuse => {
+            Ok(Some(args)) if admission == Admission::Refuse => {
                 transactions::note_refusal(client, args[0]);
                 client.refuse();
             }
             Ok(Some(args)) => {
                 let caller = commands::Caller {
-                    number: connection.number,
+                    connection_id: connection.id,
                     from: connection.from,
                     since: connection.since,
                     client,
                     output,
                 };
-                is_ending = request(caller, &args, shared, now);
+                is_closing = request(caller, &args, shared, now);
             }
             Ok(None) => break,
             Err(error) => {
@@ -143,7 +143,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
                     true => client.refuse(),
                     false => client.reply(output, |reply| reply.error(&error)),
                 }
-                is_ending = true;
+                is_closing = true;
             }
         }
     }
@@ -151,8 +151,8 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     // Disconnect a client that keeps ignoring `MOVED`. Do so after the loop, so that every request in its pipeline
     // still gets a reply.
     let since = client.redirected_since;
-    is_ending |= since.is_some_and(|since| now.since(since) >= REDIRECTED_FOR);
-    connection.is_ending |= is_ending;
+    is_closing |= since.is_some_and(|since| now.since(since) >= REDIRECTED_FOR);
+    connection.is_closing |= is_closing;
     at
 }
 
@@ -163,17 +163,17 @@ fn request(
     shared: &mut Shared,
     now: Time,
 ) -> bool {
-    if let Some(text) = scripts::text_of(args, &caller, shared) {
-        return request(caller, &scripts::with_text(args, &text), shared, now);
+    if let Some(text) = scripts::cached_source(args, &caller, shared) {
+        return request(caller, &scripts::with_source(args, &text), shared, now);
     }
-    shared.figures.commands += 1;
+    shared.metrics.commands += 1;
     let (client, output) = (&mut *caller.client, &mut *caller.output);
     let spec = match redis::look_up(args) {
         Ok(spec) if client.transaction.is_none() || transactions::is_never_queued(spec.command) => {
             spec
         }
         Ok(spec) => {
-            client.last = (spec.name, now);
+            client.last_command = (spec.name, now);
             let queued = transactions::queue(client, spec, args, shared, now);
             client.reply(output, |reply| match queued {
                 Ok(()) => reply.simple("QUEUED"),
@@ -198,7 +198,7 @@ fn request(
             return false;
         }
     };
-    client.last = (spec.name, now);
+    client.last_command = (spec.name, now);
     let needs_no_password = matches!(
         spec.command,
         Command::Auth | Command::Hello | Command::Quit | Command::Reset
@@ -211,13 +211,13 @@ fn request(
         client.reply(output, |reply| reply.error(&error));
         return false;
     }
-    let asked = match (spec.kind, spec.command) {
+    let submitted = match (spec.kind, spec.command) {
         (_, Command::Exec) => exec(&mut caller, shared, now),
         (_, Command::Watch) => watch(&mut caller, spec, args, shared, now),
         (Kind::Connection, _) => return commands::run(caller, spec, args, shared, now),
-        _ => ask(&mut caller, spec, args, shared, now),
+        _ => submit(&mut caller, spec, args, shared, now),
     };
-    if let Err(error) = asked {
+    if let Err(error) = submitted {
         caller.reply(|reply| reply.error(&error));
     }
     false
@@ -228,18 +228,18 @@ fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Re
     let transaction = transactions::end(caller.client)?;
     let watches = std::mem::take(&mut caller.client.watches);
     let request = transaction.request(&watches);
-    let asked = request.and_then(|(spec, args)| match transaction.count() {
+    let submitted = request.and_then(|(spec, args)| match transaction.count() {
         0 if watches.is_empty() => {
             caller.reply(|reply| reply.array(0));
             Ok(())
         }
-        _ => ask(caller, spec, &args, shared, now),
+        _ => submit(caller, spec, &args, shared, now),
     });
-    match asked {
+    match submitted {
         Ok(()) => caller.client.database = transaction.database(),
         Err(_) => transactions::unwatch(&watches, &mut shared.node.member, now),
     }
-    asked
+    submitted
 }
 
 /// Runs `WATCH`: records the watched keys in the log and in the client's state. If the client already watches all of
@@ -261,9 +261,9 @@ fn watch(
     }
     let number = rand::random::<u64>().to_le_bytes();
     let args = [args, &[&number[..]]].concat();
-    ask(caller, &WATCH_WRITE, &args, shared, now)?;
+    submit(caller, &WATCH_WRITE, &args, shared, now)?;
     let client = &mut *caller.client;
-    pack(&address(client.database, &args), &mut client.watches);
+    pack(&with_prefix(client.database, &args), &mut client.watches);
     Ok(())
 }
 
@@ -296,7 +296,7 @@ pub fn refusal(
 /// # Errors
 ///
 /// If the request cannot be run now.
-fn ask(
+fn submit(
     caller: &mut commands::Caller<'_>,
     spec: &'static Spec,
     args: &[&[u8]],
@@ -307,7 +307,7 @@ fn ask(
     if let Some(error) = refusal(client, spec, args, shared, now) {
         return Err(error);
     }
-    let returns_value = spec.inner(args).0.is_typed()
+    let returns_value = spec.inner(args).0.needs_types_version()
         || matches!(
             spec.inner(args).0.command,
             Command::Getex | Command::Exec | Command::Eval
@@ -316,7 +316,7 @@ fn ask(
     let args = match client.database {
         0 => args,
         database => {
-            addressed = address(database, args);
+            addressed = with_prefix(database, args);
             &addressed
         }
     };
@@ -335,21 +335,21 @@ fn ask(
         false => 0,
     };
     let request_bytes = args.iter().map(|arg| arg.len()).sum();
-    let asked = Asked {
+    let pending = PendingRequest {
         blocking_bytes: spec.may_block().then_some(request_bytes),
         at: now,
         is_write,
         reply_bytes,
     };
-    client.ask(asked, value_bytes.max(request_bytes));
+    client.add_pending(pending, value_bytes.max(request_bytes));
     let request = member::Request {
-        connection: member::Connection(caller.number),
+        connection: member::ConnectionId(caller.connection_id),
         protocol: client.protocol,
         is_readonly: client.is_readonly,
         spec,
         arrived_at: now,
     };
-    shared.node.member.ask(request, args);
+    shared.node.member.submit(request, args);
     Ok(())
 }
 
@@ -358,5 +358,5 @@ fn reads_at_once(client: &Client, member: &Member) -> bool {
     let consensus = member.consensus();
     client.longest_write() == 0
         && consensus.lease_left().is_some()
-        && member.numbers().applied == consensus.log().commit()
+        && member.stats().applied == consensus.log().commit_index()
 }

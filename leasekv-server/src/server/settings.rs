@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use subtle::ConstantTimeEq;
 
-use super::words::Said;
+use super::options::GivenOptions;
 use leasekv::consensus::configuration::MAX_ADDRESS_BYTES;
 use leasekv::consensus::members::MAX_MEMBERS;
 use leasekv::id::Id;
@@ -40,7 +40,7 @@ pub struct Settings {
     pub password: Option<Password>,
     /// The reason why the password could not be read. The command-line tools carry on without a password, and
     /// show this reason only if the server rejects them.
-    pub no_password: Option<String>,
+    pub password_error: Option<String>,
     /// The files for TLS. `None` if connections are not encrypted.
     pub tls: Option<TlsFiles>,
     /// The address for HTTP requests to `/metrics`, `/live` and `/ready`.
@@ -69,7 +69,7 @@ pub enum Purpose {
     /// removes that file when the service stops.
     Dump,
     /// Act as a client of a running server. No data directory is needed.
-    Ask,
+    Client,
 }
 
 /// The PEM files with certificates and keys.
@@ -88,7 +88,7 @@ pub struct Password(String);
 
 impl Password {
     /// Compares the password with a guess in constant time, to prevent timing attacks.
-    pub fn is(&self, guess: &[u8]) -> bool {
+    pub fn matches(&self, guess: &[u8]) -> bool {
         self.0.as_bytes().ct_eq(guess).into()
     }
 
@@ -106,7 +106,7 @@ impl fmt::Debug for Password {
 
 /// The largest allowed value of `--max-request`. It is low enough that a log entry, which may hold several requests,
 /// fits into one message between members.
-const MOST_REQUEST_BYTES: usize = 32 << 20;
+const MAX_REQUEST_BYTES_LIMIT: usize = 32 << 20;
 
 impl Settings {
     /// Reads the settings from the options. `variable` returns the value of an environment variable.
@@ -115,7 +115,7 @@ impl Settings {
     ///
     /// An error message with the option, its value and the expected values.
     pub fn read(
-        mut said: Said,
+        mut given: GivenOptions,
         variable: impl Fn(&str) -> Option<OsString>,
         purpose: Purpose,
     ) -> Result<Settings, String> {
@@ -126,37 +126,37 @@ impl Settings {
             _ => None,
         };
         let path = |value: &str| (!value.is_empty()).then(|| PathBuf::from(value));
-        let id = said.take("id", "one to four hexadecimal digits, not ffff", read_id)?;
+        let id = given.take("id", "one to four hexadecimal digits, not ffff", read_id)?;
         let socket = "IP:PORT, such as 127.0.0.1:7001";
-        let listen = said.take("listen", socket, |value| value.parse().ok())?;
+        let listen = given.take("listen", socket, |value| value.parse().ok())?;
         let listen = listen.unwrap_or(SocketAddr::from((Ipv4Addr::LOCALHOST, 6379)));
         let peers = "ID=HOST:PORT,..., such as 2=127.0.0.1:7002,3=127.0.0.1:7003, each ID once";
-        let peers = said.take("peers", peers, read_peers)?.unwrap_or_default();
-        let join = said
+        let peers = given.take("peers", peers, read_peers)?.unwrap_or_default();
+        let join = given
             .take("join", ADDRESSES, read_addresses)?
             .unwrap_or_default();
-        let advertise = said.take("advertise", "HOST:PORT, such as 10.0.0.1:7001", |value| {
+        let advertise = given.take("advertise", "HOST:PORT, such as 10.0.0.1:7001", |value| {
             read_address(value).filter(|it| {
                 !it.parse()
                     .is_ok_and(|it: SocketAddr| it.ip().is_unspecified())
             })
         })?;
-        let data = said.take("data", "a directory's path", path)?;
-        let data = data.or((purpose == Purpose::Ask).then(PathBuf::new));
+        let data = given.take("data", "a directory's path", path)?;
+        let data = data.or((purpose == Purpose::Client).then(PathBuf::new));
         let data = data.ok_or("--data DIR is needed: the directory for all data")?;
-        let password = said.take("password-file", file, path)?;
+        let password = given.take("password-file", file, path)?;
         let password = read_password(password.as_deref(), variable(PASSWORD_VARIABLE));
-        let (password, no_password) = match (password, purpose) {
-            (Err(problem), Purpose::Dump | Purpose::Ask) => (None, Some(problem)),
+        let (password, password_error) = match (password, purpose) {
+            (Err(problem), Purpose::Dump | Purpose::Client) => (None, Some(problem)),
             (password, _) => (password?, None),
         };
-        let is_insecure = said.take("insecure", "yes or no", flag)?.unwrap_or(false);
-        let certificates = said.take("tls-cert", file, path)?;
-        let key = said.take("tls-key", file, path)?;
-        let authorities = said.take("tls-ca", file, path)?;
-        let http = said.take("http", socket, |value| value.parse().ok())?;
+        let is_insecure = given.take("insecure", "yes or no", flag)?.unwrap_or(false);
+        let certificates = given.take("tls-cert", file, path)?;
+        let key = given.take("tls-key", file, path)?;
+        let authorities = given.take("tls-ca", file, path)?;
+        let http = given.take("http", socket, |value| value.parse().ok())?;
         let cluster = "up to 32 hexadecimal digits";
-        let cluster = said.take("cluster", cluster, |value| {
+        let cluster = given.take("cluster", cluster, |value| {
             u128::from_str_radix(value, 16).ok()
         })?;
         let number = |range: std::ops::RangeInclusive<usize>| {
@@ -165,16 +165,17 @@ impl Settings {
         let bytes = |range: std::ops::RangeInclusive<usize>| {
             move |value: &str| read_bytes(value).filter(|number| range.contains(number))
         };
-        let max_clients = said.take("max-clients", "1 to 1000000", number(1..=1_000_000))?;
-        let most = format!("1024 to {MOST_REQUEST_BYTES}");
-        let max_request = said.take("max-request", &most, bytes(1_024..=MOST_REQUEST_BYTES))?;
+        let max_clients = given.take("max-clients", "1 to 1000000", number(1..=1_000_000))?;
+        let most = format!("1024 to {MAX_REQUEST_BYTES_LIMIT}");
+        let max_request =
+            given.take("max-request", &most, bytes(1_024..=MAX_REQUEST_BYTES_LIMIT))?;
         let max_buffers = "a number of bytes, 1048576 at least";
-        let max_buffers = said.take("max-buffers", max_buffers, bytes(1 << 20..=usize::MAX))?;
+        let max_buffers = given.take("max-buffers", max_buffers, bytes(1 << 20..=usize::MAX))?;
         let size = "a number of bytes, such as 512mb or 2gb";
-        let max_memory = said.take("max-memory", size, read_bytes)?;
-        let disk_reserve = said.take("disk-reserve", size, read_bytes)?;
-        let ends_with_parent = said.take("end-with-parent", "yes or no", flag)?;
-        let holds_version = said.take("hold-version", "yes or no", flag)?;
+        let max_memory = given.take("max-memory", size, read_bytes)?;
+        let disk_reserve = given.take("disk-reserve", size, read_bytes)?;
+        let ends_with_parent = given.take("end-with-parent", "yes or no", flag)?;
+        let holds_version = given.take("hold-version", "yes or no", flag)?;
 
         let own = id.unwrap_or(Id(1));
         let others = peers.keys().filter(|peer| **peer != own).count();
@@ -199,7 +200,7 @@ impl Settings {
         }
         let tls = match (purpose, &certificates, authorities) {
             // A client needs no certificate or key of its own, only the CA file to verify the server.
-            (Purpose::Ask, None, Some(file)) => Some(TlsFiles {
+            (Purpose::Client, None, Some(file)) => Some(TlsFiles {
                 certificates: file.clone(),
                 key: PathBuf::new(),
                 authorities: Some(file),
@@ -223,7 +224,7 @@ impl Settings {
             data,
             cluster,
             password,
-            no_password,
+            password_error,
             tls,
             http,
             max_clients: max_clients.unwrap_or(10_000),
@@ -343,12 +344,12 @@ fn read_password(
     file: Option<&Path>,
     variable: Option<OsString>,
 ) -> Result<Option<Password>, String> {
-    let (place, text) = match (file, variable) {
+    let (origin, text) = match (file, variable) {
         (Some(path), _) => {
-            let place = format!("--password-file {}", path.display());
-            let bytes = std::fs::read(path).map_err(|error| format!("{place}: {error}"))?;
-            let text = text::decode(&bytes).map_err(|problem| format!("{place}: {problem}"))?;
-            (place, text.to_owned())
+            let origin = format!("--password-file {}", path.display());
+            let bytes = std::fs::read(path).map_err(|error| format!("{origin}: {error}"))?;
+            let text = text::decode(&bytes).map_err(|problem| format!("{origin}: {problem}"))?;
+            (origin, text.to_owned())
         }
         (None, Some(value)) => {
             let text = value.into_string();
@@ -359,7 +360,7 @@ fn read_password(
     };
     let text = text.trim_end_matches(['\r', '\n']);
     if text.is_empty() || text.len() > 512 {
-        return Err(format!("{place}: expected a password of 1 to 512 bytes"));
+        return Err(format!("{origin}: expected a password of 1 to 512 bytes"));
     }
     Ok(Some(Password(text.to_owned())))
 }
@@ -391,8 +392,8 @@ mod tests {
     use super::*;
 
     fn read(line: &str, password: Option<&str>) -> Result<Settings, String> {
-        let mut said = Said::default();
-        said.in_arguments(line.split_whitespace().map(str::to_owned), &[])?;
+        let mut said = GivenOptions::default();
+        said.parse_arguments(line.split_whitespace().map(str::to_owned), &[])?;
         Settings::read(said, |_| password.map(OsString::from), Purpose::Serve)
     }
 
@@ -482,8 +483,10 @@ mod tests {
     fn a_password_is_compared_whole_and_never_shown() {
         let settings = read("--data d", Some("secret\n")).expect("sound");
         let password = settings.password.as_ref().expect("it is set");
-        assert!(password.is(b"secret"));
-        assert!(!password.is(b"secre") && !password.is(b"secret\n") && !password.is(b""));
+        assert!(password.matches(b"secret"));
+        assert!(
+            !password.matches(b"secre") && !password.matches(b"secret\n") && !password.matches(b"")
+        );
         assert!(!format!("{settings:?}").contains("secret"));
         assert!(read("--data d", Some("")).is_err());
     }

@@ -16,15 +16,15 @@ use signal_hook::low_level::pipe;
 pub struct Signals {
     /// A socket that becomes readable with each signal.
     pipe: UnixStream,
-    end: Arc<AtomicBool>,
+    shutdown: Arc<AtomicBool>,
     reload: Arc<AtomicBool>,
 }
 
 /// The actions that were requested by signals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct Requested {
     /// Whether SIGINT or SIGTERM has requested a graceful shutdown.
-    pub end: bool,
+    pub shutdown: bool,
     /// Whether SIGHUP has requested a reload of the TLS certificates and private keys.
     pub reload: bool,
 }
@@ -36,29 +36,34 @@ impl Signals {
     ///
     /// If the operating system reports an error.
     pub fn listen(registry: &Registry, token: Token) -> io::Result<Signals> {
-        let (asked, asking) = Pair::pair()?;
-        asked.set_nonblocking(true)?;
-        let (end, reload) = (Arc::default(), Arc::default());
+        let (reader, writer) = Pair::pair()?;
+        reader.set_nonblocking(true)?;
+        let (shutdown, reload) = (Arc::default(), Arc::default());
         for signal in [SIGINT, SIGTERM] {
-            // Make a second signal end the process at once. This handler exits if `end` is already set. It must be
-            // registered before the handler that sets `end`, because handlers run in registration order.
-            flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&end))?;
+            // Make a second signal end the process at once. This handler exits if `shutdown` is already set. It must be
+            // registered before the handler that sets `shutdown`, because handlers run in registration order.
+            flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&shutdown))?;
         }
-        for (signal, flag) in [(SIGINT, &end), (SIGTERM, &end), (SIGHUP, &reload)] {
+        for (signal, flag) in [(SIGINT, &shutdown), (SIGTERM, &shutdown), (SIGHUP, &reload)] {
             // Register the flag first, so that it is already set when the pipe wakes the event loop.
             flag::register(signal, Arc::clone(flag))?;
-            pipe::register(signal, asking.try_clone()?)?;
+            pipe::register(signal, writer.try_clone()?)?;
         }
-        let mut pipe = UnixStream::from_std(asked);
+        let mut pipe = UnixStream::from_std(reader);
         registry.register(&mut pipe, token, Interest::READABLE)?;
-        Ok(Signals { pipe, end, reload })
+        Ok(Signals {
+            pipe,
+            shutdown,
+            reload,
+        })
     }
 
-    /// Returns the actions that signals have requested since the last call. Once a stop is requested, `end` stays set.
-    pub fn take(&mut self) -> Asked {
+    /// Returns the actions that signals have requested since the last call. Once a stop is requested, `shutdown` stays
+    /// set.
+    pub fn take(&mut self) -> Requested {
         while matches!(self.pipe.read(&mut [0; 64]), Ok(count) if count > 0) {}
-        Asked {
-            end: self.end.load(Ordering::SeqCst),
+        Requested {
+            shutdown: self.shutdown.load(Ordering::SeqCst),
             reload: self.reload.swap(false, Ordering::SeqCst),
         }
     }

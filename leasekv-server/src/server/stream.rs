@@ -98,22 +98,22 @@ pub struct Output {
     /// The number of bytes at the beginning of `bytes` that are already sent.
     sent: usize,
     /// The capacity to which the buffer shrinks once everything has been sent.
-    kept_bytes: usize,
+    idle_capacity: usize,
 }
 
 impl Output {
-    /// Creates an empty buffer. Whenever everything has been sent, the capacity is reduced to `kept_bytes` if it is
+    /// Creates an empty buffer. Whenever everything has been sent, the capacity is reduced to `idle_capacity` if it is
     /// larger.
-    pub fn keeping(kept_bytes: usize) -> Output {
+    pub fn with_idle_capacity(idle_capacity: usize) -> Output {
         Output {
             bytes: Vec::new(),
             sent: 0,
-            kept_bytes,
+            idle_capacity,
         }
     }
 
     /// The underlying vector, to which new output is appended. It may begin with bytes that are already sent.
-    pub fn end(&mut self) -> &mut Vec<u8> {
+    pub fn buffer_mut(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }
 
@@ -146,7 +146,7 @@ impl Output {
             }
         }
         self.bytes.clear();
-        self.bytes.shrink_to(self.kept_bytes);
+        self.bytes.shrink_to(self.idle_capacity);
         self.sent = 0;
         match to.flush() {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(false),

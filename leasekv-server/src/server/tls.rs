@@ -47,7 +47,7 @@ impl Tls {
     /// # Errors
     ///
     /// As for [`read`](Self::read). The previous certificates and keys then stay in use.
-    pub fn read_again(&self, files: &TlsFiles) -> Result<(), String> {
+    pub fn reload(&self, files: &TlsFiles) -> Result<(), String> {
         *self.configs() = Configs::read(files)?;
         Ok(())
     }
@@ -118,7 +118,13 @@ impl Configs {
             .map_err(unusable)?;
         Ok(Configs {
             accepting: Arc::new(accepting),
-            opening: Some(Arc::new(opening(provider, authorities, own, key, path)?)),
+            opening: Some(Arc::new(client_config(
+                provider,
+                authorities,
+                own,
+                key,
+                path,
+            )?)),
         })
     }
 }
@@ -129,7 +135,7 @@ impl Configs {
 /// # Errors
 ///
 /// An error message: a file cannot be used, or the host is neither a valid name nor an IP address.
-pub fn ask(
+pub fn connect_blocking(
     files: &TlsFiles,
     socket: std::net::TcpStream,
     address: &str,
@@ -141,7 +147,7 @@ pub fn ask(
         let signed = WebPkiServerVerifier::builder_with_provider(authorities, provider.clone());
         signed.build().map_err(|error| problem(path, error))
     });
-    let known = Known {
+    let known = OwnOrSignedVerifier {
         own,
         signed: signed.transpose()?,
         algorithms: provider.signature_verification_algorithms,
@@ -162,13 +168,13 @@ pub fn ask(
 /// - the server's own certificate, for any host name;
 /// - a certificate signed by one of the cluster's CAs, if it matches the host name.
 #[derive(Debug)]
-struct Known {
+struct OwnOrSignedVerifier {
     own: CertificateDer<'static>,
     signed: Option<Arc<WebPkiServerVerifier>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for Known {
+impl ServerCertVerifier for OwnOrSignedVerifier {
     fn verify_server_cert(
         &self,
         shown: &CertificateDer<'_>,
@@ -225,7 +231,7 @@ fn server_name(address: &str) -> Result<ServerName<'static>, String> {
     name.map_err(|error| format!("{host}: {error}"))
 }
 
-fn opening(
+fn client_config(
     provider: Arc<CryptoProvider>,
     authorities: Arc<RootCertStore>,
     own: Vec<CertificateDer<'static>>,
@@ -245,7 +251,7 @@ fn opening(
 /// Reads a PEM file.
 fn read(path: &Path) -> Result<Vec<u8>, String> {
     let bytes = std::fs::read(path).map_err(|error| problem(path, error))?;
-    let text = text::without_mark(&bytes).map_err(|what| problem(path, what))?;
+    let text = text::strip_bom(&bytes).map_err(|what| problem(path, what))?;
     Ok(text.to_vec())
 }
 

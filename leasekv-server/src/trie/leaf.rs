@@ -44,7 +44,7 @@ impl<T: Item> Leaf<T> {
 
     /// The position of the first entry whose hash is not less than `hash`. All hashes in the leaf have the same
     /// highest `used_bits` bits.
-    pub(super) fn first(&self, hash: u64, used_bits: u32) -> usize {
+    pub(super) fn lower_bound(&self, hash: u64, used_bits: u32) -> usize {
         let entries = self.entries();
         let mut at = self.guess(hash, used_bits);
         while at > 0 && entries[at - 1].hash >= hash {
@@ -65,7 +65,7 @@ impl<T: Item> Leaf<T> {
 
     /// Searches for a key. Like `binary_search`, returns `Ok` with its position, or `Err` with the insertion point.
     pub(super) fn find(&self, hash: u64, key: &[u8], used_bits: u32) -> Result<usize, usize> {
-        let first = self.first(hash, used_bits);
+        let first = self.lower_bound(hash, used_bits);
         for (at, entry) in self.entries().iter().enumerate().skip(first) {
             if entry.hash != hash {
                 return Err(at);

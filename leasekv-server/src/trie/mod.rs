@@ -52,21 +52,21 @@ pub struct Trie<T> {
     root: Node<T>,
 }
 
-/// The position of a key, or its insertion point if the key is absent. Any change to the trie invalidates a `Place`.
+/// The position of a key, or its insertion point if the key is absent. Any change to the trie invalidates a `Position`.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct Position {
     hash: u64,
     /// The index in the leaf, as from `binary_search`: `Ok` for an existing key, `Err` for the insertion point.
     at: Result<usize, usize>,
 }
 
-impl Place {
+impl Position {
     pub fn hash(&self) -> u64 {
         self.hash
     }
 
     /// Whether the key exists.
-    pub fn is_taken(&self) -> bool {
+    pub fn is_occupied(&self) -> bool {
         self.at.is_ok()
     }
 }
@@ -121,70 +121,70 @@ impl<T: Item> Trie<T> {
             .map(|(hash, found)| found.leaf.touch_near(*hash, used_bits(found.level)));
         let read = read.fold(0, |all, read| all ^ read);
         let items = leaves.iter().map(|(hash, found)| {
-            let first = found.leaf.first(*hash, used_bits(found.level));
+            let first = found.leaf.lower_bound(*hash, used_bits(found.level));
             let entry = found.leaf.entries().get(first);
             entry.map_or(0, |entry| entry.item.touch())
         });
         black_box(items.fold(read, |all, read| all ^ read));
     }
 
-    pub fn find(&self, hash: u64, key: &[u8]) -> Place {
+    pub fn find(&self, hash: u64, key: &[u8]) -> Position {
         let Found { leaf, level } = self.leaf(hash);
         let at = leaf.find(hash, key, used_bits(level));
-        Place { hash, at }
+        Position { hash, at }
     }
 
     /// Returns the position of the first item that has this hash and meets a condition.
-    pub fn find_by(&self, hash: u64, is_wanted: impl Fn(&T) -> bool) -> Option<Place> {
+    pub fn find_by(&self, hash: u64, is_wanted: impl Fn(&T) -> bool) -> Option<Position> {
         let Found { leaf, level } = self.leaf(hash);
-        let first = leaf.first(hash, used_bits(level));
+        let first = leaf.lower_bound(hash, used_bits(level));
         let alike = leaf.entries()[first..]
             .iter()
             .take_while(|entry| entry.hash == hash);
         let number = alike.map(|entry| &entry.item).position(is_wanted)?;
-        Some(Place {
+        Some(Position {
             hash,
             at: Ok(first + number),
         })
     }
 
-    /// Whether a new key inserted at `place` would be the last in the trie. `false` if the key already exists.
-    pub fn is_last(&self, place: &Place) -> bool {
+    /// Whether a new key inserted at `position` would be the last in the trie. `false` if the key already exists.
+    pub fn is_last(&self, position: &Position) -> bool {
         let (mut node, mut level) = (&self.root, 0);
         while let Node::Branch(branch) = node {
-            let slot = slot(place.hash, level);
+            let slot = slot(position.hash, level);
             if branch.nodes[slot + 1..].iter().any(|node| node.len() > 0) {
                 return false;
             }
             node = &branch.nodes[slot];
             level += 1;
         }
-        place.at == Err(node.len())
+        position.at == Err(node.len())
     }
 
-    /// Returns the item at `place`, or `None` if `place` is vacant.
-    pub fn get(&self, place: &Place) -> Option<&T> {
-        let at = place.at.ok()?;
-        Some(&self.leaf(place.hash).leaf.entries()[at].item)
+    /// Returns the item at `position`, or `None` if `position` is vacant.
+    pub fn get(&self, position: &Position) -> Option<&T> {
+        let at = position.at.ok()?;
+        Some(&self.leaf(position.hash).leaf.entries()[at].item)
     }
 
-    /// Returns the item at `place`, which must be occupied. The caller must not change the item's key.
-    pub fn get_mut(&mut self, place: &Place) -> &mut T {
-        let at = place.at.expect("the key is there");
-        self.root.leaf_mut(place.hash).0.item_mut(at)
+    /// Returns the item at `position`, which must be occupied. The caller must not change the item's key.
+    pub fn get_mut(&mut self, position: &Position) -> &mut T {
+        let at = position.at.expect("the key is there");
+        self.root.leaf_mut(position.hash).0.item_mut(at)
     }
 
-    /// Inserts an item with a new key. `place` must be the result of calling `find` for that key.
-    pub fn insert(&mut self, place: &Place, item: T) {
-        let at = place.at.expect_err("the key is not there");
+    /// Inserts an item with a new key. `position` must be the result of calling `find` for that key.
+    pub fn insert(&mut self, position: &Position, item: T) {
+        let at = position.at.expect_err("the key is not there");
         let (mut node, mut level) = (&mut self.root, 0);
         while let Node::Branch(branch) = node {
             branch.len += 1;
-            node = &mut branch.nodes_mut()[slot(place.hash, level)];
+            node = &mut branch.nodes_mut()[slot(position.hash, level)];
             level += 1;
         }
         if let Node::Leaf(leaf) = node {
-            leaf.insert(at, place.hash, item);
+            leaf.insert(at, position.hash, item);
             if leaf.len() > MAX_LEAF {
                 node.split(level);
             }
@@ -192,19 +192,19 @@ impl<T: Item> Trie<T> {
     }
 
     /// Removes the item at a position. The key must exist.
-    pub fn remove(&mut self, place: &Place) -> T {
-        let at = place.at.expect("the key is there");
-        self.root.remove(place.hash, at, 0)
+    pub fn remove(&mut self, position: &Position) -> T {
+        let at = position.at.expect("the key is there");
+        self.root.remove(position.hash, at, 0)
     }
 
     /// Iterates over the items with this hash or a higher one, together with their hashes.
-    pub fn from_hash(&self, hash: u64) -> impl Iterator<Item = (u64, &T)> {
+    pub fn iter_from_hash(&self, hash: u64) -> impl Iterator<Item = (u64, &T)> {
         let Found { leaf, level } = self.leaf(hash);
-        self.at_leaf(hash, leaf.first(hash, used_bits(level)))
+        self.iter_from_leaf(hash, leaf.lower_bound(hash, used_bits(level)))
     }
 
     /// Iterates over the items with their hashes, beginning with the item at the index `start`.
-    pub fn from_number(&self, mut start: usize) -> impl Iterator<Item = (u64, &T)> {
+    pub fn iter_from_index(&self, mut start: usize) -> impl Iterator<Item = (u64, &T)> {
         let (mut node, mut level, mut hash) = (&self.root, 0, 0);
         while let Node::Branch(branch) = node {
             let mut slot = 0;
@@ -216,12 +216,12 @@ impl<T: Item> Trie<T> {
             hash |= (slot as u64) << (u64::BITS - used_bits(level + 1));
             level += 1;
         }
-        self.at_leaf(hash, start)
+        self.iter_from_leaf(hash, start)
     }
 
     /// Iterates over `(hash, item)` pairs, from the leaf for `hash` to the end of the trie. Skips the first `skipped`
     /// items.
-    fn at_leaf(&self, hash: u64, skipped: usize) -> impl Iterator<Item = (u64, &T)> {
+    fn iter_from_leaf(&self, hash: u64, skipped: usize) -> impl Iterator<Item = (u64, &T)> {
         let mut next = Some(hash);
         let leaves = std::iter::from_fn(move || {
             let hash = next?;
@@ -238,8 +238,8 @@ impl<T: Item> Trie<T> {
 
     /// Frees up to `leaves` leaves, and returns whether anything is left. Call it repeatedly to drop a huge trie
     /// without a long pause. After the first call, the trie must not be used for anything else.
-    pub fn dismantle(&mut self, leaves: usize) -> bool {
-        (0..leaves).all(|_| self.root.dismantle())
+    pub fn free_some(&mut self, leaves: usize) -> bool {
+        (0..leaves).all(|_| self.root.free_some())
     }
 }
 
@@ -319,14 +319,14 @@ impl<T: Item> Node<T> {
 
     /// Does one step of freeing this subtree: drops its rightmost leaf, or a whole branch if another trie shares it.
     /// Returns whether another step is needed.
-    fn dismantle(&mut self) -> bool {
+    fn free_some(&mut self) -> bool {
         match self {
             Node::Leaf(leaf) => leaf.touch_items(),
             Node::Branch(branch) => {
                 if let Some(nodes) = Arc::get_mut(&mut branch.nodes)
                     && let Some(last) = nodes.iter_mut().rfind(|node| node.len() > 0)
                 {
-                    last.dismantle();
+                    last.free_some();
                     return true;
                 }
             }

@@ -42,20 +42,20 @@ const HASHES: [fn(u64) -> u64; 4] = [
 ];
 
 fn put(trie: &mut Trie<Pair>, model: &mut Model, hash: u64, key: &[u8], number: u64) {
-    let place = trie.find(hash, key);
+    let position = trie.find(hash, key);
     let old = model.insert((hash, key.to_vec()), pair(key, number));
-    assert_eq!(trie.get(&place), old.as_ref());
-    match place.is_taken() {
-        true => *trie.get_mut(&place) = pair(key, number),
-        false => trie.insert(&place, pair(key, number)),
+    assert_eq!(trie.get(&position), old.as_ref());
+    match position.is_occupied() {
+        true => *trie.get_mut(&position) = pair(key, number),
+        false => trie.insert(&position, pair(key, number)),
     }
 }
 
 fn remove(trie: &mut Trie<Pair>, model: &mut Model, hash: u64, key: &[u8]) {
-    let place = trie.find(hash, key);
+    let position = trie.find(hash, key);
     let old = model.remove(&(hash, key.to_vec()));
-    assert_eq!(place.is_taken(), old.is_some());
-    assert_eq!(place.is_taken().then(|| trie.remove(&place)), old);
+    assert_eq!(position.is_occupied(), old.is_some());
+    assert_eq!(position.is_occupied().then(|| trie.remove(&position)), old);
 }
 
 /// Asserts that the trie is well-formed, and that it has the same items as the reference map `model`.
@@ -71,28 +71,29 @@ fn check(trie: &Trie<Pair>, model: &Model) {
         .collect();
     let len = all.len();
     for start in [0, 1, len / 3, len / 2, len.saturating_sub(1), len, len + 1] {
-        let behind = all.get(start..).unwrap_or_default();
+        let rest = all.get(start..).unwrap_or_default();
         assert!(
-            trie.from_number(start).eq(behind.iter().copied()),
+            trie.iter_from_index(start).eq(rest.iter().copied()),
             "from {start}"
         );
-        let hash = behind.first().map_or(u64::MAX, |&(hash, _)| hash);
+        let hash = rest.first().map_or(u64::MAX, |&(hash, _)| hash);
         let first = all.partition_point(|&(other, _)| other < hash);
         assert!(
-            trie.from_hash(hash).eq(all[first..].iter().copied()),
+            trie.iter_from_hash(hash).eq(all[first..].iter().copied()),
             "from {hash:x}"
         );
     }
     trie.prefetch(all.iter().step_by(97).map(|&(hash, _)| hash));
     for &(hash, pair) in all.iter().step_by(7) {
-        let place = trie.find(hash, pair.key());
-        assert_eq!(trie.get(&place), Some(pair));
+        let position = trie.find(hash, pair.key());
+        assert_eq!(trie.get(&position), Some(pair));
         let found = trie
             .find_by(hash, |other| other == pair)
             .expect("it is there");
         assert_eq!(trie.get(&found), Some(pair));
         assert_eq!(
-            trie.find_by(hash, |_| false).map(|place| place.hash()),
+            trie.find_by(hash, |_| false)
+                .map(|position| position.hash()),
             None
         );
     }
@@ -127,29 +128,29 @@ fn check_node(node: &Node<Pair>, level: u32, path: u64) {
 #[test]
 fn it_holds_what_a_plain_map_holds_and_so_do_its_copies() {
     for (seed, hash) in HASHES.into_iter().enumerate() {
-        let mut random = SmallRng::seed_from_u64(seed as u64);
+        let mut rng = SmallRng::seed_from_u64(seed as u64);
         let (mut trie, mut model) = (Trie::default(), Model::new());
         let mut copies: Vec<(Trie<Pair>, Model)> = Vec::new();
         // Grow and shrink the trie twice. Each phase is (number of changes, probability that a change is a removal).
         for (changes, removals) in [(20_000, 0.2), (30_000, 0.95), (10_000, 0.3), (60_000, 0.99)] {
             for _ in 0..changes {
-                let number = random.random_range(0..10_000);
+                let number = rng.random_range(0..10_000);
                 let key = format!("{number}");
-                match random.random_bool(removals) {
+                match rng.random_bool(removals) {
                     true => remove(&mut trie, &mut model, hash(number), key.as_bytes()),
                     false => {
-                        let value = random.random();
+                        let value = rng.random();
                         put(&mut trie, &mut model, hash(number), key.as_bytes(), value);
                     }
                 }
-                if random.random_ratio(1, 10_000) {
+                if rng.random_ratio(1, 10_000) {
                     copies.push((trie.clone(), model.clone()));
                 }
             }
             check(&trie, &model);
             for (mut copy, model) in copies.drain(copies.len() / 2..) {
                 check(&copy, &model);
-                while copy.dismantle(3) {}
+                while copy.free_some(3) {}
                 assert!(copy.is_empty());
             }
         }
@@ -172,9 +173,9 @@ fn items_come_in_order_and_each_is_the_last_one_then() {
         }
         let mut trie = Trie::default();
         for ((hash, key), pair) in &model {
-            let place = trie.find(*hash, key);
-            assert!(trie.is_last(&place));
-            trie.insert(&place, pair.clone());
+            let position = trie.find(*hash, key);
+            assert!(trie.is_last(&position));
+            trie.insert(&position, pair.clone());
             assert!(!trie.is_last(&trie.find(*hash, key)), "it is there");
         }
         check(&trie, &model);

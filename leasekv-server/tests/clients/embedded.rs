@@ -22,14 +22,14 @@ pub(crate) fn work<S: Store>(log: &Log, open: impl Fn() -> S + Sync) {
     thread::scope(|scope| {
         for worker in 0..WORKERS {
             let open = &open;
-            scope.spawn(move || work_alone(worker, log, open()));
+            scope.spawn(move || run_worker(worker, log, open()));
         }
     });
 }
 
-fn work_alone(worker: usize, log: &Log, mut store: impl Store) {
+fn run_worker(worker: usize, log: &Log, mut store: impl Store) {
     let mut number = 0;
-    let mut ask = |key: String, value: Option<String>| {
+    let mut submit = |key: String, value: Option<String>| {
         let request = Request {
             worker,
             number,
@@ -51,14 +51,14 @@ fn work_alone(worker: usize, log: &Log, mut store: impl Store) {
         if log.is_over() {
             break;
         }
-        ask(
+        submit(
             format!("{worker}.{}", turn % KEYS),
             Some(format!("{worker}.{turn}")),
         );
-        ask(format!("{}.{}", turn % WORKERS, turn % KEYS), None);
+        submit(format!("{}.{}", turn % WORKERS, turn % KEYS), None);
     }
     for key in 0..WORKERS * KEYS {
-        ask(format!("{}.{}", key % WORKERS, key / WORKERS), None);
+        submit(format!("{}.{}", key % WORKERS, key / WORKERS), None);
     }
 }
 
@@ -77,7 +77,7 @@ impl RedisRs {
         RedisRs { client, connection }
     }
 
-    fn ask<T>(&mut self, ask: impl Fn(&mut ClusterConnection) -> RedisResult<T>) -> T {
+    fn submit<T>(&mut self, ask: impl Fn(&mut ClusterConnection) -> RedisResult<T>) -> T {
         loop {
             match ask(&mut self.connection) {
                 Ok(answer) => return answer,
@@ -92,11 +92,11 @@ impl RedisRs {
 
 impl Store for RedisRs {
     fn set(&mut self, key: &str, value: &str) {
-        self.ask(|connection| connection.set::<_, _, ()>(key, value));
+        self.submit(|connection| connection.set::<_, _, ()>(key, value));
     }
 
     fn get(&mut self, key: &str) -> Option<String> {
-        self.ask(|connection| connection.get(key))
+        self.submit(|connection| connection.get(key))
     }
 }
 
@@ -113,7 +113,7 @@ impl RedisCli {
         }
     }
 
-    fn ask(&mut self, words: &[&str]) -> String {
+    fn submit(&mut self, words: &[&str]) -> String {
         loop {
             let port = self.servers[0].port().to_string();
             let mut command = Command::new("redis-cli");
@@ -130,10 +130,10 @@ impl RedisCli {
 
 impl Store for RedisCli {
     fn set(&mut self, key: &str, value: &str) {
-        assert_eq!(self.ask(&["SET", key, value]), "OK");
+        assert_eq!(self.submit(&["SET", key, value]), "OK");
     }
 
     fn get(&mut self, key: &str) -> Option<String> {
-        Some(self.ask(&["GET", key]))
+        Some(self.submit(&["GET", key]))
     }
 }

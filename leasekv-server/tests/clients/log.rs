@@ -47,14 +47,14 @@ impl Log {
     }
 
     /// Returns a guard. When it is dropped, the workers stop.
-    pub(crate) fn until_dropped(&self) -> impl Drop {
-        struct Over<'a>(&'a AtomicBool);
-        impl Drop for Over<'_> {
+    pub(crate) fn stop_on_drop(&self) -> impl Drop {
+        struct StopGuard<'a>(&'a AtomicBool);
+        impl Drop for StopGuard<'_> {
             fn drop(&mut self) {
                 self.0.store(true, Ordering::Relaxed);
             }
         }
-        Over(&self.is_over)
+        StopGuard(&self.is_over)
     }
 
     /// Adds a request or reply to the history. `line` is the JSON that a client script has printed for it.
@@ -72,16 +72,16 @@ impl Log {
 
     /// Logs that a worker sends a request.
     pub(crate) fn invoke(&self, request: Request<'_>) {
-        self.note("invoke", request, request.value.map(Value::from));
+        self.record("invoke", request, request.value.map(Value::from));
     }
 
     /// Logs the reply to a request. `found` is the value that a get has returned.
     pub(crate) fn answer(&self, request: Request<'_>, found: Option<String>) {
         let found = request.value.is_none().then(|| Value::from(found));
-        self.note("ok", request, found);
+        self.record("ok", request, found);
     }
 
-    fn note(&self, event: &str, request: Request<'_>, value: Option<Value>) {
+    fn record(&self, event: &str, request: Request<'_>, value: Option<Value>) {
         let Request {
             worker,
             number,

@@ -52,52 +52,52 @@ const WORKERS: usize = 4;
 /// The number of keys that each worker writes.
 const KEYS: usize = 3;
 /// The number of replies that each client must receive before the test injects the next fault.
-const ANSWERS: usize = 25;
+const ANSWERS_PER_FAULT: usize = 25;
 
 /// A function that runs Redis clients against the given servers until the test ends.
-type Work = fn(&[SocketAddr], &Log);
+type Workload = fn(&[SocketAddr], &Log);
 
 fn main() {
     let arguments = Arguments::from_args();
-    let has_python = runs("python3", &["-c", "import redis.cluster"]);
-    let has_node = runs("node", &["-e", "require('ioredis')"]);
-    let has_node_redis = has_node && runs("node", &["-e", "require('redis')"]);
+    let has_python = succeeds("python3", &["-c", "import redis.cluster"]);
+    let has_node = succeeds("node", &["-e", "require('ioredis')"]);
+    let has_node_redis = has_node && succeeds("node", &["-e", "require('redis')"]);
     let trials = vec![
-        trial("redis_rs", true, |servers, log| {
+        failover_trial("redis_rs", true, |servers, log| {
             embedded::work(log, || embedded::RedisRs::new(servers));
         }),
-        trial(
+        failover_trial(
             "redis_cli",
-            runs("redis-cli", &["--version"]),
+            succeeds("redis-cli", &["--version"]),
             |servers, log| {
                 embedded::work(log, || embedded::RedisCli::new(servers));
             },
         ),
-        trial("redis_py", has_python, |servers, log| {
+        failover_trial("redis_py", has_python, |servers, log| {
             script::run("python3", "redis_py.py", "cluster", servers, log);
         }),
-        trial("redis_py_sentinel", has_python, |servers, log| {
+        failover_trial("redis_py_sentinel", has_python, |servers, log| {
             script::run("python3", "redis_py.py", "sentinel", servers, log);
         }),
-        trial("ioredis", has_node, |servers, log| {
+        failover_trial("ioredis", has_node, |servers, log| {
             script::run("node", "ioredis.js", "cluster", servers, log);
         }),
-        trial("ioredis_sentinel", has_node, |servers, log| {
+        failover_trial("ioredis_sentinel", has_node, |servers, log| {
             script::run("node", "ioredis.js", "sentinel", servers, log);
         }),
-        everyday("python3", "everyday.py", has_python),
-        everyday("node", "everyday.js", has_node_redis),
-        everyday("python3", "scripts.py", has_python),
-        everyday("node", "scripts.js", has_node_redis),
+        dead_follower_trial("python3", "everyday.py", has_python),
+        dead_follower_trial("node", "everyday.js", has_node_redis),
+        dead_follower_trial("python3", "scripts.py", has_python),
+        dead_follower_trial("node", "scripts.js", has_node_redis),
     ];
     let trials = trials.into_iter().chain([
-        databases("python3", "databases.py", has_python),
-        databases("node", "databases.js", has_node_redis),
-        interrupted("node", "frozen.js", has_node_redis, |cluster, leader| {
+        databases_trial("python3", "databases.py", has_python),
+        databases_trial("node", "databases.js", has_node_redis),
+        stopped_leader_trial("node", "frozen.js", has_node_redis, |cluster, leader| {
             cluster.signal(leader, Signal::STOP);
         }),
-        interrupted("python3", "libraries.py", has_python, Cluster::kill),
-        interrupted("node", "libraries.js", has_node_redis, Cluster::kill),
+        stopped_leader_trial("python3", "libraries.py", has_python, Cluster::kill),
+        stopped_leader_trial("node", "libraries.js", has_node_redis, Cluster::kill),
     ]);
     // The tests of job queue libraries are slow, so start them first.
     let trials = queues::trials().into_iter().chain(trials);
@@ -105,15 +105,15 @@ fn main() {
 }
 
 /// Whether a program is installed and succeeds with these arguments.
-fn runs(program: &str, arguments: &[&str]) -> bool {
+fn succeeds(program: &str, arguments: &[&str]) -> bool {
     let mut command = Command::new(program);
     command.args(arguments);
     command.stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
 }
 
-fn trial(client: &str, is_there: bool, work: Work) -> Trial {
-    let name = match is_there {
+fn failover_trial(client: &str, is_installed: bool, work: Workload) -> Trial {
+    let name = match is_installed {
         true => client.to_owned(),
         false => format!("{client} (ignored: it is not installed)"),
     };
@@ -121,39 +121,42 @@ fn trial(client: &str, is_there: bool, work: Work) -> Trial {
         outlives_leaders(work);
         Ok::<(), Failed>(())
     };
-    Trial::test(name, test).with_ignored_flag(!is_there)
+    Trial::test(name, test).with_ignored_flag(!is_installed)
 }
 
 /// Creates a test that kills one of two followers, and then runs a client script. The script's arguments are the ports
 /// of the leader and the surviving follower.
-fn everyday(program: &'static str, script: &'static str, is_there: bool) -> Trial {
-    let name = match is_there {
+fn dead_follower_trial(program: &'static str, script: &'static str, is_installed: bool) -> Trial {
+    let name = match is_installed {
         true => script.to_owned(),
         false => format!("{script} (ignored: its clients are not installed)"),
     };
     let test = move || {
         let mut cluster = Cluster::start(3, &[]);
         let leader = cluster.leader();
-        let places = [leader, (leader + 1) % 3];
+        let positions = [leader, (leader + 1) % 3];
         cluster.kill((leader + 2) % 3);
-        for place in places {
+        for position in positions {
             cluster::wait_until("the dead one is noticed", || {
-                let nodes = cluster.client(place).ask(&["CLUSTER", "NODES"]).text();
+                let nodes = cluster
+                    .client(position)
+                    .submit(&["CLUSTER", "NODES"])
+                    .text();
                 (nodes.matches("fail").count() == 1).then_some(())
             });
         }
         let mut command = Command::new(program);
         command.arg(path_of(script));
-        command.args(places.map(|place| cluster.address(place).port().to_string()));
+        command.args(positions.map(|position| cluster.address(position).port().to_string()));
         run(command)
     };
-    Trial::test(name, test).with_ignored_flag(!is_there)
+    Trial::test(name, test).with_ignored_flag(!is_installed)
 }
 
-/// Creates a test of Redis' numbered databases, which runs `script` against a single server. `is_there` says whether
-/// the script's client libraries are installed.
-fn databases(program: &'static str, script: &'static str, is_there: bool) -> Trial {
-    let name = match is_there {
+/// Creates a test of Redis' numbered databases, which runs `script` against a single server. `is_installed` says
+/// whether the script's client libraries are installed.
+fn databases_trial(program: &'static str, script: &'static str, is_installed: bool) -> Trial {
+    let name = match is_installed {
         true => script.to_owned(),
         false => format!("{script} (ignored: its clients are not installed)"),
     };
@@ -164,30 +167,30 @@ fn databases(program: &'static str, script: &'static str, is_there: bool) -> Tri
         command.arg(server.address(0).port().to_string());
         run(command)
     };
-    Trial::test(name, test).with_ignored_flag(!is_there)
+    Trial::test(name, test).with_ignored_flag(!is_installed)
 }
 
 /// Creates a test that stops the leader while a client script runs. The script prints "ready" and waits. The test then
 /// stops the leader with `stop`, and closes the script's stdin to let it continue.
 ///
 /// The script's arguments are the ports of the two followers and then of the leader.
-fn interrupted(
+fn stopped_leader_trial(
     program: &'static str,
     script: &'static str,
-    is_there: bool,
+    is_installed: bool,
     stop: fn(&mut Cluster, usize),
 ) -> Trial {
-    let name = match is_there {
+    let name = match is_installed {
         true => script.to_owned(),
         false => format!("{script} (ignored: its clients are not installed)"),
     };
     let test = move || {
         let mut cluster = Cluster::start(3, &[]);
         let leader = cluster.leader();
-        let places = [leader + 1, leader + 2, leader].map(|place| place % 3);
+        let positions = [leader + 1, leader + 2, leader].map(|position| position % 3);
         let mut command = Command::new(program);
         command.arg(path_of(script));
-        command.args(places.map(|place| cluster.address(place).port().to_string()));
+        command.args(positions.map(|position| cluster.address(position).port().to_string()));
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().expect("it is installed");
         let mut stdout = BufReader::new(child.stdout.take().expect("a pipe"));
@@ -205,7 +208,7 @@ fn interrupted(
         assert!(ended.expect("it ends by itself").success());
         Ok(())
     };
-    Trial::test(name, test).with_ignored_flag(!is_there)
+    Trial::test(name, test).with_ignored_flag(!is_installed)
 }
 
 fn run(mut command: Command) -> Result<(), Failed> {
@@ -222,25 +225,25 @@ fn path_of(script: &str) -> PathBuf {
         .collect()
 }
 
-fn outlives_leaders(work: Work) {
+fn outlives_leaders(work: Workload) {
     let mut cluster = Cluster::start(3, &[]);
     cluster.leader();
-    let servers: Vec<SocketAddr> = (0..3).map(|place| cluster.address(place)).collect();
+    let servers: Vec<SocketAddr> = (0..3).map(|position| cluster.address(position)).collect();
     let log = Log::new();
     thread::scope(|scope| {
         // The clients must also stop if this thread panics. Otherwise the test would never end.
-        let over = log.until_dropped();
+        let over = log.stop_on_drop();
         scope.spawn(|| work(&servers, &log));
-        log.await_answers(ANSWERS);
+        log.await_answers(ANSWERS_PER_FAULT);
         for is_killed in [true, false, true] {
             let leader = cluster.leader();
             match is_killed {
                 true => cluster.kill(leader),
                 false => assert!(cluster.terminate(leader).success()),
             }
-            log.await_answers(ANSWERS);
+            log.await_answers(ANSWERS_PER_FAULT);
             cluster.restart(leader);
-            log.await_answers(ANSWERS);
+            log.await_answers(ANSWERS_PER_FAULT);
         }
         drop(over);
     });

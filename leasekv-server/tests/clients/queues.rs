@@ -17,7 +17,7 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, wait_until};
-use crate::{path_of, runs};
+use crate::{path_of, succeeds};
 
 /// The number of jobs that the test enqueues as one batch.
 const JOBS: usize = 10;
@@ -29,7 +29,7 @@ struct Library {
     package: &'static str,
     example: &'static str,
     /// A Redis key that exists while an interrupted job is waiting to be retried.
-    pending: &'static str,
+    pending_key: &'static str,
     /// The number of jobs that the library may lose after acknowledging them.
     max_lost: usize,
     /// The number of duplicate job runs that the test tolerates.
@@ -51,37 +51,41 @@ const LIBRARIES: [Library; 8] = [
     Library {
         max_repeated: 1,
         restart: Restart::IfEnded,
-        ..exact("arq", "arq_jobs.py", "arq:queue")
+        ..exactly_once("arq", "arq_jobs.py", "arq:queue")
     },
-    exact("bullmq", "bullmq.js", "bull:example:active"),
-    exact("bull", "bull.js", "bull:example:active"),
-    exact("bee-queue", "bee_queue.js", "bq:example:active"),
+    exactly_once("bullmq", "bullmq.js", "bull:example:active"),
+    exactly_once("bull", "bull.js", "bull:example:active"),
+    exactly_once("bee-queue", "bee_queue.js", "bq:example:active"),
     Library {
         max_lost: 1,
         max_repeated: 1,
-        ..exact("celery", "celery_jobs.py", "celery")
+        ..exactly_once("celery", "celery_jobs.py", "celery")
     },
     Library {
         restart: Restart::ToFreeJobs,
-        ..exact("dramatiq", "dramatiq_jobs.py", "dramatiq:default.msgs")
+        ..exactly_once("dramatiq", "dramatiq_jobs.py", "dramatiq:default.msgs")
     },
     Library {
         max_lost: 1,
         restart: Restart::IfEnded,
-        ..exact("rq", "rq_jobs.py", "rq:queue:default")
+        ..exactly_once("rq", "rq_jobs.py", "rq:queue:default")
     },
     Library {
         max_lost: 1,
-        ..exact("huey", "huey_jobs.py", "huey.redis.example")
+        ..exactly_once("huey", "huey_jobs.py", "huey.redis.example")
     },
 ];
 
 /// Describes a library that runs each job exactly once, and whose worker never needs a restart.
-const fn exact(package: &'static str, example: &'static str, pending: &'static str) -> Library {
+const fn exactly_once(
+    package: &'static str,
+    example: &'static str,
+    pending_key: &'static str,
+) -> Library {
     Library {
         package,
         example,
-        pending,
+        pending_key,
         max_lost: 0,
         max_repeated: 0,
         restart: Restart::Never,
@@ -90,8 +94,8 @@ const fn exact(package: &'static str, example: &'static str, pending: &'static s
 
 pub(crate) fn trials() -> [Trial; LIBRARIES.len()] {
     LIBRARIES.map(|library| {
-        let is_there = library.is_installed();
-        let name = match is_there {
+        let is_installed = library.is_installed();
+        let name = match is_installed {
             true => format!("queues/{}", library.example),
             false => format!("queues/{} (ignored: it is not installed)", library.example),
         };
@@ -99,7 +103,7 @@ pub(crate) fn trials() -> [Trial; LIBRARIES.len()] {
             jobs_outlive_leaders(library);
             Ok(())
         };
-        Trial::test(name, test).with_ignored_flag(!is_there)
+        Trial::test(name, test).with_ignored_flag(!is_installed)
     })
 }
 
@@ -135,7 +139,7 @@ fn jobs_outlive_leaders(library: Library) {
     }
     queue.wait("no interrupted job is left", |_| {
         let mut client = cluster.client(cluster.leader());
-        client.ask(&["TYPE", library.pending]).text() == "none"
+        client.submit(&["TYPE", library.pending_key]).text() == "none"
     });
 
     // Add a final batch, which queues up behind any retried jobs. Once its last job has run, the queue is drained.
@@ -171,7 +175,7 @@ impl Library {
     fn is_installed(&self) -> bool {
         let package = self.package;
         if !self.is_python() {
-            return runs("node", &["-e", &format!("require.resolve('{package}')")]);
+            return succeeds("node", &["-e", &format!("require.resolve('{package}')")]);
         }
         let find = format!("from importlib.util import find_spec; assert find_spec('{package}')");
         let output = self.interpreter().args(["-c", &find]).output();
@@ -257,7 +261,7 @@ impl Queue {
         });
         let mut command = library.interpreter();
         command.arg(path_of("queues").join(library.example));
-        command.args((0..3).map(|place| cluster.address(place).port().to_string()));
+        command.args((0..3).map(|position| cluster.address(position).port().to_string()));
         command.stdin(Stdio::piped()).stdout(stdout).stderr(stderr);
         let producer = command.process_group(0).env("ROLE", "producer").spawn();
         let producer = Process(producer.expect("it is installed"));

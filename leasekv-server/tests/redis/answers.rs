@@ -15,7 +15,7 @@ use rand::{RngExt, SeedableRng};
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::server::{Redis, written};
+use crate::server::{Redis, encode_request};
 
 const SEQUENCES: u64 = 2000;
 const COMMANDS: usize = 40;
@@ -27,7 +27,7 @@ const COMMANDS: usize = 40;
 /// - A is an expiry time in seconds since 1970, and B one in milliseconds.
 ///
 /// Every expiry time is in the past or far in the future, so a key expires either at once or after the test.
-const FORMS: [&str; 82] = [
+const TEMPLATES: [&str; 82] = [
     "get K",
     "get K",
     "get K",
@@ -174,20 +174,16 @@ fn words(kind: char) -> &'static [&'static str] {
 }
 
 /// Returns a random command, most likely a valid one.
-pub(crate) fn command(chance: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
-    let form = FORMS.choose(chance).expect("one").split(' ');
-    let mut command: Vec<Vec<u8>> = form
+pub(crate) fn command(rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
+    let template = TEMPLATES.choose(rng).expect("one").split(' ');
+    let mut command: Vec<Vec<u8>> = template
         .map(|word| {
             let kind = word.chars().next().expect("no word is empty");
-            words(kind)
-                .choose(chance)
-                .unwrap_or(&word)
-                .as_bytes()
-                .to_vec()
+            words(kind).choose(rng).unwrap_or(&word).as_bytes().to_vec()
         })
         .collect();
-    let at = chance.random_range(0..=command.len());
-    match chance.random_range(0..30) {
+    let at = rng.random_range(0..=command.len());
+    match rng.random_range(0..30) {
         0 if at > 0 && at < command.len() => {
             command.remove(at);
         }
@@ -228,8 +224,8 @@ impl Both {
         let mut requests = Vec::new();
         commands
             .iter()
-            .for_each(|command| written(command, &mut requests));
-        written(&["ECHO", "this was all."], &mut requests);
+            .for_each(|command| encode_request(command, &mut requests));
+        encode_request(&["ECHO", "this was all."], &mut requests);
         self.redis.write_all(&requests).expect("it takes all");
         let mut answers = Vec::new();
         while !answers.ends_with(END) {
@@ -259,7 +255,7 @@ impl Both {
     }
 }
 
-pub(crate) fn shown(commands: &[Vec<Vec<u8>>]) -> String {
+pub(crate) fn format_commands(commands: &[Vec<Vec<u8>>]) -> String {
     let mut text = String::new();
     for command in commands {
         for word in command {
@@ -274,26 +270,26 @@ pub(crate) fn compare(protocol: Protocol) {
     let redis = Redis::start();
     let mut both = Both::new(&redis, protocol);
     for seed in 0..SEQUENCES {
-        let mut chance = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut commands = vec![vec![b"flushall".to_vec()]];
-        commands.extend((0..COMMANDS).map(|_| command(&mut chance)));
+        commands.extend((0..COMMANDS).map(|_| command(&mut rng)));
         let mut keyspace = Keyspace::new(seed);
         keyspace.set_time(now_ms());
         let answers = both.theirs(&commands);
-        let late_ms = now_ms() - keyspace.time_ms();
+        let elapsed_ms = now_ms() - keyspace.time_ms();
         let mut theirs = &answers[..];
         for (number, command) in commands.iter().enumerate() {
             let ours = both.ours(&mut keyspace, command);
             let used = match theirs.starts_with(&ours) {
                 true => Some(ours.len()),
-                false => same_but_for_time_and_order(command, &ours, theirs, late_ms),
+                false => same_but_for_time_and_order(command, &ours, theirs, elapsed_ms),
             };
             let Some(used) = used else {
                 panic!(
                     "seed {seed}: we answer {:?} and Redis {:?} after\n{}",
                     String::from_utf8_lossy(&ours),
                     String::from_utf8_lossy(&theirs[..theirs.len().min(200)]),
-                    shown(&commands[..=number])
+                    format_commands(&commands[..=number])
                 );
             };
             theirs = &theirs[used..];
@@ -308,14 +304,13 @@ pub(crate) fn compare_transactions() {
     let redis = Redis::start();
     let mut both = Both::new(&redis, Protocol::Resp2);
     for seed in 0..SEQUENCES {
-        let mut chance = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut keyspace = Keyspace::new(seed);
         keyspace.set_time(now_ms());
-        both.theirs(&lines(&["flushall"]));
+        both.theirs(&parse_commands(&["flushall"]));
         for _ in 0..TRANSACTIONS {
-            let count = chance.random_range(0..10);
-            let mut commands: Vec<Vec<Vec<u8>>> =
-                (0..count).map(|_| command(&mut chance)).collect();
+            let count = rng.random_range(0..10);
+            let mut commands: Vec<Vec<Vec<u8>>> = (0..count).map(|_| command(&mut rng)).collect();
             // Leave out commands that cannot be queued in a transaction. The module `connections` tests how the server
             // refuses them.
             commands.retain(|command| {
@@ -327,9 +322,14 @@ pub(crate) fn compare_transactions() {
                 let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
                 pack(&args, &mut packed);
             }
-            let requests = [&lines(&["multi"]), &commands[..], &lines(&["exec"])].concat();
+            let requests = [
+                &parse_commands(&["multi"]),
+                &commands[..],
+                &parse_commands(&["exec"]),
+            ]
+            .concat();
             let theirs = both.theirs(&requests);
-            let late_ms = now_ms() - keyspace.time_ms();
+            let elapsed_ms = now_ms() - keyspace.time_ms();
             let mut ours = Vec::new();
             let mut reply = Reply::new(Protocol::Resp2, &mut ours);
             keyspace.write(&EXEC_WRITES, &[b"exec", &packed], &mut reply);
@@ -343,15 +343,15 @@ pub(crate) fn compare_transactions() {
                 let (_, bytes) = decode(ours).expect("a reply").expect("a whole one");
                 let used = match theirs.starts_with(&ours[..bytes]) {
                     true => Some(bytes),
-                    false => same_but_for_time_and_order(command, ours, theirs, late_ms),
+                    false => same_but_for_time_and_order(command, ours, theirs, elapsed_ms),
                 };
                 let Some(used) = used else {
                     panic!(
                         "seed {seed}: we answer {:?} and Redis {:?} to {}in\n{}",
                         String::from_utf8_lossy(&ours[..bytes]),
                         String::from_utf8_lossy(&theirs[..theirs.len().min(200)]),
-                        shown(std::slice::from_ref(command)),
-                        shown(&commands)
+                        format_commands(std::slice::from_ref(command)),
+                        format_commands(&commands)
                     );
                 };
                 (ours, theirs) = (&ours[bytes..], &theirs[used..]);
@@ -364,12 +364,12 @@ pub(crate) fn compare_transactions() {
 /// Compares our reply with Redis' reply. Ignores the order of keys, small differences in expiry times, and the results
 /// of `RANDOMKEY` and `DBSIZE`. If the replies match, returns the number of bytes consumed from `theirs`.
 ///
-/// `late_ms` is the time from setting our keyspace's clock until Redis' replies had arrived.
+/// `elapsed_ms` is the time from setting our keyspace's clock until Redis' replies had arrived.
 fn same_but_for_time_and_order(
     command: &[Vec<u8>],
     ours: &[u8],
     theirs: &[u8],
-    late_ms: u64,
+    elapsed_ms: u64,
 ) -> Option<usize> {
     let name = look_up(&command.iter().map(Vec::as_slice).collect::<Vec<_>>())
         .ok()?
@@ -377,18 +377,19 @@ fn same_but_for_time_and_order(
     let (theirs, bytes) = decode(theirs).ok()??;
     let (ours, _) = decode(ours).ok()??;
     let is_same = match (name, ours, theirs) {
-        // Our clock stands still during the test while Redis' clock runs, so Redis' TTL may be up to `late_ms` lower.
+        // Our clock stands still during the test while Redis' clock runs, so Redis' TTL may be up to `elapsed_ms`
+        // lower.
         (Command::Pttl, OwnedFrame::Integer(ours), OwnedFrame::Integer(theirs)) => {
-            ours > 0 && (0..=late_ms as i64).contains(&(ours - theirs))
+            ours > 0 && (0..=elapsed_ms as i64).contains(&(ours - theirs))
         }
         (Command::Ttl, OwnedFrame::Integer(ours), OwnedFrame::Integer(theirs)) => {
-            ours > 0 && (0..=late_ms as i64 / 1000 + 1).contains(&(ours - theirs))
+            ours > 0 && (0..=elapsed_ms as i64 / 1000 + 1).contains(&(ours - theirs))
         }
         (Command::Pexpiretime, OwnedFrame::Integer(ours), OwnedFrame::Integer(theirs)) => {
-            ours > 0 && (0..=late_ms as i64).contains(&(theirs - ours))
+            ours > 0 && (0..=elapsed_ms as i64).contains(&(theirs - ours))
         }
         (Command::Expiretime, OwnedFrame::Integer(ours), OwnedFrame::Integer(theirs)) => {
-            ours > 0 && (0..=late_ms as i64 / 1000 + 1).contains(&(theirs - ours))
+            ours > 0 && (0..=elapsed_ms as i64 / 1000 + 1).contains(&(theirs - ours))
         }
         (Command::Randomkey, OwnedFrame::BulkString(_), OwnedFrame::BulkString(_)) => true,
         (Command::Dbsize, OwnedFrame::Integer(_), OwnedFrame::Integer(_)) => true,
@@ -398,7 +399,7 @@ fn same_but_for_time_and_order(
         // Our SCAN cursors differ from Redis' cursors. So replies can be compared only for cursor 0.
         (Command::Scan, ..) if command[1] != b"0" => true,
         (Command::Scan, OwnedFrame::Array(ours), OwnedFrame::Array(theirs)) => {
-            parts(ours) == parts(theirs)
+            scan_parts(ours) == scan_parts(theirs)
         }
         _ => false,
     };
@@ -412,7 +413,7 @@ fn sorted(frames: Vec<OwnedFrame>) -> Vec<String> {
 }
 
 /// Splits a SCAN reply into its cursor and its keys, and sorts the keys.
-fn parts(frames: Vec<OwnedFrame>) -> Vec<Vec<String>> {
+fn scan_parts(frames: Vec<OwnedFrame>) -> Vec<Vec<String>> {
     let part = |frame| match frame {
         OwnedFrame::Array(keys) => sorted(keys),
         other => vec![format!("{other:?}")],
@@ -420,7 +421,7 @@ fn parts(frames: Vec<OwnedFrame>) -> Vec<Vec<String>> {
     frames.into_iter().map(part).collect()
 }
 
-pub(crate) fn lines(lines: &[&str]) -> Vec<Vec<Vec<u8>>> {
+pub(crate) fn parse_commands(lines: &[&str]) -> Vec<Vec<Vec<u8>>> {
     let words = |line: &&str| {
         line.split(' ')
             .map(|word| word.as_bytes().to_vec())
@@ -429,7 +430,7 @@ pub(crate) fn lines(lines: &[&str]) -> Vec<Vec<Vec<u8>>> {
     lines.iter().map(words).collect()
 }
 
-fn same(both: &mut Both, commands: &[Vec<Vec<u8>>]) {
+fn assert_same(both: &mut Both, commands: &[Vec<Vec<u8>>]) {
     let mut keyspace = Keyspace::new(0);
     for command in commands {
         let ours = both.ours(&mut keyspace, command);
@@ -442,7 +443,7 @@ fn same(both: &mut Both, commands: &[Vec<Vec<u8>>]) {
 
 /// Compares our replies to `COMMAND INFO` and similar requests with Redis' replies. Skips container commands such as
 /// `CLIENT`. Also skips `SET` and `GETEX`, because Redis adds notes to their key specifications.
-pub(crate) fn compare_the_table() {
+pub(crate) fn compare_command_info() {
     let redis = Redis::start();
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let mut both = Both::new(&redis, protocol);
@@ -453,11 +454,14 @@ pub(crate) fn compare_the_table() {
             config|get discard echo exec hello info multi ping psubscribe punsubscribe quit readonly readwrite role select shutdown \
             subscribe time unsubscribe unwatch watch";
         for name in names.split_whitespace() {
-            same(&mut both, &lines(&[&format!("COMMAND INFO {name} zqxj")]));
+            assert_same(
+                &mut both,
+                &parse_commands(&[&format!("COMMAND INFO {name} zqxj")]),
+            );
         }
-        same(
+        assert_same(
             &mut both,
-            &lines(&[
+            &parse_commands(&[
                 "command getkeys get",
                 "command getkeys get a",
                 "command getkeys get a b",
@@ -484,13 +488,15 @@ pub(crate) fn compare_sums() {
     const SUMS: usize = 200_000;
     let redis = Redis::start();
     let mut both = Both::new(&redis, Protocol::Resp2);
-    let mut chance = Xoshiro256PlusPlus::seed_from_u64(1);
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
     let mut keyspace = Keyspace::new(0);
     for _ in 0..SUMS / 1000 {
-        let pairs = (0..1000).map(|_| (decimal(&mut chance), decimal(&mut chance)));
+        let pairs = (0..1000).map(|_| (decimal(&mut rng), decimal(&mut rng)));
         let pairs: Vec<_> = pairs.collect();
         let commands: Vec<_> = (pairs.iter())
-            .flat_map(|(a, b)| lines(&[&format!("set a {a}"), &format!("incrbyfloat a {b}")]))
+            .flat_map(|(a, b)| {
+                parse_commands(&[&format!("set a {a}"), &format!("incrbyfloat a {b}")])
+            })
             .collect();
         let answers = both.theirs(&commands);
         let mut theirs = &answers[..];
@@ -509,23 +515,23 @@ pub(crate) fn compare_sums() {
 }
 
 /// A random decimal number in one of the forms that programs send.
-fn decimal(chance: &mut Xoshiro256PlusPlus) -> String {
-    let sign = ["", "-"].choose(chance).expect("one");
-    let digits = |chance: &mut Xoshiro256PlusPlus, most| {
-        let count = chance.random_range(1..=most);
-        let digits = (0..count).map(|_| char::from(chance.random_range(b'0'..=b'9')));
+fn decimal(rng: &mut Xoshiro256PlusPlus) -> String {
+    let sign = ["", "-"].choose(rng).expect("one");
+    let digits = |rng: &mut Xoshiro256PlusPlus, most| {
+        let count = rng.random_range(1..=most);
+        let digits = (0..count).map(|_| char::from(rng.random_range(b'0'..=b'9')));
         digits.collect::<String>()
     };
-    let text = match chance.random_range(0..7) {
-        0 => digits(chance, 30),
-        1 => format!("{}.{}", digits(chance, 5), digits(chance, 2)),
-        2 => format!("{}.{}", digits(chance, 20), digits(chance, 30)),
-        3 => chance.random::<f64>().to_string(),
-        4 => format!("{:e}", f64::from_bits(chance.random::<u64>() >> 1) / 4.0),
-        5 => format!("{}e{}", digits(chance, 20), chance.random_range(-40..40)),
+    let text = match rng.random_range(0..7) {
+        0 => digits(rng, 30),
+        1 => format!("{}.{}", digits(rng, 5), digits(rng, 2)),
+        2 => format!("{}.{}", digits(rng, 20), digits(rng, 30)),
+        3 => rng.random::<f64>().to_string(),
+        4 => format!("{:e}", f64::from_bits(rng.random::<u64>() >> 1) / 4.0),
+        5 => format!("{}e{}", digits(rng, 20), rng.random_range(-40..40)),
         // Provoke rounding ties. INCRBYFLOAT rounds to 17 decimal places, and an odd number divided by 2^18 has exactly
         // 18 places, the last of which is a 5.
-        _ => (f64::from(chance.random::<u16>()) / f64::from(1 << 18)).to_string(),
+        _ => (f64::from(rng.random::<u16>()) / f64::from(1 << 18)).to_string(),
     };
     format!("{sign}{text}")
 }
@@ -537,10 +543,10 @@ pub(crate) fn compare_limits() {
     let half = vec![b'x'; 8 * 1024 * 1024];
     let append = vec![b"append".to_vec(), b"a".to_vec(), half];
     let one = vec![b"append".to_vec(), b"a".to_vec(), b"x".to_vec()];
-    same(&mut both, &[append.clone(), append.clone(), one, append]);
-    same(
+    assert_same(&mut both, &[append.clone(), append.clone(), one, append]);
+    assert_same(
         &mut both,
-        &lines(&[
+        &parse_commands(&[
             "setrange b 16777215 x",
             "setrange b 16777216 x",
             "setrange b 16777215 xy",

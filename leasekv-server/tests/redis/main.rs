@@ -29,10 +29,10 @@ mod client;
 #[allow(dead_code, reason = "the server's tests use the rest")]
 mod cluster;
 mod connections;
+mod parsing;
 mod requests;
 mod scripts;
 mod server;
-mod streams;
 mod types;
 mod watches;
 
@@ -52,7 +52,7 @@ fn main() {
     let trials = vec![
         trial(
             "requests_are_those_of_redis_protocol".into(),
-            requests::hold_against_the_crate,
+            requests::compare_with_crate,
         ),
         trial(
             "a_get_allocates_nothing".into(),
@@ -74,7 +74,7 @@ fn main() {
         against_redis("types_are_the_same_in_resp3", || {
             types::compare(Protocol::Resp3)
         }),
-        against_redis("types_are_described_alike", types::compare_the_table),
+        against_redis("types_are_described_alike", types::compare_command_info),
         against_redis("watched_keys_are_compared_alike", watches::compare),
         against_redis("scripts_are_answered_alike_in_resp2", || {
             scripts::compare(Protocol::Resp2)
@@ -82,11 +82,14 @@ fn main() {
         against_redis("scripts_are_answered_alike_in_resp3", || {
             scripts::compare(Protocol::Resp3)
         }),
-        against_redis("chosen_scripts_are_answered_alike", scripts::compare_chosen),
-        against_redis("command_tells_the_same", answers::compare_the_table),
+        against_redis(
+            "chosen_scripts_are_answered_alike",
+            scripts::compare_handwritten,
+        ),
+        against_redis("command_tells_the_same", answers::compare_command_info),
         against_redis("decimal_sums_are_the_same", answers::compare_sums),
         against_redis("values_have_the_same_limit", answers::compare_limits),
-        against_redis("streams_are_taken_apart_alike", streams::compare),
+        against_redis("streams_are_taken_apart_alike", parsing::compare),
         against_redis("connections_are_told_the_same", connections::compare),
         against_redis(
             "connections_are_told_the_same_with_a_password",

@@ -6,7 +6,7 @@ use rand::{RngExt, SeedableRng};
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::server::written;
+use crate::server::encode_request;
 
 const STREAMS: u64 = 300;
 
@@ -49,24 +49,24 @@ pub(crate) fn get_without_allocating() {
     assert_eq!(answer, b"+OK\r\n$2\r\nbc\r\n");
 }
 
-pub(crate) fn hold_against_the_crate() {
+pub(crate) fn compare_with_crate() {
     for seed in 0..STREAMS {
-        let mut chance = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut stream = Vec::new();
-        for _ in 0..chance.random_range(1..4) {
-            let args: Vec<Vec<u8>> = (0..chance.random_range(1..6))
+        for _ in 0..rng.random_range(1..4) {
+            let args: Vec<Vec<u8>> = (0..rng.random_range(1..6))
                 .map(|_| {
-                    let bytes = chance.random_range(0..12);
+                    let bytes = rng.random_range(0..12);
                     (0..bytes)
                         .map(|_| {
                             *b"\r\n$*0a\0\xff"
-                                .get(chance.random_range(0..8_usize))
+                                .get(rng.random_range(0..8_usize))
                                 .expect("one")
                         })
                         .collect()
                 })
                 .collect();
-            written(&args, &mut stream);
+            encode_request(&args, &mut stream);
         }
         for cut in 0..=stream.len() {
             let (whole, rest) = expected(&stream[..cut]);

@@ -12,10 +12,10 @@ const SEQUENCES: u64 = 2000;
 const SCRIPTS: usize = 10;
 /// The prelude of each test script. Its function `show` is like `tostring`, but never prints a memory address, which
 /// would vary between runs.
-const START: &str = "math.randomseed(7) local a,b,c=1,'x',{} \
+const PRELUDE: &str = "math.randomseed(7) local a,b,c=1,'x',{} \
     local function show(v) local t=type(v) return (t=='table' or t=='function' or t=='userdata') and t or tostring(v) end\n";
 /// The maximum number of differences that a failed test shows.
-const MOST_SHOWN: usize = 30;
+const MAX_SHOWN: usize = 30;
 
 /// Templates for numeric Lua expressions. In all templates, a capital letter is a placeholder that is filled at random:
 ///
@@ -166,7 +166,7 @@ const STATEMENTS: &[&str] = &[
 ];
 
 /// Handwritten scripts for cases that the random scripts do not cover.
-const CHOSEN: &[&str] = &[
+const HANDWRITTEN: &[&str] = &[
     // The BLOCK option is forbidden in scripts. But "block" is a valid name for a group, a consumer or a stream.
     "return redis.pcall('xRead', 'count', 1, 'BLOCK', 0, 'streams', 's', '$')",
     "return redis.call('xreadgroup', 'group', 'g', 'c', 'noack', 'block', 0, 'streams', 's', '>')",
@@ -267,52 +267,49 @@ fn literals(kind: char) -> &'static [&'static str] {
     }
 }
 
-/// Appends the template `form` to `to`, and fills each placeholder (a capital letter) with random Lua code.
-fn expand(form: &str, depth: usize, chance: &mut Xoshiro256PlusPlus, to: &mut String) {
-    let bytes = form.as_bytes();
-    for (place, character) in form.char_indices() {
+/// Appends `template` to `to`, and fills each placeholder (a capital letter) with random Lua code.
+fn expand(template: &str, depth: usize, rng: &mut Xoshiro256PlusPlus, to: &mut String) {
+    let bytes = template.as_bytes();
+    for (position, character) in template.char_indices() {
         // A capital letter is not a placeholder if it is part of a word such as `KEYS`.
         let is_word = |at: Option<usize>| {
             at.and_then(|at| bytes.get(at))
                 .is_some_and(|byte| byte.is_ascii_alphanumeric())
         };
         if !"ENSTVLQPF".contains(character)
-            || is_word(place.checked_sub(1))
-            || is_word(Some(place + 1))
+            || is_word(position.checked_sub(1))
+            || is_word(Some(position + 1))
         {
             to.push(character);
             continue;
         }
-        if let Some(literal) = literals(character).choose(chance) {
+        if let Some(literal) = literals(character).choose(rng) {
             to.push_str(literal);
             continue;
         }
-        let forms = match character {
+        let templates = match character {
             'N' => NUMBERS,
             'S' => STRINGS,
             'T' => TABLES,
-            _ => [NUMBERS, STRINGS, TABLES, OTHERS]
-                .choose(chance)
-                .expect("one"),
+            _ => [NUMBERS, STRINGS, TABLES, OTHERS].choose(rng).expect("one"),
         };
         // At the depth limit, use the first template. It has no nested expressions, so the recursion ends.
-        let forms = if depth == 0 { &forms[..1] } else { forms };
-        let form = forms.choose(chance).expect("one");
-        expand(form, depth.saturating_sub(1), chance, to);
+        let templates = if depth == 0 {
+            &templates[..1]
+        } else {
+            templates
+        };
+        let template = templates.choose(rng).expect("one");
+        expand(template, depth.saturating_sub(1), rng, to);
     }
 }
 
-fn script(chance: &mut Xoshiro256PlusPlus) -> String {
-    let mut text = START.to_owned();
-    for _ in 0..chance.random_range(1..5) {
+fn script(rng: &mut Xoshiro256PlusPlus) -> String {
+    let mut text = PRELUDE.to_owned();
+    for _ in 0..rng.random_range(1..5) {
         // Each statement has a block of its own, because it may be a `return`, which must be the last one in its block.
         text.push_str("do ");
-        expand(
-            STATEMENTS.choose(chance).expect("one"),
-            2,
-            chance,
-            &mut text,
-        );
+        expand(STATEMENTS.choose(rng).expect("one"), 2, rng, &mut text);
         text.push_str(" end\n");
     }
     text.push_str("return {a,b,c}");
@@ -411,12 +408,12 @@ fn packing_scripts() -> Vec<String> {
     calls.into_iter().map(script).collect()
 }
 
-pub(crate) fn compare_chosen() {
+pub(crate) fn compare_handwritten() {
     let redis = Redis::start();
     let mut both = Both::new(&redis, Protocol::Resp2);
     let mut keyspace = Keyspace::latest(0);
     let packing = packing_scripts();
-    for text in CHOSEN
+    for text in HANDWRITTEN
         .iter()
         .copied()
         .chain(packing.iter().map(String::as_str))
@@ -435,11 +432,11 @@ pub(crate) fn compare(protocol: Protocol) {
     let mut both = Both::new(&redis, protocol);
     let (mut errors, mut differences) = (0, Vec::new());
     for seed in 0..SEQUENCES {
-        let mut chance = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut keyspace = Keyspace::latest(seed);
         both.theirs(&[vec![b"flushall".to_vec()]]);
         for _ in 0..SCRIPTS {
-            let text = script(&mut chance);
+            let text = script(&mut rng);
             let words = ["eval", &text, "3", "k", "l", "m", "arg"];
             let command: Vec<Vec<u8>> = words.map(|word| word.as_bytes().to_vec()).to_vec();
             let ours = both.ours(&mut keyspace, &command);
@@ -457,7 +454,7 @@ pub(crate) fn compare(protocol: Protocol) {
         }
     }
     let number = differences.len();
-    differences.truncate(MOST_SHOWN);
+    differences.truncate(MAX_SHOWN);
     assert_eq!(number, 0, "{}", differences.join("\n\n"));
     let count = SEQUENCES as usize * SCRIPTS;
     assert!(errors < count * 2 / 3, "{errors} of {count} scripts fail");

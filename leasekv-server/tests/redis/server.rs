@@ -56,8 +56,8 @@ impl Redis {
     pub(crate) fn connect(&self) -> TcpStream {
         let connection = TcpStream::connect(self.address()).expect("a connection");
         // A test must not wait for ever, for example for an endless script.
-        let patience = Some(Duration::from_secs(60));
-        connection.set_read_timeout(patience).expect("a timeout");
+        let timeout = Some(Duration::from_secs(60));
+        connection.set_read_timeout(timeout).expect("a timeout");
         connection
     }
 
@@ -81,7 +81,7 @@ impl Drop for Redis {
 }
 
 /// Appends a request, encoded as an array of bulk strings.
-pub(crate) fn written<A: AsRef<[u8]>>(args: &[A], to: &mut Vec<u8>) {
+pub(crate) fn encode_request<A: AsRef<[u8]>>(args: &[A], to: &mut Vec<u8>) {
     write!(to, "*{}\r\n", args.len()).expect("it takes anything");
     for arg in args {
         let arg = arg.as_ref();

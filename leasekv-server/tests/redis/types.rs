@@ -6,7 +6,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::answers::{Both, lines, now_ms, shown};
+use crate::answers::{Both, format_commands, now_ms, parse_commands};
 use crate::server::Redis;
 
 const SEQUENCES: u64 = 1_500;
@@ -14,7 +14,7 @@ const COMMANDS: usize = 100;
 
 /// Command templates for each type, separated by commas. A capital letter is replaced by a random word from [`words`],
 /// and `a|b` by either word. At each `?`, the command may end.
-const FORMS: [&str; 6] = [
+const TEMPLATES: [&str; 6] = [
     "lpush|rpush K V ? V V ? V, lpush|rpush K V V V, lpushx|rpushx K V ? V, lpop|rpop K ? N, llen K, lrange K N N, lindex K N, \
      lset K N V, ltrim K N N, lrem K N V, linsert K before|after|x V V, rpoplpush K K, brpoplpush K K T, lmove K K E E, \
      blmove K K E E T, blpop|brpop K K T, lmpop 2|2|1|0|9 K K E ? count N, blmpop T 2|2|1|0 K K E ? count N, \
@@ -44,7 +44,7 @@ const FORMS: [&str; 6] = [
      xclaim K G U 0|0|500000|x I I ? force|justid ? retrycount C ? idle 900000 ? lastid I, xinfo stream K ? full ? count N, \
      xautoclaim K G U 0|0|500000 B ? count N ? justid",
 ];
-const FOR_ALL: &str =
+const COMMON_TEMPLATES: &str =
     "del|type|exists|get|persist|pexpiretime K, set c x, rename K K, pexpireat K 4102444800000";
 const READS: [&str; 6] = [
     "lrange K 0 -1",
@@ -77,31 +77,31 @@ fn words(word: &str) -> &str {
     }
 }
 
-fn command(forms: &str, chance: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
-    let forms: Vec<&str> = if chance.random_ratio(1, 15) {
-        FOR_ALL
+fn command(templates: &str, rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
+    let templates: Vec<&str> = if rng.random_ratio(1, 15) {
+        COMMON_TEMPLATES
     } else {
-        forms
+        templates
     }
     .split(", ")
     .collect();
     let mut command = Vec::new();
-    for word in forms.choose(chance).expect("a form").split(' ') {
+    for word in templates.choose(rng).expect("a form").split(' ') {
         match word {
-            "?" if chance.random_ratio(1, 3) => break,
+            "?" if rng.random_ratio(1, 3) => break,
             "?" => {}
             _ => command.push(
                 words(word)
                     .split('|')
                     .collect::<Vec<_>>()
-                    .choose(chance)
+                    .choose(rng)
                     .expect("a word")
                     .as_bytes()
                     .to_vec(),
             ),
         }
     }
-    match chance.random_range(0..40) {
+    match rng.random_range(0..40) {
         // Drop the last argument. Skip SPOP: without a count it pops a random member, so the replies could differ.
         0 if command[0] != b"spop" => drop(command.pop()),
         1 => command.push(b"x".to_vec()),
@@ -155,24 +155,29 @@ fn spec(command: &[Vec<u8>]) -> Option<&'static table::Spec> {
 }
 
 fn snapshot(keyspace: &Keyspace) -> Vec<u8> {
-    keyspace.freeze().part(0, usize::MAX).0
+    keyspace.freeze().encode_chunk(0, usize::MAX).0
 }
 
 /// Runs `commands` on a real Redis and on each of our `keyspaces`, and asserts that all give the same replies.
 ///
-/// `tokens` has an item for each command. If it is `Some` and the command is a write, our keyspaces get the command
-/// with the prefix `ONCE token`, which must not change the reply.
+/// `once_tokens` has an item for each command. If it is `Some` and the command is a write, our keyspaces get the
+/// command with the prefix `ONCE token`, which must not change the reply.
 fn assert_same(
     both: &mut Both,
     keyspaces: &mut [Keyspace],
     commands: &[Vec<Vec<u8>>],
-    tokens: &mut impl Iterator<Item = Option<usize>>,
+    once_tokens: &mut impl Iterator<Item = Option<usize>>,
 ) {
     // Our keyspace answers blocking commands such as BLPOP immediately. Redis does that only inside a transaction, so
     // wrap them in one.
     let blocks = |command: &[Vec<u8>]| spec(command).is_some_and(|spec| spec.may_block());
     let requests = commands.iter().flat_map(|command| match blocks(command) {
-        true => [lines(&["multi"]), vec![command.clone()], lines(&["exec"])].concat(),
+        true => [
+            parse_commands(&["multi"]),
+            vec![command.clone()],
+            parse_commands(&["exec"]),
+        ]
+        .concat(),
         false => vec![command.clone()],
     });
     let theirs = String::from_utf8(both.theirs(&requests.collect::<Vec<_>>())).expect("text");
@@ -181,12 +186,12 @@ fn assert_same(
     for (number, command) in commands.iter().enumerate() {
         let name = spec(command).map_or("", |spec| spec.name);
         let expected = comparable(name, next_reply(&mut theirs));
-        let request = match tokens
+        let request = match once_tokens
             .next()
             .flatten()
             .filter(|_| spec(command).is_some_and(|it| it.kind == Kind::Write))
         {
-            Some(token) => [&lines(&[&format!("once {token}")])[0][..], command].concat(),
+            Some(token) => [&parse_commands(&[&format!("once {token}")])[0][..], command].concat(),
             None => command.clone(),
         };
         for keyspace in &mut *keyspaces {
@@ -195,7 +200,7 @@ fn assert_same(
                 comparable(name, ours.lines().collect()),
                 expected,
                 "after\n{}",
-                shown(&commands[..=number])
+                format_commands(&commands[..=number])
             );
         }
     }
@@ -211,27 +216,27 @@ pub(crate) fn compare(protocol: Protocol) {
     let mut both = Both::new(&redis, protocol);
     let reads: Vec<_> = ["a", "b", "c"]
         .iter()
-        .flat_map(|key| READS.map(|read| lines(&[&read.replace('K', key)])))
+        .flat_map(|key| READS.map(|read| parse_commands(&[&read.replace('K', key)])))
         .flatten()
         .collect();
     for seed in 0..SEQUENCES {
-        let mut chance = Xoshiro256PlusPlus::seed_from_u64(2 * seed + protocol as u64);
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(2 * seed + protocol as u64);
         let commands: Vec<_> = (0..COMMANDS)
-            .map(|_| command(FORMS[seed as usize % FORMS.len()], &mut chance))
+            .map(|_| command(TEMPLATES[seed as usize % TEMPLATES.len()], &mut rng))
             .collect();
-        let mut tokens = (0..).map(|token| chance.random_ratio(1, 4).then_some(token));
+        let mut once_tokens = (0..).map(|token| rng.random_ratio(1, 4).then_some(token));
         let mut keyspaces = [Keyspace::latest(seed), Keyspace::new(0)];
         keyspaces[0].set_time(now_ms());
-        both.theirs(&lines(&["flushall"]));
+        both.theirs(&parse_commands(&["flushall"]));
         let (first, second) = commands.split_at(COMMANDS / 2);
-        assert_same(&mut both, &mut keyspaces[..1], first, &mut tokens);
+        assert_same(&mut both, &mut keyspaces[..1], first, &mut once_tokens);
         let items = snapshot(&keyspaces[0]);
-        keyspaces[1].take_in(&items).expect("a snapshot");
+        keyspaces[1].load_chunk(&items).expect("a snapshot");
         assert_same(
             &mut both,
             &mut keyspaces,
             &[second, &reads].concat(),
-            &mut tokens,
+            &mut once_tokens,
         );
         assert_eq!(
             snapshot(&keyspaces[0]),
@@ -246,19 +251,19 @@ pub(crate) fn compare(protocol: Protocol) {
             .expect("memory");
         let restored = String::from_utf8(redis.answers(&backup)).expect("text");
         assert!(!restored.contains("\n-"), "seed {seed}: {restored}");
-        assert_same(&mut both, &mut keyspaces, &reads, &mut tokens);
+        assert_same(&mut both, &mut keyspaces, &reads, &mut once_tokens);
     }
 }
 
 /// Compares our `COMMAND INFO` replies with those of Redis. Skips commands with subcommands. Also skips XADD, whose key
 /// spec has an extra note in Redis.
-pub(crate) fn compare_the_table() {
+pub(crate) fn compare_command_info() {
     let redis = Redis::start();
-    let typed = table::all()
-        .iter()
-        .filter(|it| it.is_typed() && !["memory", "xadd", "xgroup", "xinfo"].contains(&it.name));
+    let typed = table::all().iter().filter(|it| {
+        it.needs_types_version() && !["memory", "xadd", "xgroup", "xinfo"].contains(&it.name)
+    });
     let commands: Vec<_> = typed
-        .flat_map(|it| lines(&[&format!("command info {}", it.name)]))
+        .flat_map(|it| parse_commands(&[&format!("command info {}", it.name)]))
         .collect();
     assert_same(
         &mut Both::new(&redis, Protocol::Resp3),

@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 use crate::answers::command;
 use crate::client::{Client, Value};
 use crate::cluster::Cluster;
-use crate::server::{Redis, written};
+use crate::server::{Redis, encode_request};
 
 const SEQUENCES: u64 = 300;
 /// The number of pipelines in each random test case. Each pipeline is sent on a random connection.
@@ -19,7 +19,7 @@ const PIPELINES: usize = 20;
 const CONNECTIONS: usize = 3;
 
 /// The commands to choose from while no transaction is open. K stands for a random key.
-const OUTSIDE: [&str; 12] = [
+const OUTSIDE_MULTI: [&str; 12] = [
     "watch K",
     "watch K K",
     "watch a b c {a}d",
@@ -34,7 +34,7 @@ const OUTSIDE: [&str; 12] = [
     "select 1",
 ];
 /// The commands to choose from after `MULTI`. K stands for a random key.
-const INSIDE: [&str; 9] = [
+const INSIDE_MULTI: [&str; 9] = [
     "exec", "exec", "exec", "exec", "discard", "multi", "watch K", "unwatch", "select 1",
 ];
 const KEYS: [&str; 4] = ["a", "b", "c", "{a}d"];
@@ -49,15 +49,15 @@ struct Pair {
 
 impl Pair {
     /// Picks a random request, and updates the connection's `MULTI` and `WATCH` state to match.
-    fn request(&mut self, chance: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
-        if chance.random_bool(0.6) {
-            return key_command(chance);
+    fn request(&mut self, rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
+        if rng.random_bool(0.6) {
+            return key_command(rng);
         }
         let forms = match self.is_in_transaction {
-            true => &INSIDE[..],
-            false => &OUTSIDE,
+            true => &INSIDE_MULTI[..],
+            false => &OUTSIDE_MULTI,
         };
-        let form = forms.choose(chance).expect("one");
+        let form = forms.choose(rng).expect("one");
         match (*form, self.is_in_transaction) {
             ("exec" | "discard", true) | ("reset", _) | ("unwatch", false) => {
                 self.is_watching = false;
@@ -65,21 +65,23 @@ impl Pair {
             }
             ("multi", _) => self.is_in_transaction = true,
             // Avoid `SELECT` in a transaction after `WATCH`: our server refuses it, but Redis does not.
-            ("select 1", true) if self.is_watching => return key_command(chance),
+            ("select 1", true) if self.is_watching => return key_command(rng),
             (form, false) if form.starts_with("watch") => self.is_watching = true,
             _ => {}
         }
         let words = form.split(' ').map(|word| match word {
-            "K" => KEYS.choose(chance).expect("one"),
+            "K" => KEYS.choose(rng).expect("one"),
             _ => word,
         });
         words.map(|word| word.as_bytes().to_vec()).collect()
     }
 
     /// Sends requests to both servers, and returns the replies of each.
-    fn ask(&mut self, requests: &[Vec<Vec<u8>>]) -> [Vec<Value>; 2] {
+    fn submit(&mut self, requests: &[Vec<Vec<u8>>]) -> [Vec<Value>; 2] {
         let mut bytes = Vec::new();
-        requests.iter().for_each(|it| written(it, &mut bytes));
+        requests
+            .iter()
+            .for_each(|it| encode_request(it, &mut bytes));
         [&mut self.ours, &mut self.theirs].map(|client| {
             client.send(&bytes).expect("it takes all");
             let replies = requests.iter().map(|_| client.read().expect("a reply"));
@@ -90,13 +92,13 @@ impl Pair {
 
 /// Returns a random command that operates on keys. Excludes commands such as `TTL` and `KEYS`, whose replies depend on
 /// the time or on key order.
-fn key_command(chance: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
+fn key_command(rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
     loop {
-        let command = command(chance);
+        let command = command(rng);
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         // Keep invalid requests rare, because each one aborts its transaction.
-        let mut is_invalid = || str::from_utf8(args[0]).is_ok() && chance.random_bool(0.1);
-        let is_fixed = look_up(&args).map_or_else(
+        let mut is_invalid = || str::from_utf8(args[0]).is_ok() && rng.random_bool(0.1);
+        let is_comparable = look_up(&args).map_or_else(
             |_| is_invalid(),
             |spec| {
                 spec.kind != Kind::Connection
@@ -113,7 +115,7 @@ fn key_command(chance: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
                     )
             },
         );
-        if is_fixed {
+        if is_comparable {
             return command;
         }
     }
@@ -134,41 +136,41 @@ pub(crate) fn compare() {
         is_in_transaction: false,
         is_watching: false,
     });
-    let (mut run, mut given_up) = (0, 0);
+    let (mut run, mut aborted) = (0, 0);
     for seed in 0..SEQUENCES {
-        let mut chance = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut log = String::new();
         for pair in &mut pairs {
-            pair.ask(&[words("reset"), words("flushall")]);
+            pair.submit(&[words("reset"), words("flushall")]);
             (pair.is_in_transaction, pair.is_watching) = (false, false);
         }
         for _ in 0..PIPELINES {
-            let number = chance.random_range(0..CONNECTIONS);
+            let number = rng.random_range(0..CONNECTIONS);
             let pair = &mut pairs[number];
-            let mut requests: Vec<_> = (0..chance.random_range(1..6))
-                .map(|_| pair.request(&mut chance))
+            let mut requests: Vec<_> = (0..rng.random_range(1..6))
+                .map(|_| pair.request(&mut rng))
                 .collect();
-            let is_over = !pair.is_in_transaction && chance.random_bool(0.1);
-            if is_over {
-                let key = KEYS.choose(&mut chance).expect("one");
+            let expires_key = !pair.is_in_transaction && rng.random_bool(0.1);
+            if expires_key {
+                let key = KEYS.choose(&mut rng).expect("one");
                 requests.push(words(&format!("pexpire {key} 1")));
             }
-            let [ours, theirs] = pair.ask(&requests);
+            let [ours, theirs] = pair.submit(&requests);
             for (request, reply) in requests.iter().zip(&ours) {
                 let request = String::from_utf8_lossy(&request.join(&b' ')).into_owned();
                 log += &format!("{number}: {request:?} {reply:?}\n");
                 run += usize::from(request == "exec" && matches!(reply, Value::List(_)));
-                given_up += usize::from(request == "exec" && *reply == Value::Null);
+                aborted += usize::from(request == "exec" && *reply == Value::Null);
             }
             assert_eq!(
                 ours, theirs,
                 "seed {seed}, Redis on the right, after\n{log}"
             );
-            if is_over {
+            if expires_key {
                 // A key was just given a TTL of 1 ms. Let it expire on both servers before the next request.
                 std::thread::sleep(Duration::from_millis(3));
             }
         }
     }
-    assert!(run > 100 && given_up > 100, "{run} and {given_up}");
+    assert!(run > 100 && aborted > 100, "{run} and {aborted}");
 }

@@ -12,33 +12,33 @@ use crate::certificates::Authority;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
 
-/// Runs `--dump` for server `place` in a cluster of `count` servers. `words` are additional options.
-fn dump(cluster: &Cluster, place: usize, count: usize, words: &[&str]) -> Output {
+/// Runs `--dump` for server `position` in a cluster of `count` servers. `options` are additional options.
+fn dump(cluster: &Cluster, position: usize, count: usize, options: &[&str]) -> Output {
     let peers = (0..count).map(|at| format!("{}={}", at + 1, cluster.address(at)));
     let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
     program
-        .args(["--id", &format!("{}", place + 1)])
+        .args(["--id", &format!("{}", position + 1)])
         .args(["--peers", &peers.collect::<Vec<_>>().join(",")])
         .arg("--data")
-        .arg(cluster.data(place))
-        .args(words)
+        .arg(cluster.data_dir(position))
+        .args(options)
         .arg("--dump")
         .env_remove("LEASEKV_PASSWORD");
-    if !words.contains(&"--listen") {
-        program.args(["--listen", &cluster.address(place).to_string()]);
+    if !options.contains(&"--listen") {
+        program.args(["--listen", &cluster.address(position).to_string()]);
     }
     program.output().expect("it runs")
 }
 
 /// Asserts that `--dump` succeeded, and returns the dump.
-fn printed(output: Output) -> Vec<u8> {
+fn expect_dump(output: Output) -> Vec<u8> {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && said.is_empty(), "{said}");
     output.stdout
 }
 
 /// Asserts that `--dump` failed, and returns its error message.
-fn refused(output: &Output) -> String {
+fn expect_refusal(output: &Output) -> String {
     assert_eq!((output.status.code(), output.stdout.len()), (Some(2), 0));
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
@@ -64,11 +64,11 @@ fn restore(client: Client, requests: &[u8]) {
 }
 
 /// One key in a dump: (the requests that recreate the key, its expiry time in Unix seconds).
-type Restored = (Vec<Vec<Vec<u8>>>, Option<u64>);
+type DumpedKey = (Vec<Vec<Vec<u8>>>, Option<u64>);
 
 /// Groups the requests of a dump by key.
-fn by_key(mut bytes: &[u8]) -> BTreeMap<Vec<u8>, Restored> {
-    let mut keys: BTreeMap<Vec<u8>, Restored> = BTreeMap::new();
+fn by_key(mut bytes: &[u8]) -> BTreeMap<Vec<u8>, DumpedKey> {
+    let mut keys: BTreeMap<Vec<u8>, DumpedKey> = BTreeMap::new();
     let number = |bytes: &mut &[u8]| -> usize {
         let end = bytes
             .iter()
@@ -89,11 +89,11 @@ fn by_key(mut bytes: &[u8]) -> BTreeMap<Vec<u8>, Restored> {
         let words: Vec<Vec<u8>> = words.collect();
         let length: usize = words.iter().map(Vec::len).sum();
         assert!(length < 1 << 20, "a request of {length} bytes");
-        let (requests, end) = keys.entry(words[1].clone()).or_default();
+        let (requests, expiry) = keys.entry(words[1].clone()).or_default();
         match &words[0][..] {
             b"PEXPIREAT" => {
                 let text = String::from_utf8(words[2].clone()).expect("a number");
-                *end = Some(text.parse::<u64>().expect("a number") / 1_000);
+                *expiry = Some(text.parse::<u64>().expect("a number") / 1_000);
             }
             _ => requests.push(words),
         }
@@ -106,48 +106,48 @@ fn a_running_cluster_is_dumped_through_any_member_and_restored() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("password");
     fs::write(&file, "secret\n").expect("a file");
-    let words = ["--password-file", file.to_str().expect("a plain name")];
-    let cluster = Cluster::start(3, &words);
+    let options = ["--password-file", file.to_str().expect("a plain name")];
+    let cluster = Cluster::start(3, &options);
     let mut client = wait_until("somebody leads", || {
-        (0..3).find_map(|place| {
-            let mut client = cluster.client(place);
-            assert_eq!(client.ask(&["AUTH", "secret"]), Value::ok());
-            (client.ask(&["SET", "first", "1"]) == Value::ok()).then_some(client)
+        (0..3).find_map(|position| {
+            let mut client = cluster.client(position);
+            assert_eq!(client.submit(&["AUTH", "secret"]), Value::ok());
+            (client.submit(&["SET", "first", "1"]) == Value::ok()).then_some(client)
         })
     });
     for number in 0..500 {
-        client.ask(&["SET", &format!("key {number}"), "value", "EX", "1000"]);
+        client.submit(&["SET", &format!("key {number}"), "value", "EX", "1000"]);
     }
     // The value gets 16 MiB, which is too long for one request. So write it in two parts.
     let part = "x".repeat(8 << 20);
-    client.ask(&["SET", "long", &part]);
-    client.ask(&["APPEND", "long", &part]);
+    client.submit(&["SET", "long", &part]);
+    client.submit(&["APPEND", "long", &part]);
     let elements = vec!["an element"; 50_000];
-    client.ask(&[&["RPUSH", "list"], &elements[..]].concat());
-    client.ask(&["SET", "last", "1"]);
+    client.submit(&[&["RPUSH", "list"], &elements[..]].concat());
+    client.submit(&["SET", "last", "1"]);
 
-    let first = printed(dump(&cluster, 0, 3, &words));
+    let first = expect_dump(dump(&cluster, 0, 3, &options));
     let keys = by_key(&first);
     assert_eq!(keys.len(), 504);
     assert!(keys[&b"key 7"[..]].1.is_some() && keys[&b"last"[..]].1.is_none());
-    for place in 1..3 {
+    for position in 1..3 {
         assert!(
-            printed(dump(&cluster, place, 3, &words)) == first,
-            "{place}"
+            expect_dump(dump(&cluster, position, 3, &options)) == first,
+            "{position}"
         );
     }
 
     let other = Cluster::start(1, &[]);
-    restore(other.leaders_client(), &first);
+    restore(other.leader_client(), &first);
     let mut client = other.client(0);
-    assert_eq!(client.ask(&["STRLEN", "long"]), Value::Integer(16 << 20));
-    assert_eq!(client.ask(&["LLEN", "list"]), Value::Integer(50_000));
-    let again = by_key(&printed(dump(&other, 0, 1, &[])));
+    assert_eq!(client.submit(&["STRLEN", "long"]), Value::Integer(16 << 20));
+    assert_eq!(client.submit(&["LLEN", "list"]), Value::Integer(50_000));
+    let again = by_key(&expect_dump(dump(&other, 0, 1, &[])));
     assert!(again.keys().eq(keys.keys()));
-    for (key, (requests, end)) in &keys {
-        let (same, its_end) = &again[key];
+    for (key, (requests, expiry)) in &keys {
+        let (same, restored_expiry) = &again[key];
         assert!(same == requests, "{}", String::from_utf8_lossy(key));
-        assert!(end.unwrap_or(0).abs_diff(its_end.unwrap_or(0)) <= 1);
+        assert!(expiry.unwrap_or(0).abs_diff(restored_expiry.unwrap_or(0)) <= 1);
     }
 }
 
@@ -155,7 +155,7 @@ fn a_running_cluster_is_dumped_through_any_member_and_restored() {
 #[test]
 fn a_dump_has_the_keys_of_one_moment_with_all_that_was_acknowledged() {
     let cluster = Cluster::start(1, &[]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     let filling = "x".repeat(1_000);
     for number in 0..5_000 {
         client
@@ -170,13 +170,13 @@ fn a_dump_has_the_keys_of_one_moment_with_all_that_was_acknowledged() {
             while !is_over.load(Ordering::Relaxed) {
                 count += 1;
                 let count = count.to_string();
-                client.ask(&["MSET", "a", &count, "b", &count]);
+                client.submit(&["MSET", "a", &count, "b", &count]);
             }
         });
         for round in 0..10 {
             let round = round.to_string();
-            cluster.insist(&["SET", "round", &round]);
-            let keys = by_key(&printed(dump(&cluster, 0, 1, &[])));
+            cluster.submit_with_retries(&["SET", "round", &round]);
+            let keys = by_key(&expect_dump(dump(&cluster, 0, 1, &[])));
             let value = |key: &str| keys[key.as_bytes()].0[0][2].clone();
             assert_eq!(value("a"), value("b"));
             assert_eq!(value("round"), round.as_bytes());
@@ -204,17 +204,20 @@ fn files(directory: &Path) -> BTreeMap<String, (Vec<u8>, SystemTime)> {
 #[test]
 fn the_files_of_a_server_that_has_ended_are_read_and_not_changed() {
     let mut cluster = Cluster::start(1, &[]);
-    let mut client = cluster.leaders_client();
-    client.ask(&["SET", "a", "1", "EX", "1000"]);
-    client.ask(&["RPUSH", "l", "1", "2"]);
-    let running = printed(dump(&cluster, 0, 1, &[]));
+    let mut client = cluster.leader_client();
+    client.submit(&["SET", "a", "1", "EX", "1000"]);
+    client.submit(&["RPUSH", "l", "1", "2"]);
+    let running = expect_dump(dump(&cluster, 0, 1, &[]));
     cluster.kill(0);
-    let before = files(&cluster.data(0));
+    let before = files(&cluster.data_dir(0));
     // Dumping a stopped server must work without the password file. A service manager may provide that file only while
     // the server runs.
-    let words = ["--password-file", "/none/such"];
-    assert!(by_key(&printed(dump(&cluster, 0, 1, &words))) == by_key(&running));
-    assert!(files(&cluster.data(0)) == before, "something was changed");
+    let options = ["--password-file", "/none/such"];
+    assert!(by_key(&expect_dump(dump(&cluster, 0, 1, &options))) == by_key(&running));
+    assert!(
+        files(&cluster.data_dir(0)) == before,
+        "something was changed"
+    );
 }
 
 #[test]
@@ -223,7 +226,7 @@ fn a_dump_says_why_there_is_none() {
     let program = |data: &Path| {
         let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
         let output = program.arg("--dump").arg("--data").arg(data).output();
-        refused(&output.expect("it runs"))
+        expect_refusal(&output.expect("it runs"))
     };
     let typo = directory.path().join("typo");
     assert!(program(&typo).contains("typo: No such file or directory"));
@@ -236,10 +239,10 @@ fn a_dump_says_why_there_is_none() {
 
     let (cluster, other) = (Cluster::start(1, &[]), Cluster::start(1, &[]));
     let listen = other.address(0).to_string();
-    let said = refused(&dump(&cluster, 0, 1, &["--listen", &listen]));
+    let said = expect_refusal(&dump(&cluster, 0, 1, &["--listen", &listen]));
     assert!(said.contains("but not the one at --listen"), "{said}");
     let listen = crate::addresses::free_addresses(1)[0].to_string();
-    let said = refused(&dump(&cluster, 0, 1, &["--listen", &listen]));
+    let said = expect_refusal(&dump(&cluster, 0, 1, &["--listen", &listen]));
     assert!(
         said.contains("cannot be reached at --listen") && said.contains("refused"),
         "{said}"
@@ -252,21 +255,24 @@ fn encrypted_servers_are_dumped_with_the_files_that_they_were_started_with() {
     let path = |name: &str| directory.path().join(name).display().to_string();
     let (cert, key, ca) = (path("cert"), path("key"), path("ca"));
     let alone = ["--tls-cert", &cert, "--tls-key", &key];
-    let words = [&alone[..], &["--tls-ca", &ca]].concat();
+    let options = [&alone[..], &["--tls-ca", &ca]].concat();
     let authority = Authority::new();
-    authority.write(directory.path(), "127.0.0.1");
-    let cluster = Cluster::start_with(3, &words, Some(authority.trusted()));
-    cluster.insist(&["SET", "a", "1"]);
+    authority.issue(directory.path(), "127.0.0.1");
+    let cluster = Cluster::start_with(3, &options, Some(authority.client_config()));
+    cluster.submit_with_retries(&["SET", "a", "1"]);
     // Renew the certificate on disk. `--dump` must work even though the members still use the old one.
-    authority.write(directory.path(), "127.0.0.1");
-    for place in 0..3 {
-        assert_eq!(by_key(&printed(dump(&cluster, place, 3, &words))).len(), 1);
+    authority.issue(directory.path(), "127.0.0.1");
+    for position in 0..3 {
+        assert_eq!(
+            by_key(&expect_dump(dump(&cluster, position, 3, &options))).len(),
+            1
+        );
     }
     // A server without peers can be started and dumped without `--tls-ca`.
-    let single = Cluster::start_with(1, &alone, Some(authority.trusted()));
-    assert_eq!(printed(dump(&single, 0, 1, &alone)), b"");
-    authority.write(directory.path(), "127.0.0.1");
-    let said = refused(&dump(&single, 0, 1, &alone));
+    let single = Cluster::start_with(1, &alone, Some(authority.client_config()));
+    assert_eq!(expect_dump(dump(&single, 0, 1, &alone)), b"");
+    authority.issue(directory.path(), "127.0.0.1");
+    let said = expect_refusal(&dump(&single, 0, 1, &alone));
     assert!(
         said.contains("another certificate than --tls-cert has now"),
         "{said}"

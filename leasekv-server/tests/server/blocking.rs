@@ -7,21 +7,21 @@ fn list(words: &[&str]) -> Value {
     Value::List(words.iter().map(|word| Value::bulk(word)).collect())
 }
 
-fn ask(client: &mut Client, line: &str) -> Value {
-    client.ask(&line.split(' ').collect::<Vec<_>>())
+fn submit(client: &mut Client, line: &str) -> Value {
+    client.submit(&line.split(' ').collect::<Vec<_>>())
 }
 
 /// Starts a cluster and connects to the leader.
 fn start(count: usize) -> (Cluster, Client) {
     let cluster = Cluster::start(count, &[]);
-    let client = cluster.leaders_client();
+    let client = cluster.leader_client();
     (cluster, client)
 }
 
 fn await_blocked(cluster: &Cluster, count: usize) {
     let line = format!("blocked_clients:{count}\r");
     wait_until(&line, || {
-        ask(&mut cluster.leaders_client(), "INFO clients")
+        submit(&mut cluster.leader_client(), "INFO clients")
             .text()
             .contains(&line)
             .then_some(())
@@ -31,7 +31,7 @@ fn await_blocked(cluster: &Cluster, count: usize) {
 /// Sends each request on a new connection, and waits until the request is blocked.
 fn block<const N: usize>(cluster: &Cluster, texts: [&str; N]) -> [Client; N] {
     std::array::from_fn(|number| {
-        let mut client = cluster.leaders_client();
+        let mut client = cluster.leader_client();
         client
             .send(format!("{}\r\n", texts[number]).as_bytes())
             .expect("a connection");
@@ -64,8 +64,8 @@ fn elements_go_to_the_clients_that_have_waited_longest() {
 fn requests_after_a_blocked_one_wait_for_its_reply_or_timeout() {
     let (cluster, mut client) = start(1);
     let [mut worker] = block(&cluster, ["BZPOPMIN z 0\r\nBLPOP a 0.01\r\nRPUSH a 1"]);
-    assert_eq!(ask(&mut client, "EXISTS a"), Value::Integer(0));
-    ask(&mut client, "ZADD z 5 job");
+    assert_eq!(submit(&mut client, "EXISTS a"), Value::Integer(0));
+    submit(&mut client, "ZADD z 5 job");
     assert_eq!(
         [(); 3].map(|()| reply(&mut worker)),
         [list(&["z", "job", "5"]), Value::Null, Value::Integer(1)]
@@ -77,8 +77,8 @@ fn nothing_is_popped_for_a_client_that_has_gone() {
     let (cluster, mut client) = start(1);
     drop(block(&cluster, ["BLPOP a 0", "BLPOP a 0\r\nPING"]));
     await_blocked(&cluster, 0);
-    ask(&mut client, "RPUSH a 1");
-    assert_eq!(ask(&mut client, "LPOP a"), Value::bulk("1"));
+    submit(&mut client, "RPUSH a 1");
+    assert_eq!(submit(&mut client, "LPOP a"), Value::bulk("1"));
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn an_entry_reaches_each_reader_and_one_consumer_of_each_group() {
         "XGROUP CREATE s g $",
         "XGROUP CREATE s h $",
     ] {
-        ask(&mut client, line);
+        submit(&mut client, line);
     }
     let [served @ .., mut left] = block(
         &cluster,
@@ -101,13 +101,13 @@ fn an_entry_reaches_each_reader_and_one_consumer_of_each_group() {
             "XREADGROUP GROUP g v BLOCK 0 STREAMS s >",
         ],
     );
-    ask(&mut client, "XADD s 2 new 2");
-    let new = ask(&mut client, "XREAD STREAMS s 1");
+    submit(&mut client, "XADD s 2 new 2");
+    let new = submit(&mut client, "XREAD STREAMS s 1");
     for mut reader in served {
         assert_eq!(reply(&mut reader), new);
     }
     await_blocked(&cluster, 1);
-    ask(&mut client, "FLUSHALL");
+    submit(&mut client, "FLUSHALL");
     assert!(reply(&mut left).text().starts_with("UNBLOCKED "));
 }
 
@@ -117,28 +117,31 @@ fn a_leader_that_stops_ends_the_waits_of_its_clients() {
     let [mut worker] = block(&cluster, ["BLPOP a 0"]);
     assert!(cluster.terminate(cluster.leader()).success());
     assert!(worker.is_closed());
-    cluster.insist(&["RPUSH", "a", "1"]);
-    assert_eq!(cluster.insist(&["BLPOP", "a", "0"]), list(&["a", "1"]));
+    cluster.submit_with_retries(&["RPUSH", "a", "1"]);
+    assert_eq!(
+        cluster.submit_with_retries(&["BLPOP", "a", "0"]),
+        list(&["a", "1"])
+    );
 }
 
 #[test]
 fn messages_reach_the_subscribers_at_all_members_also_under_the_next_leader() {
     let (mut cluster, mut client) = start(3);
     let mut subscribers = vec![];
-    for place in 0..3 {
-        let mut subscriber = cluster.client(place);
+    for position in 0..3 {
+        let mut subscriber = cluster.client(position);
         wait_until("it has caught up", || {
-            (!ask(&mut subscriber, "INFO")
+            (!submit(&mut subscriber, "INFO")
                 .text()
                 .contains("state_age_ms:-1"))
             .then_some(())
         });
-        ask(&mut subscriber, "PSUBSCRIBE news.*");
+        submit(&mut subscriber, "PSUBSCRIBE news.*");
         subscribers.push(subscriber);
     }
-    assert_eq!(ask(&mut client, "PUBLISH news.a 1"), Value::Integer(1));
+    assert_eq!(submit(&mut client, "PUBLISH news.a 1"), Value::Integer(1));
     assert_eq!(
-        ask(
+        submit(
             &mut client,
             "EVAL return(redis.call('publish','news.a',2)) 0"
         ),
@@ -153,15 +156,15 @@ fn messages_reach_the_subscribers_at_all_members_also_under_the_next_leader() {
     let leader = cluster.leader();
     cluster.kill(leader);
     subscribers.remove(leader);
-    cluster.insist(&["PUBLISH", "news.a", "3"]);
+    cluster.submit_with_retries(&["PUBLISH", "news.a", "3"]);
     expect(&mut subscribers, "3");
 }
 
 #[test]
 fn a_subscriber_that_does_not_read_is_disconnected() {
     let (cluster, mut client) = start(1);
-    let mut subscriber = cluster.leaders_client();
-    ask(&mut subscriber, "SUBSCRIBE news");
+    let mut subscriber = cluster.leader_client();
+    submit(&mut subscriber, "SUBSCRIBE news");
     let publish = request(&["PUBLISH", "news", &"x".repeat(1 << 20)]);
     let received = (0..100).take_while(|_| {
         client.send(&publish).expect("a connection");
@@ -174,7 +177,7 @@ fn a_subscriber_that_does_not_read_is_disconnected() {
 fn a_blocked_subscriber_gets_its_messages() {
     let (cluster, mut client) = start(1);
     let [mut subscriber] = block(&cluster, ["HELLO 3\r\nSUBSCRIBE news\r\nBLPOP a 0"]);
-    ask(&mut client, "PUBLISH news 1");
+    submit(&mut client, "PUBLISH news 1");
     let [_, _, message] = [(); 3].map(|()| reply(&mut subscriber));
     assert_eq!(message, list(&["message", "news", "1"]));
 }
@@ -184,7 +187,7 @@ fn a_read_after_a_push_sees_that_a_blocked_client_has_taken_the_element() {
     let (cluster, mut client) = start(3);
     for _ in 0..20 {
         let _worker = block(&cluster, ["BLPOP a 0"]);
-        ask(&mut client, "RPUSH a 1");
-        assert_eq!(ask(&mut client, "LLEN a"), Value::Integer(0));
+        submit(&mut client, "RPUSH a 1");
+        assert_eq!(submit(&mut client, "LLEN a"), Value::Integer(0));
     }
 }

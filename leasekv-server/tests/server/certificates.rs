@@ -29,7 +29,7 @@ impl Authority {
     }
 
     /// Issues a certificate for `host`, and writes three files: `cert`, `key`, and `ca` (this authority's certificate).
-    pub(crate) fn write(&self, directory: &Path, host: &str) {
+    pub(crate) fn issue(&self, directory: &Path, host: &str) {
         let key = KeyPair::generate().expect("a key");
         let params = CertificateParams::new(vec![host.to_owned()]).expect("a host");
         let signed = params.signed_by(&key, &self.issuer).expect("a certificate");
@@ -42,7 +42,7 @@ impl Authority {
     }
 
     /// Returns settings for a client that trusts only this authority.
-    pub(crate) fn trusted(&self) -> Arc<ClientConfig> {
+    pub(crate) fn client_config(&self) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         let own = CertificateDer::from_pem_slice(self.certificate.as_bytes());
         roots.add(own.expect("a certificate")).expect("a sound one");

@@ -9,7 +9,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 /// The timeout for a reply.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
@@ -69,7 +69,7 @@ impl Write for Socket {
 
 impl Socket {
     /// Closes the sending side of the connection.
-    pub(crate) fn finish(&self) {
+    pub(crate) fn shutdown_write(&self) {
         self.0.shutdown(Shutdown::Write).expect("it is open");
     }
 }
@@ -81,18 +81,18 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn connect(address: SocketAddr) -> io::Result<Client> {
-        Client::connect_by(address, None)
+        Client::connect_with(address, None)
     }
 
     /// Connects to a server, with encryption if `tls` is given.
-    pub(crate) fn connect_by(
+    pub(crate) fn connect_with(
         address: SocketAddr,
         tls: Option<&Arc<ClientConfig>>,
     ) -> io::Result<Client> {
-        let socket = TcpStream::connect_timeout(&address, PATIENCE)?;
+        let socket = TcpStream::connect_timeout(&address, TIMEOUT)?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
-        socket.set_write_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
+        socket.set_write_timeout(Some(TIMEOUT))?;
         let socket = Socket(Arc::new(socket));
         let wire: Box<dyn Wire> = match tls {
             None => Box::new(socket.clone()),
@@ -117,15 +117,15 @@ impl Client {
     }
 
     /// Sends a request, and returns the reply.
-    pub(crate) fn try_ask(&mut self, words: &[&str]) -> io::Result<Value> {
+    pub(crate) fn try_submit(&mut self, words: &[&str]) -> io::Result<Value> {
         self.send(&request(words))?;
         self.read()
     }
 
     /// Sends a request, and returns the reply. Panics if the connection fails.
-    pub(crate) fn ask(&mut self, words: &[&str]) -> Value {
-        let asked = self.try_ask(words);
-        asked.unwrap_or_else(|error| panic!("{words:?}: {error}"))
+    pub(crate) fn submit(&mut self, words: &[&str]) -> Value {
+        let reply = self.try_submit(words);
+        reply.unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }
 
     /// Reads the next reply.
@@ -134,12 +134,12 @@ impl Client {
         if self.wire.read_line(&mut line)? == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
         }
-        let strange = || io::Error::new(ErrorKind::InvalidData, format!("{line:?}"));
+        let invalid = || io::Error::new(ErrorKind::InvalidData, format!("{line:?}"));
         let rest = line
             .strip_suffix("\r\n")
             .and_then(|line| line.get(1..))
-            .ok_or_else(strange)?;
-        let number = || rest.parse::<i64>().map_err(|_| strange());
+            .ok_or_else(invalid)?;
+        let number = || rest.parse::<i64>().map_err(|_| invalid());
         Ok(match line.as_bytes()[0] {
             b'+' => Value::Simple(rest.to_owned()),
             b'-' => Value::Error(rest.to_owned()),
@@ -156,7 +156,7 @@ impl Client {
             },
             b'*' | b'~' | b'>' => self.list(number()?)?,
             b'%' => self.list(2 * number()?)?,
-            _ => return Err(strange()),
+            _ => return Err(invalid()),
         })
     }
 

@@ -40,11 +40,11 @@ fn one_client_too_many_is_told_so() {
     let cluster = Cluster::start(1, &["--max-clients", "2"]);
     let mut clients: Vec<Client> = (0..2).map(|_| cluster.client(0)).collect();
     for client in &mut clients {
-        assert_eq!(client.ask(&["PING"]), Value::Simple("PONG".to_owned()));
+        assert_eq!(client.submit(&["PING"]), Value::Simple("PONG".to_owned()));
     }
     let refused = wait_until("one is refused", || {
         clients.push(cluster.client(0));
-        let reply = clients.last_mut()?.ask(&["PING"]);
+        let reply = clients.last_mut()?.submit(&["PING"]);
         matches!(reply, Value::Error(_)).then_some(reply)
     });
     assert_eq!(
@@ -54,7 +54,7 @@ fn one_client_too_many_is_told_so() {
     assert!(clients.len() < 5);
     clients.clear();
     wait_until("there is room again", || {
-        let reply = cluster.client(0).ask(&["PING"]);
+        let reply = cluster.client(0).submit(&["PING"]);
         matches!(reply, Value::Simple(_)).then_some(())
     });
 }
@@ -64,9 +64,9 @@ fn one_client_too_many_is_told_so() {
 fn a_slow_reader_gets_everything_in_the_end() {
     const COUNT: usize = 3_000;
     let cluster = Cluster::start(1, &[]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     let value = "x".repeat(100_000);
-    assert_eq!(client.ask(&["SET", "a", &value]), Value::ok());
+    assert_eq!(client.submit(&["SET", "a", &value]), Value::ok());
     let (mut reader, mut writer) = client.split();
     std::thread::scope(|scope| {
         scope.spawn(move || {
@@ -78,7 +78,7 @@ fn a_slow_reader_gets_everything_in_the_end() {
         });
         std::thread::sleep(Duration::from_millis(300));
         assert_eq!(
-            cluster.client(0).ask(&["PING"]),
+            cluster.client(0).submit(&["PING"]),
             Value::Simple("PONG".to_owned())
         );
         for _ in 0..COUNT {
@@ -91,9 +91,9 @@ fn a_slow_reader_gets_everything_in_the_end() {
 #[test]
 fn a_client_that_never_reads_is_cut_off() {
     let cluster = Cluster::start(1, &["--max-buffers", "2000000"]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     assert_eq!(
-        client.ask(&["SET", "a", &"x".repeat(1_000_000)]),
+        client.submit(&["SET", "a", &"x".repeat(1_000_000)]),
         Value::ok()
     );
     let pipeline = request(&["GET", "a"]).repeat(100);
@@ -105,7 +105,7 @@ fn a_client_that_never_reads_is_cut_off() {
             .then_some(())
     });
     assert_eq!(
-        cluster.leaders_client().ask(&["STRLEN", "a"]),
+        cluster.leader_client().submit(&["STRLEN", "a"]),
         Value::Integer(1_000_000)
     );
     drop(client);
@@ -146,8 +146,8 @@ fn half_requests_are_kept_until_all_together_are_too_many() {
 #[test]
 fn a_request_that_is_too_long_ends_its_connection_with_a_word() {
     let cluster = Cluster::start(1, &["--max-request", "10000"]);
-    let mut client = cluster.leaders_client();
-    let reply = client.ask(&["SET", "a", &"x".repeat(9_000)]);
+    let mut client = cluster.leader_client();
+    let reply = client.submit(&["SET", "a", &"x".repeat(9_000)]);
     assert_eq!(reply, Value::ok());
     client
         .send(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$20000\r\n")
@@ -165,12 +165,12 @@ fn a_request_that_is_too_long_ends_its_connection_with_a_word() {
 #[test]
 fn a_half_closed_connection_still_gets_its_replies() {
     let cluster = Cluster::start(1, &[]);
-    let client = cluster.leaders_client();
+    let client = cluster.leader_client();
     let (mut reader, mut writer) = client.split();
     writer
         .write_all(b"SET a 1\r\nGET a\r\n")
         .expect("it is read");
-    writer.finish();
+    writer.shutdown_write();
     let mut text = String::new();
     reader
         .stream()

@@ -17,7 +17,7 @@ use crate::addresses::free_addresses;
 use crate::client::{Client, Value};
 
 /// The timeout of [`wait_until`]. It is generous, because the machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The server processes of one test: either a cluster or a single standalone server. Methods identify a server by its
 /// index, which starts at 0. Its member ID is the index plus one.
@@ -29,31 +29,31 @@ pub(crate) struct Cluster {
     /// `--id`.
     peers: Vec<SocketAddr>,
     /// Additional command-line options for all servers.
-    words: Vec<String>,
+    options: Vec<String>,
     /// Shell commands that run before a server is started.
-    before: String,
+    shell_prelude: String,
     /// The settings for encrypted connections of clients; `None` for plain connections.
     tls: Option<Arc<ClientConfig>>,
     processes: Vec<Option<Child>>,
 }
 
 impl Cluster {
-    /// Starts `count` servers, and waits until they form a cluster. `words` are additional command-line options.
-    pub(crate) fn start(count: usize, words: &[&str]) -> Cluster {
-        Cluster::start_with(count, words, None)
+    /// Starts `count` servers, and waits until they form a cluster. `options` are additional command-line options.
+    pub(crate) fn start(count: usize, options: &[&str]) -> Cluster {
+        Cluster::start_with(count, options, None)
     }
 
     /// Like [`start`](Self::start), but clients use encrypted connections if `tls` is given.
     pub(crate) fn start_with(
         count: usize,
-        words: &[&str],
+        options: &[&str],
         tls: Option<Arc<ClientConfig>>,
     ) -> Cluster {
-        let cluster = Cluster::launch(count, words, tls);
+        let cluster = Cluster::launch(count, options, tls);
         // A new cluster refuses some commands until all of its members have connected to each other. Also, a member
         // that has started late cannot vote until it has caught up.
-        let has_joined = |place| {
-            let log = cluster.log(place);
+        let has_joined = |position| {
+            let log = cluster.log(position);
             log.matches("has connected from").count() + 1 >= count && log.contains("] ready: ")
         };
         wait_until("all members have joined", || {
@@ -63,23 +63,27 @@ impl Cluster {
     }
 
     /// Starts `count` servers without waiting for their first election.
-    pub(crate) fn launch(count: usize, words: &[&str], tls: Option<Arc<ClientConfig>>) -> Cluster {
+    pub(crate) fn launch(
+        count: usize,
+        options: &[&str],
+        tls: Option<Arc<ClientConfig>>,
+    ) -> Cluster {
         let addresses = free_addresses(count);
         let mut cluster = Cluster {
             directory: tempfile::tempdir().expect("a directory"),
             peers: addresses.clone(),
             addresses,
-            words: words.iter().map(|&word| word.to_owned()).collect(),
-            before: String::new(),
+            options: options.iter().map(|&word| word.to_owned()).collect(),
+            shell_prelude: String::new(),
             tls,
             processes: (0..count).map(|_| None).collect(),
         };
-        (0..count).for_each(|place| cluster.restart(place));
+        (0..count).for_each(|position| cluster.restart(position));
         cluster
     }
 
-    pub(crate) fn address(&self, place: usize) -> SocketAddr {
-        self.addresses[place]
+    pub(crate) fn address(&self, position: usize) -> SocketAddr {
+        self.addresses[position]
     }
 
     /// Adds a server without starting it, and returns its index.
@@ -90,9 +94,9 @@ impl Cluster {
     }
 
     /// Moves a stopped server to a free address, and returns that address. The `--peers` option is not updated.
-    pub(crate) fn relocate(&mut self, place: usize) -> SocketAddr {
-        self.addresses[place] = free_addresses(1)[0];
-        self.addresses[place]
+    pub(crate) fn relocate(&mut self, position: usize) -> SocketAddr {
+        self.addresses[position] = free_addresses(1)[0];
+        self.addresses[position]
     }
 
     /// Sets `--peers` for all later starts. Without addresses, `--peers` and `--id` are left out.
@@ -102,83 +106,83 @@ impl Cluster {
 
     /// The indexes of the servers that were started and not stopped.
     pub(crate) fn running(&self) -> impl Iterator<Item = usize> {
-        (0..self.processes.len()).filter(|place| self.processes[*place].is_some())
+        (0..self.processes.len()).filter(|position| self.processes[*position].is_some())
     }
 
-    pub(crate) fn data(&self, place: usize) -> PathBuf {
-        self.directory.path().join(format!("{}", place + 1))
+    pub(crate) fn data_dir(&self, position: usize) -> PathBuf {
+        self.directory.path().join(format!("{}", position + 1))
     }
 
     /// Returns everything that a server has logged, across all its restarts.
-    pub(crate) fn log(&self, place: usize) -> String {
-        let path = self.directory.path().join(format!("{}.log", place + 1));
+    pub(crate) fn log(&self, position: usize) -> String {
+        let path = self.directory.path().join(format!("{}.log", position + 1));
         fs::read_to_string(path).unwrap_or_default()
     }
 
     /// Sets the shell commands that run before each later start of a server.
-    pub(crate) fn set_shell(&mut self, before: &str) {
-        before.clone_into(&mut self.before);
+    pub(crate) fn set_shell_prelude(&mut self, prelude: &str) {
+        prelude.clone_into(&mut self.shell_prelude);
     }
 
     /// Sets the additional options for all later starts of servers.
-    pub(crate) fn set_words(&mut self, words: &[&str]) {
-        self.words = words.iter().map(|&word| word.to_owned()).collect();
+    pub(crate) fn set_options(&mut self, options: &[&str]) {
+        self.options = options.iter().map(|&word| word.to_owned()).collect();
     }
 
     /// Starts a stopped server, and waits until it answers.
-    pub(crate) fn restart(&mut self, place: usize) {
-        self.restart_with(place, &[]);
+    pub(crate) fn restart(&mut self, position: usize) {
+        self.restart_with(position, &[]);
     }
 
-    /// Starts a stopped server with the extra command-line options `words`, and waits until it answers.
-    pub(crate) fn restart_with(&mut self, place: usize, words: &[&str]) {
-        self.spawn(place, words);
+    /// Starts a stopped server with the extra command-line options `options`, and waits until it answers.
+    pub(crate) fn restart_with(&mut self, position: usize, options: &[&str]) {
+        self.spawn(position, options);
         wait_until("it answers", || {
-            let child = self.processes[place].as_mut().expect("it was started");
+            let child = self.processes[position].as_mut().expect("it was started");
             let ended = child.try_wait().expect("a child");
             assert!(ended.is_none(), "it has ended: {ended:?}");
-            self.try_client(place).ok()?.try_ask(&["PING"]).ok()
+            self.try_client(position).ok()?.try_submit(&["PING"]).ok()
         });
     }
 
     /// Starts a server without waiting until it answers.
-    pub(crate) fn spawn(&mut self, place: usize, words: &[&str]) {
-        assert!(self.processes[place].is_none(), "it runs");
-        let log = self.directory.path().join(format!("{}.log", place + 1));
+    pub(crate) fn spawn(&mut self, position: usize, options: &[&str]) {
+        assert!(self.processes[position].is_none(), "it runs");
+        let log = self.directory.path().join(format!("{}.log", position + 1));
         let log = File::options().create(true).append(true).open(log);
-        let mut command = self.command(place);
+        let mut command = self.command(position);
         command
-            .args(&self.words)
-            .args(words)
+            .args(&self.options)
+            .args(options)
             .stderr(log.expect("a file"));
         if cfg!(target_os = "linux") {
             // The servers must also stop if the test is killed.
             command.arg("--end-with-parent");
         }
         let child = command.spawn().expect("the server's program");
-        self.processes[place] = Some(child);
+        self.processes[position] = Some(child);
     }
 
-    fn command(&self, place: usize) -> Command {
+    fn command(&self, position: usize) -> Command {
         let peers = self.peers.iter().zip(1..);
         let peers: Vec<String> = peers
             .map(|(address, id)| format!("{id}={address}"))
             .collect();
         let mut command = Command::new("sh");
         command
-            .args(["-c", &format!("{}exec \"$@\"", self.before), "sh"])
+            .args(["-c", &format!("{}exec \"$@\"", self.shell_prelude), "sh"])
             .arg(env!("CARGO_BIN_EXE_leasekv-server"))
-            .args(["--listen", &self.addresses[place].to_string()])
+            .args(["--listen", &self.addresses[position].to_string()])
             .arg("--data")
-            .arg(self.data(place))
+            .arg(self.data_dir(position))
             .env_remove("RUST_LOG")
             .env_remove("LEASEKV_PASSWORD")
             .stdin(Stdio::null())
             .stdout(Stdio::null());
-        if place < peers.len() {
+        if position < peers.len() {
             command.args([
                 "--id",
-                &format!("{}", place + 1),
+                &format!("{}", position + 1),
                 "--peers",
                 &peers.join(","),
             ]);
@@ -187,9 +191,9 @@ impl Cluster {
     }
 
     /// Runs `--dump` for a server. Returns the output: the server's data in the form of Redis commands.
-    pub(crate) fn dump(&self, place: usize) -> Vec<u8> {
+    pub(crate) fn dump(&self, position: usize) -> Vec<u8> {
         let output = self
-            .command(place)
+            .command(position)
             .arg("--dump")
             .stdout(Stdio::piped())
             .output();
@@ -203,57 +207,58 @@ impl Cluster {
     }
 
     /// Kills a server with SIGKILL, like a crash of the process.
-    pub(crate) fn kill(&mut self, place: usize) {
-        let mut child = self.processes[place].take().expect("it runs");
+    pub(crate) fn kill(&mut self, position: usize) {
+        let mut child = self.processes[position].take().expect("it runs");
         child.kill().expect("it can be killed");
         let status = child.wait().expect("a child");
         assert_eq!(
             status.signal(),
             Some(9),
             "it had ended: {}",
-            self.log(place)
+            self.log(position)
         );
     }
 
     /// Stops a server with SIGTERM, and waits until it has ended.
-    pub(crate) fn terminate(&mut self, place: usize) -> ExitStatus {
-        let child = self.processes[place].take().expect("it runs");
+    pub(crate) fn terminate(&mut self, position: usize) -> ExitStatus {
+        let child = self.processes[position].take().expect("it runs");
         kill_process(Pid::from_child(&child), Signal::TERM).expect("it lives");
         await_end(child)
     }
 
     /// Sends a signal to a server, without waiting for the server to exit.
-    pub(crate) fn signal(&self, place: usize, signal: Signal) {
-        let child = self.processes[place].as_ref().expect("it runs");
+    pub(crate) fn signal(&self, position: usize, signal: Signal) {
+        let child = self.processes[position].as_ref().expect("it runs");
         kill_process(Pid::from_child(child), signal).expect("it lives");
     }
 
     /// Waits for a server to exit by itself.
-    pub(crate) fn ended(&mut self, place: usize) -> ExitStatus {
-        let child = self.processes[place].take().expect("it was started");
+    pub(crate) fn await_exit(&mut self, position: usize) -> ExitStatus {
+        let child = self.processes[position].take().expect("it was started");
         await_end(child)
     }
 
-    fn try_client(&self, place: usize) -> io::Result<Client> {
-        Client::connect_by(self.addresses[place], self.tls.as_ref())
+    fn try_client(&self, position: usize) -> io::Result<Client> {
+        Client::connect_with(self.addresses[position], self.tls.as_ref())
     }
 
-    pub(crate) fn client(&self, place: usize) -> Client {
-        self.try_client(place).expect("it listens")
+    pub(crate) fn client(&self, position: usize) -> Client {
+        self.try_client(position).expect("it listens")
     }
 
     /// Waits until there is a leader, and returns its index.
     pub(crate) fn leader(&self) -> usize {
         wait_until("somebody leads", || {
-            self.running().find(|&place| {
-                let client = self.try_client(place);
-                let info = client.and_then(|mut client| client.try_ask(&["INFO", "replication"]));
+            self.running().find(|&position| {
+                let client = self.try_client(position);
+                let info =
+                    client.and_then(|mut client| client.try_submit(&["INFO", "replication"]));
                 info.is_ok_and(|info| info.text().contains("raft_role:leader"))
             })
         })
     }
 
-    pub(crate) fn leaders_client(&self) -> Client {
+    pub(crate) fn leader_client(&self) -> Client {
         self.client(self.leader())
     }
 
@@ -262,9 +267,9 @@ impl Cluster {
         Addresses(self.addresses.clone(), self.tls.clone())
     }
 
-    /// Repeats a request until a leader answers it: see [`Addresses::insist`].
-    pub(crate) fn insist(&self, words: &[&str]) -> Value {
-        self.addresses().insist(&mut None, words)
+    /// Repeats a request until a leader answers it: see [`Addresses::submit_with_retries`].
+    pub(crate) fn submit_with_retries(&self, words: &[&str]) -> Value {
+        self.addresses().submit_with_retries(&mut None, words)
     }
 }
 
@@ -275,15 +280,19 @@ pub(crate) struct Addresses(Vec<SocketAddr>, Option<Arc<ClientConfig>>);
 impl Addresses {
     /// Sends a request like a cluster client: follows redirects, and repeats the request until a leader answers it.
     /// So a write may take effect more than once.
-    pub(crate) fn insist(&self, connection: &mut Option<Client>, words: &[&str]) -> Value {
+    pub(crate) fn submit_with_retries(
+        &self,
+        connection: &mut Option<Client>,
+        words: &[&str],
+    ) -> Value {
         let mut next = self.0.iter().cycle();
-        let connect = |address| Client::connect_by(address, self.1.as_ref()).ok();
+        let connect = |address| Client::connect_with(address, self.1.as_ref()).ok();
         wait_until("a request is answered", || {
             let client = match connection {
                 Some(client) => client,
                 None => connection.insert(connect(*next.next()?)?),
             };
-            match client.try_ask(words) {
+            match client.try_submit(words) {
                 Ok(Value::Error(error)) if error.starts_with("MOVED ") => {
                     let address = error.rsplit(' ').next()?.parse().expect("an address");
                     *connection = connect(address);
@@ -305,10 +314,10 @@ fn await_end(mut child: Child) -> ExitStatus {
 }
 
 /// Repeats a check until it returns a value. Panics after a timeout.
-pub(crate) fn wait_until<T>(what: &str, mut so: impl FnMut() -> Option<T>) -> T {
-    let until = Instant::now() + PATIENCE;
+pub(crate) fn wait_until<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
+    let until = Instant::now() + TIMEOUT;
     loop {
-        if let Some(found) = so() {
+        if let Some(found) = check() {
             return found;
         }
         assert!(Instant::now() < until, "waited in vain until {what}");
@@ -319,8 +328,8 @@ pub(crate) fn wait_until<T>(what: &str, mut so: impl FnMut() -> Option<T>) -> T 
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            for place in 0..self.addresses.len() {
-                eprintln!("--- server {}\n{}", place + 1, self.log(place));
+            for position in 0..self.addresses.len() {
+                eprintln!("--- server {}\n{}", position + 1, self.log(position));
             }
         }
         for child in self.processes.iter_mut().flatten() {

@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, wait_until};
 
 /// Reads back the Redis list that the test's clients append to.
 fn elements(cluster: &Cluster) -> HashSet<String> {
-    let list = cluster.insist(&["LRANGE", "all", "0", "-1"]);
+    let list = cluster.submit_with_retries(&["LRANGE", "all", "0", "-1"]);
     let Value::List(elements) = list else {
         panic!("{list:?}: expected a list");
     };
@@ -16,9 +16,9 @@ fn elements(cluster: &Cluster) -> HashSet<String> {
 }
 
 /// Stops the clients when it is dropped, even after a panic. Otherwise a failed test would never end.
-struct Over<'a>(&'a AtomicBool);
+struct StopGuard<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -42,7 +42,8 @@ fn push_during(
                     break;
                 }
                 let element = format!("{client}.{number}");
-                let reply = addresses.insist(&mut connection, &["RPUSH", "all", &element]);
+                let reply =
+                    addresses.submit_with_retries(&mut connection, &["RPUSH", "all", &element]);
                 assert!(matches!(reply, Value::Integer(_)), "{reply:?}");
                 count.fetch_add(1, Ordering::Relaxed);
                 acknowledged.push(element);
@@ -52,7 +53,7 @@ fn push_during(
         let clients: Vec<_> = (0..CLIENTS)
             .map(|client| scope.spawn(move || push(client)))
             .collect();
-        let over = Over(&is_over);
+        let over = StopGuard(&is_over);
         faults(cluster, &count);
         drop(over);
         let all = clients
@@ -97,8 +98,8 @@ fn all_servers_may_be_killed_at_once() {
     let mut cluster = Cluster::start(3, &[]);
     let acknowledged = push_during(&mut cluster, |cluster, count| {
         await_more(count, 500);
-        (0..3).for_each(|place| cluster.kill(place));
-        (0..3).for_each(|place| cluster.restart(place));
+        (0..3).for_each(|position| cluster.kill(position));
+        (0..3).for_each(|position| cluster.restart(position));
         await_more(count, 1);
     });
     let found = elements(&cluster);
@@ -126,24 +127,24 @@ fn a_stopped_leader_hands_over_and_exits_cleanly() {
 fn a_single_server_is_a_durable_store() {
     let mut cluster = Cluster::start(1, &[]);
     assert_eq!(
-        cluster.leaders_client().ask(&["SET", "a", "1"]),
+        cluster.leader_client().submit(&["SET", "a", "1"]),
         Value::ok()
     );
     cluster.kill(0);
     cluster.restart(0);
     assert_eq!(
-        cluster.leaders_client().ask(&["GET", "a"]),
+        cluster.leader_client().submit(&["GET", "a"]),
         Value::bulk("1")
     );
     assert_eq!(
-        cluster.leaders_client().ask(&["SET", "a", "2"]),
+        cluster.leader_client().submit(&["SET", "a", "2"]),
         Value::ok()
     );
-    assert!(cluster.leaders_client().try_ask(&["SHUTDOWN"]).is_err());
-    assert_eq!(cluster.ended(0).code(), Some(0), "{}", cluster.log(0));
+    assert!(cluster.leader_client().try_submit(&["SHUTDOWN"]).is_err());
+    assert_eq!(cluster.await_exit(0).code(), Some(0), "{}", cluster.log(0));
     cluster.restart(0);
     assert_eq!(
-        cluster.leaders_client().ask(&["GET", "a"]),
+        cluster.leader_client().submit(&["GET", "a"]),
         Value::bulk("2")
     );
 }
@@ -152,32 +153,32 @@ fn a_single_server_is_a_durable_store() {
 #[test]
 fn the_keys_of_a_stopped_server_make_another_one() {
     let mut cluster = Cluster::start(1, &[]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     let elements: Vec<String> = (0..2_500).map(|number| number.to_string()).collect();
     let push: Vec<&str> = ["RPUSH", "list"]
         .into_iter()
         .chain(elements.iter().map(String::as_str))
         .collect();
-    client.ask(&push);
-    client.ask(&["SET", "text", "a\r\nb"]);
-    client.ask(&["SET", "short", "lived", "EX", "1000"]);
+    client.submit(&push);
+    client.submit(&["SET", "text", "a\r\nb"]);
+    client.submit(&["SET", "short", "lived", "EX", "1000"]);
     cluster.kill(0);
     let dump = cluster.dump(0);
 
     let other = Cluster::start(1, &[]);
-    let mut client = other.leaders_client();
-    client.ask(&["RPUSH", "list", "old"]);
+    let mut client = other.leader_client();
+    client.submit(&["RPUSH", "list", "old"]);
     client.send(&dump).expect("it is read");
     client.send(b"PING\r\n").expect("it is read");
     while client.read().expect("a reply") != Value::Simple("PONG".to_owned()) {}
-    assert_eq!(client.ask(&["DBSIZE"]), Value::Integer(3));
-    assert_eq!(client.ask(&["GET", "text"]), Value::bulk("a\r\nb"));
+    assert_eq!(client.submit(&["DBSIZE"]), Value::Integer(3));
+    assert_eq!(client.submit(&["GET", "text"]), Value::bulk("a\r\nb"));
     let list = elements.iter().map(|element| Value::bulk(element));
     assert_eq!(
-        client.ask(&["LRANGE", "list", "0", "-1"]),
+        client.submit(&["LRANGE", "list", "0", "-1"]),
         Value::List(list.collect())
     );
-    let left = client.ask(&["TTL", "short"]);
+    let left = client.submit(&["TTL", "short"]);
     assert!(matches!(left, Value::Integer(1..=1_000)), "{left:?}");
 }
 
@@ -188,25 +189,25 @@ fn a_full_disk_ends_the_server_and_loses_nothing() {
     cluster.terminate(0);
     // Simulate a full disk with a file size limit of 1000 blocks. Ignore SIGXFSZ, so that a write beyond the limit
     // fails instead of killing the server.
-    cluster.set_shell("trap '' XFSZ; ulimit -f 1000; ");
+    cluster.set_shell_prelude("trap '' XFSZ; ulimit -f 1000; ");
     cluster.restart(0);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     let value = "x".repeat(10_000);
     let keys = (0..).map(|number: u32| number.to_string());
     let acknowledged = keys
-        .take_while(|key| client.try_ask(&["SET", key, &value]).is_ok())
+        .take_while(|key| client.try_submit(&["SET", key, &value]).is_ok())
         .count();
     assert!(acknowledged > 10, "{acknowledged} writes fit");
-    assert_eq!(cluster.ended(0).code(), Some(1));
+    assert_eq!(cluster.await_exit(0).code(), Some(1));
     assert!(
         cluster.log(0).contains("nothing more is written"),
         "{}",
         cluster.log(0)
     );
 
-    cluster.set_shell("");
+    cluster.set_shell_prelude("");
     cluster.restart(0);
-    let Value::Integer(found) = cluster.insist(&["DBSIZE"]) else {
+    let Value::Integer(found) = cluster.submit_with_retries(&["DBSIZE"]) else {
         panic!("no number");
     };
     assert!(

@@ -4,13 +4,13 @@ use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
 
 fn select(client: &mut Client, database: usize) {
-    let reply = client.ask(&["SELECT", &database.to_string()]);
+    let reply = client.submit(&["SELECT", &database.to_string()]);
     assert_eq!(reply, Value::ok(), "{database}");
 }
 
 /// Returns the beginning of each database's line in `INFO`, such as `db0:keys=1`.
 fn sizes(client: &mut Client) -> Vec<String> {
-    let info = client.ask(&["INFO", "keyspace"]).text();
+    let info = client.submit(&["INFO", "keyspace"]).text();
     let lines = info.lines().skip(1);
     lines
         .map(|line| line.split(',').next().expect("a part").to_owned())
@@ -32,22 +32,22 @@ fn fill(client: &mut Client) {
     for database in [0, 1, 15] {
         select(client, database);
         let value = database.to_string();
-        assert_eq!(client.ask(&["SET", "own", &value]), Value::ok());
+        assert_eq!(client.submit(&["SET", "own", &value]), Value::ok());
     }
-    client.ask(&["RPUSH", "list", "a", "b"]);
-    client.ask(&["SET", "ending", "x", "EX", "1000"]);
-    client.ask(&["ONCE", "token", "INCR", "count"]);
+    client.submit(&["RPUSH", "list", "a", "b"]);
+    client.submit(&["SET", "ending", "x", "EX", "1000"]);
+    client.submit(&["ONCE", "token", "INCR", "count"]);
 }
 
 fn check(client: &mut Client) {
     for database in [1, 0, 15] {
         select(client, database);
         let value = database.to_string();
-        assert_eq!(client.ask(&["GET", "own"]), Value::bulk(&value));
+        assert_eq!(client.submit(&["GET", "own"]), Value::bulk(&value));
     }
-    assert_eq!(client.ask(&["LLEN", "list"]), Value::Integer(2));
-    assert_eq!(client.ask(&["GET", "count"]), Value::bulk("1"));
-    let Value::Integer(ttl @ 900..=1000) = client.ask(&["TTL", "ending"]) else {
+    assert_eq!(client.submit(&["LLEN", "list"]), Value::Integer(2));
+    assert_eq!(client.submit(&["GET", "count"]), Value::bulk("1"));
+    let Value::Integer(ttl @ 900..=1000) = client.submit(&["TTL", "ending"]) else {
         panic!("it does not end");
     };
     assert!(ttl > 0);
@@ -66,10 +66,10 @@ fn databases_survive_a_crash_a_snapshot_and_a_dump() {
     select(&mut client, 7);
     let value = "x".repeat(1 << 20);
     wait_until("a snapshot is stored", || {
-        assert_eq!(client.ask(&["SET", "large", &value]), Value::ok());
+        assert_eq!(client.submit(&["SET", "large", &value]), Value::ok());
         cluster.log(0).contains("storing a snapshot").then_some(())
     });
-    assert_eq!(client.ask(&["SET", "large", "short"]), Value::ok());
+    assert_eq!(client.submit(&["SET", "large", "short"]), Value::ok());
     let running = cluster.dump(0);
     assert!(cluster.terminate(0).success());
     let stopped = cluster.dump(0);
@@ -83,7 +83,7 @@ fn databases_survive_a_crash_a_snapshot_and_a_dump() {
         let other = Cluster::start(1, &[]);
         let mut client = other.client(0);
         assert_eq!(restore(&mut client, &dump), 0);
-        assert_eq!(client.ask(&["GET", "own"]), Value::bulk("0"));
+        assert_eq!(client.submit(&["GET", "own"]), Value::bulk("0"));
         check(&mut client);
         assert_eq!(sizes(&mut client), expected);
     }
@@ -93,7 +93,7 @@ fn databases_survive_a_crash_a_snapshot_and_a_dump() {
     let other = Cluster::start(1, &["--hold-version"]);
     let mut client = other.client(0);
     assert_eq!(restore(&mut client, &cluster.dump(0)), 3);
-    assert_eq!(client.ask(&["GET", "own"]), Value::bulk("0"));
+    assert_eq!(client.submit(&["GET", "own"]), Value::bulk("0"));
 }
 
 #[test]
@@ -101,32 +101,32 @@ fn a_connection_keeps_its_database_until_it_is_reset() {
     let cluster = Cluster::start(1, &[]);
     let mut client = cluster.client(0);
     let database = |client: &mut Client| {
-        let line = client.ask(&["CLIENT", "INFO"]).text();
+        let line = client.submit(&["CLIENT", "INFO"]).text();
         let word = line.split(' ').find(|word| word.starts_with("db="));
         word.expect("a database").to_owned()
     };
     assert_eq!(database(&mut client), "db=0");
     select(&mut client, 3);
-    client.ask(&["HELLO", "3"]);
-    client.ask(&["READONLY"]);
+    client.submit(&["HELLO", "3"]);
+    client.submit(&["READONLY"]);
     assert_eq!(database(&mut client), "db=3");
-    let list = cluster.client(0).ask(&["CLIENT", "LIST"]).text();
+    let list = cluster.client(0).submit(&["CLIENT", "LIST"]).text();
     assert!(list.contains(" db=3 ") && list.contains(" db=0 "), "{list}");
-    client.ask(&["RESET"]);
+    client.submit(&["RESET"]);
     assert_eq!(database(&mut client), "db=0");
 }
 
 #[test]
 fn there_is_one_database_where_others_could_not_be_read() {
     let error = |text: &str| Value::Error(text.to_owned());
-    let databases = |client: &mut Client| match client.ask(&["CONFIG", "GET", "databases"]) {
+    let databases = |client: &mut Client| match client.submit(&["CONFIG", "GET", "databases"]) {
         Value::List(pair) => pair[1].text(),
         other => panic!("{other:?}"),
     };
     let cluster = Cluster::start(3, &[]);
     let mut client = cluster.client(0);
     let refused = error("ERR SELECT is not allowed in cluster mode");
-    assert_eq!(client.ask(&["SELECT", "1"]), refused);
+    assert_eq!(client.submit(&["SELECT", "1"]), refused);
     select(&mut client, 0);
     assert_eq!(databases(&mut client), "1");
 
@@ -134,18 +134,18 @@ fn there_is_one_database_where_others_could_not_be_read() {
     let mut client = single.client(0);
     let refused =
         error("ERR there is only database 0 as long as the server runs with --hold-version");
-    assert_eq!(client.ask(&["SELECT", "1"]), refused);
-    assert_eq!(client.ask(&["SET", "a", "0"]), Value::ok());
+    assert_eq!(client.submit(&["SELECT", "1"]), refused);
+    assert_eq!(client.submit(&["SET", "a", "0"]), Value::ok());
     assert_eq!(databases(&mut client), "1");
     // Without `--hold-version`, the server upgrades its data format and offers all databases. The upgrade is permanent:
     // passing the option again must not hide any database.
-    for words in [&[][..], &["--hold-version"]] {
-        single.set_words(words);
+    for options in [&[][..], &["--hold-version"]] {
+        single.set_options(options);
         assert!(single.terminate(0).success());
         single.restart(0);
         let mut client = single.client(0);
         select(&mut client, 1);
-        client.ask(&["INCR", "a"]);
+        client.submit(&["INCR", "a"]);
         assert_eq!(databases(&mut client), "16");
         assert_eq!(sizes(&mut client), ["db0:keys=1", "db1:keys=1"]);
     }

@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, wait_until};
 fn garbage_ends_its_own_connection_only() {
     let cluster = Cluster::start(1, &[]);
     let mut seed = 1_u64;
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     for _ in 0..200 {
         let garbage: Vec<u8> = (0..2_000)
             .map(|_| {
@@ -20,7 +20,7 @@ fn garbage_ends_its_own_connection_only() {
         // The server may close the connection before everything is sent.
         let _ = other.send(&[first, &garbage].concat());
     }
-    assert_eq!(client.ask(&["SET", "a", "1"]), Value::ok());
+    assert_eq!(client.submit(&["SET", "a", "1"]), Value::ok());
 }
 
 #[test]
@@ -39,20 +39,20 @@ fn without_the_password_nothing_is_told_or_done() {
         &["PING"],
         &["CLUSTER", "SLOTS"],
     ] {
-        assert_eq!(client.ask(request), refused, "{request:?}");
+        assert_eq!(client.submit(request), refused, "{request:?}");
     }
     let wrong = error("WRONGPASS invalid username-password pair or user is disabled.");
-    assert_eq!(client.ask(&["AUTH", "secre"]), wrong);
+    assert_eq!(client.submit(&["AUTH", "secre"]), wrong);
     assert_eq!(
-        client.ask(&["HELLO", "3", "AUTH", "other", "secret"]),
+        client.submit(&["HELLO", "3", "AUTH", "other", "secret"]),
         wrong
     );
-    assert_eq!(client.ask(&["GET", "a"]), refused);
-    assert_eq!(client.ask(&["AUTH", "secret"]), Value::ok());
-    assert_eq!(client.ask(&["PING"]), Value::Simple("PONG".to_owned()));
+    assert_eq!(client.submit(&["GET", "a"]), refused);
+    assert_eq!(client.submit(&["AUTH", "secret"]), Value::ok());
+    assert_eq!(client.submit(&["PING"]), Value::Simple("PONG".to_owned()));
     let mut other = cluster.client(0);
     assert!(matches!(
-        other.ask(&["HELLO", "2", "AUTH", "default", "secret"]),
+        other.submit(&["HELLO", "2", "AUTH", "default", "secret"]),
         Value::List(_)
     ));
 }
@@ -69,24 +69,24 @@ fn a_member_with_a_wrong_password_or_of_another_cluster_is_refused() {
     };
     let mut cluster = Cluster::start(3, &["--password-file", &file("right")]);
     cluster.terminate(2);
-    cluster.set_words(&[]);
+    cluster.set_options(&[]);
     cluster.restart_with(2, &["--password-file", &file("wrong")]);
     let both_say = |cluster: &Cluster, what: &str| {
         wait_until(what, || {
-            let told = cluster
+            let refuser_logged = cluster
                 .log(0)
                 .lines()
                 .any(|it| it.contains("refusing a member from 127.0.0.1") && it.contains(what));
-            let knows = cluster
+            let refused_logged = cluster
                 .log(2)
                 .lines()
                 .any(|it| it.contains("refused: ") && it.contains(what));
-            (told && knows).then_some(())
+            (refuser_logged && refused_logged).then_some(())
         });
     };
     both_say(&cluster, "its password is wrong");
     cluster.terminate(2);
-    std::fs::remove_dir_all(cluster.data(2)).expect("it was there");
+    std::fs::remove_dir_all(cluster.data_dir(2)).expect("it was there");
     cluster.restart_with(2, &["--password-file", &file("right"), "--cluster", "abc"]);
     both_say(
         &cluster,
@@ -102,7 +102,7 @@ fn half_a_greeting_holds_nobody_up() {
         client.send(b"\0lease").expect("it is read");
     }
     assert_eq!(
-        cluster.leaders_client().ask(&["SET", "a", "1"]),
+        cluster.leader_client().submit(&["SET", "a", "1"]),
         Value::ok()
     );
 }

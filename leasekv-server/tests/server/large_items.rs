@@ -5,36 +5,39 @@ use crate::client::Value;
 use crate::cluster::{Cluster, wait_until};
 
 /// The maximum length of a request and of a value, in bytes.
-const MOST_BYTES: usize = 16 << 20;
+const MAX_BYTES: usize = 16 << 20;
 /// The size of a snapshot chunk in the old storage format. The tests use values that straddle this boundary.
-const CUT_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// The string lengths to test, from zero up to the maximum. Most are close to the size of a snapshot chunk.
 fn lengths() -> Vec<usize> {
-    let around_the_cut = (CUT_BYTES - 40..CUT_BYTES + 8).step_by(4);
-    let others = [0, 1, 127, 128, 70_000, 3 * CUT_BYTES, MOST_BYTES];
-    around_the_cut.chain(others).collect()
+    let around_chunk_size = (CHUNK_BYTES - 40..CHUNK_BYTES + 8).step_by(4);
+    let others = [0, 1, 127, 128, 70_000, 3 * CHUNK_BYTES, MAX_BYTES];
+    around_chunk_size.chain(others).collect()
 }
 
 /// Writes a string of `length` bytes in two halves, because a single `SET` could exceed the request size limit.
 fn write(cluster: &Cluster, length: usize) {
     let (key, half) = (format!("string {length}"), "x".repeat(length / 2));
     let rest = "y".repeat(length - length / 2);
-    assert_eq!(cluster.insist(&["SET", &key, &half]), Value::ok());
-    let appended = cluster.insist(&["APPEND", &key, &rest]);
+    assert_eq!(
+        cluster.submit_with_retries(&["SET", &key, &half]),
+        Value::ok()
+    );
+    let appended = cluster.submit_with_retries(&["APPEND", &key, &rest]);
     assert_eq!(appended, Value::Integer(length as i64));
 }
 
 /// Writes a list of over three million one-byte elements, and returns the number of elements.
 fn write_list(cluster: &Cluster) -> i64 {
-    let some = 200_000;
+    let batch_size = 200_000;
     let words: Vec<&str> = ["RPUSH", "list"]
         .into_iter()
-        .chain(std::iter::repeat_n("e", some))
+        .chain(std::iter::repeat_n("e", batch_size))
         .collect();
     let mut length = 0;
-    while length * 5 <= MOST_BYTES as i64 {
-        let Value::Integer(more) = cluster.insist(&words) else {
+    while length * 5 <= MAX_BYTES as i64 {
+        let Value::Integer(more) = cluster.submit_with_retries(&words) else {
             panic!("refused after {length} elements");
         };
         length = more;
@@ -47,7 +50,7 @@ fn write_list(cluster: &Cluster) -> i64 {
 fn keys_of_any_size_survive_snapshots_transfers_and_restarts() {
     let mut cluster = Cluster::start(3, &[]);
     wait_until("the log has switched", || {
-        (cluster.insist(&["HMSET", "first", "a", "1"]) == Value::ok()).then_some(())
+        (cluster.submit_with_retries(&["HMSET", "first", "a", "1"]) == Value::ok()).then_some(())
     });
     let late = (cluster.leader() + 1) % 3;
     cluster.kill(late);
@@ -55,22 +58,22 @@ fn keys_of_any_size_survive_snapshots_transfers_and_restarts() {
     lengths().into_iter().for_each(|it| write(&cluster, it));
     // These writes make the log long enough for a snapshot to be stored.
     for _ in 0..16 {
-        write(&cluster, MOST_BYTES);
+        write(&cluster, MAX_BYTES);
     }
     cluster.restart(late);
     wait_until("the member has all keys", || {
         let mut client = cluster.client(late);
-        client.ask(&["READONLY"]);
+        client.submit(&["READONLY"]);
         let count = lengths().len() as i64 + 2;
-        (client.ask(&["DBSIZE"]) == Value::Integer(count)).then_some(())
+        (client.submit(&["DBSIZE"]) == Value::Integer(count)).then_some(())
     });
     assert!(cluster.log(late).contains("has replaced the log"));
 
     for round in 0..2 {
-        (0..3).for_each(|place| cluster.kill(place));
-        (0..3).for_each(|place| cluster.restart(place));
+        (0..3).for_each(|position| cluster.kill(position));
+        (0..3).for_each(|position| cluster.restart(position));
         for length in lengths() {
-            let found = cluster.insist(&["GET", &format!("string {length}")]);
+            let found = cluster.submit_with_retries(&["GET", &format!("string {length}")]);
             let Value::Bulk(bytes) = found else {
                 panic!("{length}: {found:?}");
             };
@@ -79,10 +82,10 @@ fn keys_of_any_size_survive_snapshots_transfers_and_restarts() {
             assert!(rest.iter().all(|&byte| byte == b'y'), "{length}, {round}");
             assert_eq!(bytes.len(), length);
         }
-        let found = cluster.insist(&["LLEN", "list"]);
+        let found = cluster.submit_with_retries(&["LLEN", "list"]);
         assert_eq!(found, Value::Integer(elements));
     }
-    let logs = (0..3).map(|place| cluster.log(place));
+    let logs = (0..3).map(|position| cluster.log(position));
     let stored = logs.filter(|log| log.contains("storing a snapshot"));
     assert!(stored.count() >= 2, "too few snapshots were stored");
 }

@@ -9,7 +9,7 @@ fn error(text: &str) -> Value {
 }
 
 /// Asserts that writes which need space are refused, and that other requests are accepted.
-fn assert_the_rest_goes_on(client: &mut Client, refusal: &Value) {
+fn assert_only_growth_refused(client: &mut Client, refusal: &Value) {
     let cases: [(&[&str], Value); 9] = [
         (&["SET", "new", "1"], refusal.clone()),
         (&["ONCE", "a token", "APPEND", "a", "1"], refusal.clone()),
@@ -36,14 +36,14 @@ fn assert_the_rest_goes_on(client: &mut Client, refusal: &Value) {
 #[test]
 fn writes_that_need_memory_are_refused_beyond_the_limit() {
     let cluster = Cluster::start(1, &["--max-memory", "1mb"]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     for key in ["a", "b", "c"] {
-        assert_eq!(client.ask(&["SET", key, "1"]), Value::ok());
+        assert_eq!(client.submit(&["SET", key, "1"]), Value::ok());
     }
     let oom = error("OOM command not allowed when used memory > 'maxmemory'.");
     let value = "x".repeat(10_000);
     let accepted = (0..1_000).take_while(|number| {
-        let reply = client.ask(&["SET", &format!("filling {number}"), &value]);
+        let reply = client.submit(&["SET", &format!("filling {number}"), &value]);
         assert!(reply == Value::ok() || reply == oom, "{reply:?}");
         reply == Value::ok()
     });
@@ -52,10 +52,10 @@ fn writes_that_need_memory_are_refused_beyond_the_limit() {
         (50..=110).contains(&accepted),
         "{accepted} values of 10,000 bytes"
     );
-    assert_the_rest_goes_on(&mut client, &oom);
-    let info = client.ask(&["INFO", "memory"]).text();
+    assert_only_growth_refused(&mut client, &oom);
+    let info = client.submit(&["INFO", "memory"]).text();
     assert!(info.contains("maxmemory:1048576\r\n"), "{info}");
-    assert_eq!(client.ask(&["FLUSHALL"]), Value::ok());
+    assert_eq!(client.submit(&["FLUSHALL"]), Value::ok());
     // Each of these short requests creates a 1 MB value. After two of them, the server is over its memory limit, so it
     // refuses the third.
     let requests = ["d", "e", "f"].map(|key| ["SETRANGE", key, "1000000", "x"]);
@@ -64,8 +64,8 @@ fn writes_that_need_memory_are_refused_beyond_the_limit() {
     let replies = [(); 3].map(|()| client.read().expect("a reply"));
     let done = Value::Integer(1_000_001);
     assert_eq!(replies, [done.clone(), done, oom]);
-    assert_eq!(client.ask(&["FLUSHALL"]), Value::ok());
-    assert_eq!(client.ask(&["SET", "a", &value]), Value::ok());
+    assert_eq!(client.submit(&["FLUSHALL"]), Value::ok());
+    assert_eq!(client.submit(&["SET", "a", &value]), Value::ok());
 }
 
 /// Some members get an impossibly large `--disk-reserve`, so that they are short of space from the start.
@@ -74,7 +74,7 @@ fn writes_that_need_room_are_refused_once_most_disks_are_short() {
     const ENDLESS: &[&str] = &["--disk-reserve", "1000000gb"];
     let mut cluster = Cluster::start(3, &[]);
     for key in ["a", "b", "c"] {
-        assert_eq!(cluster.insist(&["SET", key, "1"]), Value::ok());
+        assert_eq!(cluster.submit_with_retries(&["SET", key, "1"]), Value::ok());
     }
     let first = cluster.leader();
     let others = [(first + 1) % 3, (first + 2) % 3];
@@ -86,19 +86,19 @@ fn writes_that_need_room_are_refused_once_most_disks_are_short() {
             .contains("short of room")
             .then_some(())
     });
-    assert_eq!(cluster.insist(&["SET", "d", "1"]), Value::ok());
+    assert_eq!(cluster.submit_with_retries(&["SET", "d", "1"]), Value::ok());
 
     cluster.terminate(others[1]);
     cluster.restart_with(others[1], ENDLESS);
     let misconf = error("MISCONF Errors writing to the AOF file: No space left on device");
     wait_until("the leader knows it", || {
-        (cluster.insist(&["SET", "d", "1"]) == misconf).then_some(())
+        (cluster.submit_with_retries(&["SET", "d", "1"]) == misconf).then_some(())
     });
-    assert_the_rest_goes_on(&mut cluster.leaders_client(), &misconf);
+    assert_only_growth_refused(&mut cluster.leader_client(), &misconf);
 
     cluster.terminate(others[0]);
     cluster.restart(others[0]);
     wait_until("there is room", || {
-        (cluster.insist(&["SET", "d", "1"]) == Value::ok()).then_some(())
+        (cluster.submit_with_retries(&["SET", "d", "1"]) == Value::ok()).then_some(())
     });
 }

@@ -8,20 +8,20 @@ use crate::addresses::free_addresses;
 use crate::certificates::Authority;
 use crate::client::{Client, Value};
 use crate::cluster::{Cluster, wait_until};
-use crate::operator::{member, printed};
+use crate::operator::{member_command, run_with_status};
 
 #[test]
 fn a_lost_member_is_replaced_and_ends_if_it_returns() {
     let mut cluster = Cluster::with_data(3, &[]);
     cluster.kill(1);
     let new = cluster.join();
-    let list = cluster.member("list");
+    let list = cluster.run_member("list");
     assert!(
         list.contains("unreachable") && list.contains("learner"),
         "{list}"
     );
     for _ in 0..2 {
-        let text = cluster.member(&format!("replace 2 {}", cluster.address(new)));
+        let text = cluster.run_member(&format!("replace 2 {}", cluster.address(new)));
         assert!(
             text.contains("member 0004 has replaced member 0002"),
             "{text}"
@@ -34,7 +34,7 @@ fn a_lost_member_is_replaced_and_ends_if_it_returns() {
     cluster.assert_leaves(1);
     // Kill an old member, so that a write can reach a majority only with the new member.
     cluster.kill(0);
-    assert_eq!(cluster.insist(&["SET", "a", "1"]), Value::ok());
+    assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
 }
 
 #[test]
@@ -44,9 +44,9 @@ fn a_lost_member_is_replaced_at_its_own_address() {
     let address = cluster.address(lost);
     cluster.kill(lost);
     cluster.leader();
-    cluster.assert_fails(&format!("add {address} --timeout 1"), 1, "timed out");
+    cluster.assert_member_fails(&format!("add {address} --timeout 1"), 1, "timed out");
     cluster.join_at(address);
-    cluster.member(&format!("replace {} {address}", lost + 1));
+    cluster.run_member(&format!("replace {} {address}", lost + 1));
     cluster.assert_works();
 }
 
@@ -63,7 +63,7 @@ fn a_follower_and_the_leader_are_replaced_while_they_run() {
             new + 1,
             cluster.address(old)
         );
-        printed(&mut member(&line), 0);
+        run_with_status(&mut member_command(&line), 0);
         cluster.assert_leaves(old);
         cluster.assert_works();
     }
@@ -71,10 +71,10 @@ fn a_follower_and_the_leader_are_replaced_while_they_run() {
 
 /// Starts `leasekv-server member` with the arguments in `line`. Returns the running process once it reports that it
 /// cannot finish yet.
-fn waiting(cluster: &Cluster, line: &str) -> Child {
-    let mut command = member(line);
+fn spawn_until_waiting(cluster: &Cluster, line: &str) -> Child {
+    let mut command = member_command(line);
     command
-        .args(["--at", &cluster.at()])
+        .args(["--at", &cluster.running_addresses()])
         .stdout(Stdio::null())
         .stderr(Stdio::piped());
     let mut child = command.spawn().expect("the server's program");
@@ -92,17 +92,20 @@ fn a_replacement_goes_on_after_the_command_and_the_leader_were_killed() {
     let new = cluster.join();
     cluster.kill(new);
     wait_until("the leader misses the learner", || {
-        cluster.member("list").contains("unreachable").then_some(())
+        cluster
+            .run_member("list")
+            .contains("unreachable")
+            .then_some(())
     });
-    let mut command = waiting(&cluster, "replace 2 4");
+    let mut command = spawn_until_waiting(&cluster, "replace 2 4");
     command.kill().expect("it runs");
     command.wait().expect("a child");
 
-    let mut command = waiting(&cluster, "replace 2 4");
+    let mut command = spawn_until_waiting(&cluster, "replace 2 4");
     let leader = cluster.leader();
     cluster.kill(leader);
     cluster.restart(leader);
-    cluster.restart_with(new, &["--join", &cluster.at()]);
+    cluster.restart_with(new, &["--join", &cluster.running_addresses()]);
     assert!(command.wait().expect("a child").success());
     cluster.assert_leaves(1);
     cluster.assert_works();
@@ -113,11 +116,11 @@ fn another_leader_finishes_a_replacement_that_is_half_done() {
     for half in ["add 4", "remove 2"] {
         let mut cluster = Cluster::with_data(3, &[]);
         cluster.join();
-        cluster.member(half);
+        cluster.run_member(half);
         let leader = cluster.leader();
         cluster.kill(leader);
         cluster.restart(leader);
-        cluster.member("replace 2 4");
+        cluster.run_member("replace 2 4");
         cluster.assert_leaves(1);
         cluster.assert_works();
     }
@@ -127,22 +130,22 @@ fn another_leader_finishes_a_replacement_that_is_half_done() {
 fn a_single_server_grows_and_shrinks_with_all_its_databases() {
     let mut cluster = Cluster::with_data(1, &[]);
     let in_database = |cluster: &Cluster, request: &[&str]| {
-        let mut client = cluster.leaders_client();
-        assert_eq!(client.ask(&["SELECT", "5"]), Value::ok());
-        client.ask(request)
+        let mut client = cluster.leader_client();
+        assert_eq!(client.submit(&["SELECT", "5"]), Value::ok());
+        client.submit(request)
     };
     in_database(&cluster, &["SET", "a", "five"]);
     for _ in 0..2 {
         let new = cluster.join();
-        cluster.member(&format!("add {}", cluster.address(new)));
+        cluster.run_member(&format!("add {}", cluster.address(new)));
     }
     cluster.assert_works();
     for old in 0..2 {
-        cluster.member(&format!("remove {}", old + 1));
+        cluster.run_member(&format!("remove {}", old + 1));
         cluster.assert_leaves(old);
         cluster.assert_works();
     }
-    cluster.assert_fails("remove 3", 1, "vote");
+    cluster.assert_member_fails("remove 3", 1, "vote");
     cluster.kill(2);
     cluster.restart_with(2, &["--join", &cluster.address(0).to_string()]);
     cluster.assert_works();
@@ -154,10 +157,13 @@ fn a_new_member_gets_keys_and_members_from_a_snapshot() {
     let mut cluster = Cluster::with_data(1, &[]);
     let large = "x".repeat(1_000_000);
     for _ in 0..50 {
-        assert_eq!(cluster.insist(&["SET", "large", &large]), Value::ok());
+        assert_eq!(
+            cluster.submit_with_retries(&["SET", "large", &large]),
+            Value::ok()
+        );
     }
     let new = cluster.join();
-    cluster.member("add 2");
+    cluster.run_member("add 2");
     cluster.await_log(new, "installing a snapshot");
     assert!(!cluster.log(new).contains("directory is empty"));
     cluster.kill(new);
@@ -170,10 +176,10 @@ fn a_new_member_gets_keys_and_members_from_a_snapshot() {
 fn a_server_joins_only_the_cluster_that_it_names() {
     let mut cluster = Cluster::with_data(1, &["--cluster", &"a".repeat(32)]);
     cluster.join();
-    cluster.member("add 2");
-    cluster.set_words(&[]);
+    cluster.run_member("add 2");
+    cluster.set_options(&[]);
     cluster.join();
-    cluster.member("add 3");
+    cluster.run_member("add 3");
     cluster.assert_cannot_join(
         &["--cluster", &"b".repeat(32)],
         "--cluster names another one",
@@ -190,41 +196,42 @@ fn a_server_refuses_connections_until_it_can_answer() {
     cluster.await_log(new, "waiting to join");
     assert!(Client::connect(cluster.address(new)).is_err());
     cluster.restart(0);
-    cluster.member(&format!("add {}", cluster.address(new)));
+    cluster.run_member(&format!("add {}", cluster.address(new)));
     cluster.assert_works();
 }
 
 #[test]
 fn members_change_with_a_password_and_tls() {
     let (directory, authority) = (tempfile::tempdir().expect("a directory"), Authority::new());
-    authority.write(directory.path(), "127.0.0.1");
+    authority.issue(directory.path(), "127.0.0.1");
     let [cert, key, ca, password, config] = ["cert", "key", "ca", "password", "config"]
         .map(|name| directory.path().join(name).display().to_string());
     fs::write(&password, "secret").expect("a file");
     let text =
         format!("tls-cert = {cert}\ntls-key = {key}\ntls-ca = {ca}\npassword-file = {password}\n");
     fs::write(&config, text).expect("a file");
-    let mut cluster = Cluster::start_with(1, &["--config", &config], Some(authority.trusted()));
+    let mut cluster =
+        Cluster::start_with(1, &["--config", &config], Some(authority.client_config()));
     cluster.join();
-    cluster.assert_fails("add 2", 1, "--tls-ca");
-    cluster.assert_fails(&format!("add 2 --tls-ca {ca}"), 1, "needs its password");
-    cluster.member(&format!("add 2 --tls-ca {ca} --password-file {password}"));
-    cluster.member(&format!("remove 1 --config {config}"));
+    cluster.assert_member_fails("add 2", 1, "--tls-ca");
+    cluster.assert_member_fails(&format!("add 2 --tls-ca {ca}"), 1, "needs its password");
+    cluster.run_member(&format!("add 2 --tls-ca {ca} --password-file {password}"));
+    cluster.run_member(&format!("remove 1 --config {config}"));
     cluster.assert_leaves(0);
-    cluster.set_words(&["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &ca]);
+    cluster.set_options(&["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &ca]);
     cluster.assert_cannot_join(&[], "needs its password");
 }
 
 #[test]
 fn the_last_survivor_becomes_a_new_cluster_that_refuses_former_members() {
     let mut cluster = Cluster::with_data(3, &[]);
-    let mut recover = member("recover");
-    recover.arg("--data").arg(cluster.data(2));
-    assert!(printed(&mut recover, 1).contains("stop the server first"));
-    (0..2).for_each(|place| cluster.kill(place));
+    let mut recover = member_command("recover");
+    recover.arg("--data").arg(cluster.data_dir(2));
+    assert!(run_with_status(&mut recover, 1).contains("stop the server first"));
+    (0..2).for_each(|position| cluster.kill(position));
     cluster.terminate(2);
     for _ in 0..2 {
-        let report = printed(&mut recover, 0);
+        let report = run_with_status(&mut recover, 0);
         assert!(report.contains("may be missing"), "{report}");
     }
     cluster.restart(2);
@@ -234,7 +241,7 @@ fn the_last_survivor_becomes_a_new_cluster_that_refuses_former_members() {
     cluster.await_log(0, "it is of cluster");
     cluster.kill(0);
     cluster.join();
-    cluster.member("add 4");
+    cluster.run_member("add 4");
     cluster.assert_works();
 }
 
@@ -255,14 +262,17 @@ fn mistakes_are_explained_and_change_nothing() {
         ("replace 2 2", 1, "cannot replace itself"),
         ("replace 2 3", 1, "is not new"),
     ] {
-        cluster.assert_fails(line, status, reason);
+        cluster.assert_member_fails(line, status, reason);
     }
     cluster.assert_cannot_join(&["--id", "2"], "start without --id");
 
     cluster.kill(2);
-    let text = printed(&mut member(&format!("list --at {}", cluster.address(2))), 1);
+    let text = run_with_status(
+        &mut member_command(&format!("list --at {}", cluster.address(2))),
+        1,
+    );
     assert!(text.contains("cannot be reached"), "{text}");
-    cluster.assert_fails("remove 2", 1, "no working majority");
+    cluster.assert_member_fails("remove 2", 1, "no working majority");
     cluster.restart(2);
     cluster.assert_works();
 }
@@ -270,16 +280,16 @@ fn mistakes_are_explained_and_change_nothing() {
 #[test]
 fn members_change_only_after_all_working_ones_have_left_the_old_format() {
     let mut cluster = Cluster::with_data(3, &["--hold-version"]);
-    cluster.set_words(&[]);
+    cluster.set_options(&[]);
     cluster.assert_cannot_join(&[], "upgrade it first");
     cluster.kill(2);
-    for place in 0..2 {
-        cluster.assert_fails("remove 3", 1, "upgrade it first");
-        cluster.terminate(place);
-        cluster.restart(place);
+    for position in 0..2 {
+        cluster.assert_member_fails("remove 3", 1, "upgrade it first");
+        cluster.terminate(position);
+        cluster.restart(position);
     }
     cluster.join();
-    cluster.member("replace 3 4");
+    cluster.run_member("replace 3 4");
     cluster.assert_works();
     cluster.spawn(2, &[]);
     cluster.assert_leaves(2);

@@ -3,9 +3,13 @@
 use crate::cluster::{Cluster, wait_until};
 
 fn restart_all(cluster: &mut Cluster) {
-    let places: Vec<usize> = cluster.running().collect();
-    places.iter().for_each(|place| cluster.kill(*place));
-    places.iter().for_each(|place| cluster.restart(*place));
+    let positions: Vec<usize> = cluster.running().collect();
+    positions
+        .iter()
+        .for_each(|position| cluster.kill(*position));
+    positions
+        .iter()
+        .for_each(|position| cluster.restart(*position));
     cluster.assert_works();
 }
 
@@ -13,7 +17,7 @@ fn restart_all(cluster: &mut Cluster) {
 fn the_stored_members_count_if_peers_is_stale_or_missing() {
     let mut cluster = Cluster::with_data(3, &[]);
     cluster.join();
-    cluster.member("replace 2 4");
+    cluster.run_member("replace 2 4");
     cluster.assert_leaves(1);
     restart_all(&mut cluster);
     cluster.set_peers(&[]);
@@ -23,16 +27,16 @@ fn the_stored_members_count_if_peers_is_stale_or_missing() {
 #[test]
 fn a_directory_of_the_old_format_needs_peers_only_until_it_is_migrated() {
     let mut cluster = Cluster::with_data(3, &["--hold-version"]);
-    cluster.set_words(&[]);
+    cluster.set_options(&[]);
     restart_all(&mut cluster);
-    for place in 0..3 {
-        cluster.await_log(place, "contents have version 4");
+    for position in 0..3 {
+        cluster.await_log(position, "contents have version 4");
     }
     cluster.assert_works();
     cluster.set_peers(&[]);
-    for place in 0..3 {
-        cluster.terminate(place);
-        cluster.restart(place);
+    for position in 0..3 {
+        cluster.terminate(position);
+        cluster.restart(position);
     }
     cluster.assert_works();
 }
@@ -52,17 +56,17 @@ fn a_member_moves_by_a_restart_with_another_address() {
     let name = format!("127.1:{}", address.port());
     cluster.restart_with(moved, &["--advertise", &name]);
     wait_until("the name is listed", || {
-        cluster.member("list").contains(&name).then_some(())
+        cluster.run_member("list").contains(&name).then_some(())
     });
 }
 
 #[test]
 fn all_members_move_at_once_with_new_peers() {
     let mut cluster = Cluster::with_data(3, &[]);
-    (0..3).for_each(|place| cluster.kill(place));
-    let addresses = [0, 1, 2].map(|place| cluster.relocate(place));
+    (0..3).for_each(|position| cluster.kill(position));
+    let addresses = [0, 1, 2].map(|position| cluster.relocate(position));
     cluster.set_peers(&addresses);
-    (0..3).for_each(|place| cluster.restart(place));
+    (0..3).for_each(|position| cluster.restart(position));
     cluster.assert_works();
     cluster.set_peers(&[]);
     restart_all(&mut cluster);

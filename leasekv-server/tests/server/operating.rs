@@ -13,7 +13,7 @@ use crate::cluster::{Cluster, wait_until};
 
 /// Sends a signal to the server that `client` is connected to.
 fn signal(client: &mut Client, signal: Signal) {
-    let info = client.ask(&["INFO", "server"]).text();
+    let info = client.submit(&["INFO", "server"]).text();
     let process = info
         .lines()
         .find_map(|line| line.strip_prefix("process_id:"));
@@ -34,7 +34,7 @@ fn http(address: SocketAddr, method: &str, target: &str) -> String {
 fn probes_may_send_head_and_queries() {
     let address = free_addresses(1)[0];
     let cluster = Cluster::start(1, &["--http", &address.to_string()]);
-    cluster.insist(&["SET", "a", "1"]);
+    cluster.submit_with_retries(&["SET", "a", "1"]);
     for (method, target, status, body) in [
         ("HEAD", "/live", "200 OK", ""),
         ("GET", "/live?full", "200 OK", "it lives\n"),
@@ -72,7 +72,7 @@ fn sighup_does_not_end_a_server() {
             .contains("SIGHUP: there are no TLS files")
             .then_some(())
     });
-    assert_eq!(client.ask(&["SET", "a", "1"]), Value::ok());
+    assert_eq!(client.submit(&["SET", "a", "1"]), Value::ok());
 }
 
 /// The server must enable TCP keep-alive. `/proc/net/tcp` shows that as timer type 2.
@@ -81,7 +81,7 @@ fn sighup_does_not_end_a_server() {
 fn idle_connections_are_probed() {
     let cluster = Cluster::start(1, &[]);
     let mut client = cluster.client(0);
-    client.ask(&["PING"]);
+    client.submit(&["PING"]);
     let port = format!(":{:04X}", cluster.address(0).port());
     wait_until("the timer runs", || {
         let table = fs::read_to_string("/proc/net/tcp").expect("the system's table");
@@ -99,10 +99,10 @@ fn renewed_certificates_are_used_after_sighup_and_connections_end_properly() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name).display().to_string();
     let (before, after) = (Authority::new(), Authority::new());
-    before.write(directory.path(), "127.0.0.1");
+    before.issue(directory.path(), "127.0.0.1");
     let (cert, key) = (path("cert"), path("key"));
-    let words = ["--tls-cert", &cert, "--tls-key", &key];
-    let cluster = Cluster::start_with(1, &words, Some(before.trusted()));
+    let options = ["--tls-cert", &cert, "--tls-key", &key];
+    let cluster = Cluster::start_with(1, &options, Some(before.client_config()));
     let mut client = cluster.client(0);
     let says = |text: &str| wait_until(text, || cluster.log(0).contains(text).then_some(()));
 
@@ -110,17 +110,17 @@ fn renewed_certificates_are_used_after_sighup_and_connections_end_properly() {
     fs::write(&cert, "no certificate").expect("a file");
     signal(&mut client, Signal::HUP);
     says("that were read before stay in use");
-    assert_eq!(cluster.client(0).ask(&["SET", "a", "1"]), Value::ok());
+    assert_eq!(cluster.client(0).submit(&["SET", "a", "1"]), Value::ok());
 
-    after.write(directory.path(), "127.0.0.1");
+    after.issue(directory.path(), "127.0.0.1");
     signal(&mut client, Signal::HUP);
     says("as they are now");
     let mut renewed =
-        Client::connect_by(cluster.address(0), Some(&after.trusted())).expect("it listens");
-    assert_eq!(renewed.ask(&["GET", "a"]), Value::bulk("1"));
-    assert!(cluster.client(0).try_ask(&["PING"]).is_err());
+        Client::connect_with(cluster.address(0), Some(&after.client_config())).expect("it listens");
+    assert_eq!(renewed.submit(&["GET", "a"]), Value::bulk("1"));
+    assert!(cluster.client(0).try_submit(&["PING"]).is_err());
     // A connection opened before the certificate was renewed still works, and ends with a clean TLS shutdown.
-    assert_eq!(client.ask(&["QUIT"]), Value::ok());
+    assert_eq!(client.submit(&["QUIT"]), Value::ok());
     assert!(client.is_closed());
 }
 
@@ -130,15 +130,15 @@ fn members_link_with_renewed_certificates() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name).display().to_string();
     let authority = Authority::new();
-    authority.write(directory.path(), "127.0.0.1");
+    authority.issue(directory.path(), "127.0.0.1");
     let (cert, key, ca) = (path("cert"), path("key"), path("ca"));
-    let words = ["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &ca];
-    let mut cluster = Cluster::start_with(3, &words, Some(authority.trusted()));
-    cluster.insist(&["SET", "a", "1"]);
+    let options = ["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &ca];
+    let mut cluster = Cluster::start_with(3, &options, Some(authority.client_config()));
+    cluster.submit_with_retries(&["SET", "a", "1"]);
     let renewed = Authority::new();
-    renewed.write(directory.path(), "127.0.0.1");
-    for place in 0..2 {
-        signal(&mut cluster.client(place), Signal::HUP);
+    renewed.issue(directory.path(), "127.0.0.1");
+    for position in 0..2 {
+        signal(&mut cluster.client(position), Signal::HUP);
     }
     // On restart, the server with index 2 loads the new CA file. So it can connect to the other two only if they have
     // switched to their new certificates.

@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, wait_until};
 
 /// Runs a command, checks its exit status, and returns all that it has printed.
 #[track_caller]
-pub(crate) fn printed(command: &mut Command, status: i32) -> String {
+pub(crate) fn run_with_status(command: &mut Command, status: i32) -> String {
     let output = command.output().expect("the server's program");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert_eq!(output.status.code(), Some(status), "{command:?}: {text}");
@@ -17,7 +17,7 @@ pub(crate) fn printed(command: &mut Command, status: i32) -> String {
 }
 
 /// Returns the command `leasekv-server member`, with the arguments in `line`.
-pub(crate) fn member(line: &str) -> Command {
+pub(crate) fn member_command(line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
     command
         .arg("member")
@@ -32,19 +32,21 @@ pub(crate) fn member(line: &str) -> Command {
 impl Cluster {
     /// Starts a cluster, sets the key `first`, and waits until every server has it.
     /// [`assert_works`](Self::assert_works) later checks that the key has survived.
-    pub(crate) fn with_data(count: usize, words: &[&str]) -> Cluster {
-        let cluster = Cluster::start(count, words);
-        if !words.contains(&"--hold-version") {
-            (0..count).for_each(|place| cluster.await_log(place, "contents have version 4"));
+    pub(crate) fn with_data(count: usize, options: &[&str]) -> Cluster {
+        let cluster = Cluster::start(count, options);
+        if !options.contains(&"--hold-version") {
+            (0..count).for_each(|position| cluster.await_log(position, "contents have version 4"));
         }
-        cluster.insist(&["SET", "first", "kept"]);
-        (0..count).for_each(|place| cluster.await_value(place, "first", "kept"));
+        cluster.submit_with_retries(&["SET", "first", "kept"]);
+        (0..count).for_each(|position| cluster.await_value(position, "first", "kept"));
         cluster
     }
 
     /// The addresses of the running servers, for `--at` and `--join`.
-    pub(crate) fn at(&self) -> String {
-        let addresses = self.running().map(|place| self.address(place).to_string());
+    pub(crate) fn running_addresses(&self) -> String {
+        let addresses = self
+            .running()
+            .map(|position| self.address(position).to_string());
         addresses.collect::<Vec<_>>().join(",")
     }
 
@@ -54,68 +56,77 @@ impl Cluster {
     }
 
     pub(crate) fn join_at(&mut self, address: SocketAddr) -> usize {
-        let place = self.add(address);
-        self.restart_with(place, &["--join", &self.at()]);
-        place
+        let position = self.add(address);
+        self.restart_with(position, &["--join", &self.running_addresses()]);
+        position
     }
 
     /// Runs a command of `leasekv-server member` that must succeed.
     #[track_caller]
-    pub(crate) fn member(&self, line: &str) -> String {
-        printed(member(line).args(["--at", &self.at()]), 0)
+    pub(crate) fn run_member(&self, line: &str) -> String {
+        run_with_status(
+            member_command(line).args(["--at", &self.running_addresses()]),
+            0,
+        )
     }
 
     /// Runs a command of `leasekv-server member` that must fail.
     #[track_caller]
-    pub(crate) fn assert_fails(&self, line: &str, status: i32, reason: &str) {
-        let text = printed(member(line).args(["--at", &self.at()]), status);
+    pub(crate) fn assert_member_fails(&self, line: &str, status: i32, reason: &str) {
+        let text = run_with_status(
+            member_command(line).args(["--at", &self.running_addresses()]),
+            status,
+        );
         assert!(text.contains(reason), "{line}: {text}");
     }
 
     /// Starts a new server, and asserts that it fails to join the cluster and logs `reason`.
     #[track_caller]
-    pub(crate) fn assert_cannot_join(&mut self, words: &[&str], reason: &str) {
-        let place = self.add(free_addresses(1)[0]);
-        self.spawn(place, &[&["--join", &self.at()], words].concat());
-        assert_eq!(self.ended(place).code(), Some(2));
-        assert!(self.log(place).contains(reason), "{reason}");
+    pub(crate) fn assert_cannot_join(&mut self, options: &[&str], reason: &str) {
+        let position = self.add(free_addresses(1)[0]);
+        self.spawn(
+            position,
+            &[&["--join", &self.running_addresses()], options].concat(),
+        );
+        assert_eq!(self.await_exit(position).code(), Some(2));
+        assert!(self.log(position).contains(reason), "{reason}");
     }
 
     /// Checks that a server reports its removal and ends.
-    pub(crate) fn assert_leaves(&mut self, place: usize) {
-        assert!(self.ended(place).success());
-        assert!(self.log(place).contains("was removed from its cluster"));
+    pub(crate) fn assert_leaves(&mut self, position: usize) {
+        assert!(self.await_exit(position).success());
+        assert!(self.log(position).contains("was removed from its cluster"));
     }
 
     /// Asserts that the cluster is healthy: its members are exactly the running servers, and all of them are voters.
     /// Each must still have the test's initial data, and must apply a new write.
     pub(crate) fn assert_works(&self) {
         wait_until("the running servers are the voters", || {
-            let list = self.member("list");
-            let is_listed = |place| list.contains(&format!("  {} ", self.address(place)));
+            let list = self.run_member("list");
+            let is_listed = |position| list.contains(&format!("  {} ", self.address(position)));
             let is_complete =
                 self.running().all(is_listed) && list.lines().count() == 1 + self.running().count();
             (is_complete && !list.contains("learner")).then_some(())
         });
-        let count = self.insist(&["INCR", "checks"]).text();
-        for place in self.running() {
-            self.await_value(place, "checks", &count);
-            self.await_value(place, "first", "kept");
+        let count = self.submit_with_retries(&["INCR", "checks"]).text();
+        for position in self.running() {
+            self.await_value(position, "checks", &count);
+            self.await_value(position, "first", "kept");
         }
     }
 
-    /// Waits until the server with index `place` has applied `key` = `value`. The server may be a follower.
-    pub(crate) fn await_value(&self, place: usize, key: &str, value: &str) {
-        let mut client = self.client(place);
-        client.ask(&["READONLY"]);
+    /// Waits until the server with index `position` has applied `key` = `value`. The server may be a follower.
+    pub(crate) fn await_value(&self, position: usize, key: &str, value: &str) {
+        let mut client = self.client(position);
+        client.submit(&["READONLY"]);
         wait_until("it has caught up", || {
-            (client.ask(&["GET", key]) == Value::bulk(value)).then_some(())
+            (client.submit(&["GET", key]) == Value::bulk(value)).then_some(())
         });
     }
 
-    pub(crate) fn await_log(&self, place: usize, text: &str) {
-        wait_until(&format!("server {} logs {text:?}", place + 1), || {
-            self.log(place).contains(text).then_some(())
+    pub(crate) fn await_log(&self, position: usize, text: &str) {
+        wait_until(&format!("server {} logs {text:?}", position + 1), || {
+            self.log(position).contains(text).then_some(())
         });
     }
 }

@@ -17,16 +17,16 @@ fn answers(client: &mut Client, pipeline: &[u8], count: usize) -> Vec<Value> {
 fn a_pipeline_is_answered_though_nothing_is_read_before_its_end() {
     const COUNT: usize = 3_000;
     let cluster = Cluster::start(1, &[]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     let value = "x".repeat(10_000);
     let both = [
         request(&["INCR", "n"]),
         request(&["SET", "a", &value, "GET"]),
     ];
     let replies = answers(&mut client, &both.concat().repeat(COUNT), 2 * COUNT);
-    for (place, pair) in replies.chunks(2).enumerate() {
-        assert_eq!(pair[0], Value::Integer(place as i64 + 1));
-        assert!(place == 0 || pair[1] == Value::bulk(&value));
+    for (position, pair) in replies.chunks(2).enumerate() {
+        assert_eq!(pair[0], Value::Integer(position as i64 + 1));
+        assert!(position == 0 || pair[1] == Value::bulk(&value));
     }
 }
 
@@ -35,7 +35,7 @@ fn a_pipeline_is_answered_though_nothing_is_read_before_its_end() {
 #[test]
 fn a_million_pings_behind_a_write_are_answered() {
     let cluster = Cluster::start(1, &["--max-buffers", "20000000"]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     let pipeline = [request(&["INCR", "n"]), b"PING\r\n".repeat(1_000_000)].concat();
     let replies = answers(&mut client, &pipeline, 1_000_001);
     assert_eq!(replies[0], Value::Integer(1));
@@ -49,7 +49,7 @@ fn a_million_pings_behind_a_write_are_answered() {
 fn requests_whose_replies_find_no_room_are_refused() {
     const COUNT: usize = 3_000;
     let cluster = Cluster::start(1, &["--max-buffers", "4000000"]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     let value = "x".repeat(50_000);
     let both = [
         request(&["INCR", "n"]),
@@ -68,8 +68,8 @@ fn requests_whose_replies_find_no_room_are_refused() {
     assert!((100..COUNT).contains(&counts.len()), "{}", counts.len());
     assert!(counts.iter().copied().eq(1..=counts.len() as i64));
     let last = Value::bulk(&counts.len().to_string());
-    assert_eq!(client.ask(&["GET", "n"]), last);
-    assert_eq!(cluster.client(0).ask(&["GET", "n"]), last);
+    assert_eq!(client.submit(&["GET", "n"]), last);
+    assert_eq!(cluster.client(0).submit(&["GET", "n"]), last);
 }
 
 /// A client pipelines a SET and many GETs of a large value. After the SET, the server must not run all the GETs at
@@ -78,7 +78,7 @@ fn requests_whose_replies_find_no_room_are_refused() {
 fn long_values_that_are_read_behind_a_write_are_not_all_fetched_at_once() {
     const COUNT: usize = 300;
     let cluster = Cluster::start(1, &["--max-buffers", "50000000"]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     let value = "x".repeat(5_000_000);
     let pipeline = [
         request(&["SET", "a", &value]),
@@ -121,6 +121,6 @@ fn without_a_leader_a_long_pipeline_is_refused() {
         .filter(|reply| reply.text().starts_with("CLUSTERDOWN"));
     // The first replies may be redirects, because the follower takes a while to notice that the leader is dead.
     assert!(down.count() > COUNT / 2);
-    let state = client.ask(&["CLUSTER", "INFO"]).text();
+    let state = client.submit(&["CLUSTER", "INFO"]).text();
     assert!(state.contains("cluster_state:fail"), "{state}");
 }

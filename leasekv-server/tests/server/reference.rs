@@ -5,11 +5,11 @@ use std::process::Command;
 use std::{env, fs};
 
 use leasekv_server::redis::table;
+use leasekv_server::server::options::{GivenOptions, SERVER_OPTIONS};
 use leasekv_server::server::settings::{Purpose, Settings};
-use leasekv_server::server::words::{Said, WORDS};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/commands.md");
-const HEAD: &str = "| group | commands |\n| --- | --- |\n";
+const TABLE_HEADER: &str = "| group | commands |\n| --- | --- |\n";
 
 #[test]
 fn the_page_lists_all_commands() {
@@ -29,10 +29,12 @@ fn the_page_lists_all_commands() {
         rows += &format!("| {group} | {} |\n", names.join(", "));
     }
     let page = fs::read_to_string(PAGE).expect("the page");
-    let (before, rest) = page.split_once(HEAD).expect("the table");
+    let (before, rest) = page.split_once(TABLE_HEADER).expect("the table");
     let (present, after) = rest.split_at(rest.find("\n\n").expect("its end") + 1);
     match env::var_os("UPDATE_GOLDENFILES") {
-        Some(_) => fs::write(PAGE, [before, HEAD, &rows, after].concat()).expect("a writable page"),
+        Some(_) => {
+            fs::write(PAGE, [before, TABLE_HEADER, &rows, after].concat()).expect("a writable page")
+        }
         None => assert_eq!(present, rows, "run this test with UPDATE_GOLDENFILES=1"),
     }
 }
@@ -43,19 +45,19 @@ fn read(path: &str) -> String {
 }
 
 /// Formats a number as the documentation does, for example "10,000".
-fn count(number: usize) -> String {
+fn format_count(number: usize) -> String {
     match number {
         ..1_000 => number.to_string(),
-        _ => format!("{},{:03}", count(number / 1_000), number % 1_000),
+        _ => format!("{},{:03}", format_count(number / 1_000), number % 1_000),
     }
 }
 
 /// Formats a size as the documentation does, for example "16 MiB".
-fn size(bytes: usize) -> String {
+fn format_size(bytes: usize) -> String {
     match bytes.trailing_zeros() {
         20.. => format!("{} MiB", bytes >> 20),
         10.. => format!("{} KiB", bytes >> 10),
-        _ => format!("{} bytes", count(bytes)),
+        _ => format!("{} bytes", format_count(bytes)),
     }
 }
 
@@ -74,18 +76,19 @@ fn description(option: &str) -> String {
 
 #[test]
 fn the_page_lists_all_options_with_their_defaults() {
-    let described: BTreeMap<_, _> = WORDS
+    let described: BTreeMap<_, _> = SERVER_OPTIONS
         .iter()
         .map(|it| (it.name, description(it.name)))
         .collect();
-    let mut said = Said::default();
-    said.in_file("config", b"data = d").expect("a valid file");
+    let mut said = GivenOptions::default();
+    said.parse_file("config", b"data = d")
+        .expect("a valid file");
     let defaults = Settings::read(said, |_| None, Purpose::Serve).expect("enough options");
     for (option, default) in [
         ("listen", defaults.listen.to_string()),
-        ("max-clients", count(defaults.max_clients)),
-        ("max-request", size(defaults.max_request_bytes)),
-        ("max-buffers", size(defaults.max_buffer_bytes)),
+        ("max-clients", format_count(defaults.max_clients)),
+        ("max-request", format_size(defaults.max_request_bytes)),
+        ("max-buffers", format_size(defaults.max_buffer_bytes)),
     ] {
         let is_stated = described[option].contains(&format!("({default})"));
         assert!(
@@ -152,10 +155,10 @@ const LIMITS: &[[&str; 4]] = &[
     ["guarantees", "more than # keys of a database", "redis/keyspace/watched", "MAX_WATCHED"],
     ["guarantees", "database with more than # keys", "redis/keyspace/scans", "MAX_KEYS"],
     ["locks", "at most # tokens", "redis/keyspace/tokens", "MAX_TOKENS"],
-    ["server", "(#, or an eighth", "server/room", "RESERVE_BYTES"],
+    ["server", "(#, or an eighth", "server/disk_space", "RESERVE_BYTES"],
     ["server", "pauses while # of writes", "../../src/disk/writer", "MAX_WAITING_BYTES"],
     ["disk", "While # of batches", "../../src/disk/writer", "MAX_WAITING_BYTES"],
-    ["disk", "one frame, up to #", "../../src/disk/writer", "MAX_TOGETHER_BYTES"],
+    ["disk", "one frame, up to #", "../../src/disk/writer", "MAX_GROUP_COMMIT_BYTES"],
     ["members", "up to # members", "../../src/consensus/members", "MAX_MEMBERS"],
     ["members", "can use # IDs", "../../src/consensus/configuration", "MAX_IDS"],
 ];
@@ -163,7 +166,11 @@ const LIMITS: &[[&str; 4]] = &[
 #[test]
 fn the_pages_state_the_real_limits() {
     for [page, phrase, module, name] in LIMITS {
-        let format = if name.ends_with("BYTES") { size } else { count };
+        let format = if name.ends_with("BYTES") {
+            format_size
+        } else {
+            format_count
+        };
         let phrase = phrase.replace('#', &format(constant(module, name)));
         let text = read(&format!("docs/{page}.md"));
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");

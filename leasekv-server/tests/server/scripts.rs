@@ -12,10 +12,10 @@ const STORE: &str = "local n = redis.call('incr', KEYS[1]) \
 #[test]
 fn a_script_is_known_by_its_sha1_after_it_was_seen() {
     let cluster = Cluster::start(1, &[]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     let (text, sha1) = ("return 1", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
     let unknown = Value::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned());
-    assert_eq!(client.ask(&["EVALSHA", sha1, "0"]), unknown);
+    assert_eq!(client.submit(&["EVALSHA", sha1, "0"]), unknown);
     // EVALSHA must find a script even if the EVAL that defines the script is in the same pipeline and has not run yet.
     let both = [
         request(&["EVAL", text, "0"]),
@@ -27,21 +27,21 @@ fn a_script_is_known_by_its_sha1_after_it_was_seen() {
     }
     let upper = sha1.to_uppercase();
     assert_eq!(
-        client.ask(&["ONCE", "t", "EVALSHA", &upper, "0"]),
+        client.submit(&["ONCE", "t", "EVALSHA", &upper, "0"]),
         Value::Integer(1)
     );
-    assert_eq!(client.ask(&["EVALSHA_RO", sha1, "0"]), Value::Integer(1));
-    assert_eq!(client.ask(&["SCRIPT", "FLUSH"]), Value::ok());
+    assert_eq!(client.submit(&["EVALSHA_RO", sha1, "0"]), Value::Integer(1));
+    assert_eq!(client.submit(&["SCRIPT", "FLUSH"]), Value::ok());
     assert_eq!(
-        client.ask(&["SCRIPT", "EXISTS", sha1]),
+        client.submit(&["SCRIPT", "EXISTS", sha1]),
         Value::List(vec![Value::Integer(0)])
     );
-    client.ask(&["MULTI"]);
-    client.ask(&["EVALSHA", sha1, "0"]);
-    client.ask(&["EVAL", text, "0"]);
-    client.ask(&["EVALSHA", sha1, "0"]);
+    client.submit(&["MULTI"]);
+    client.submit(&["EVALSHA", sha1, "0"]);
+    client.submit(&["EVAL", text, "0"]);
+    client.submit(&["EVALSHA", sha1, "0"]);
     let replies = vec![unknown, Value::Integer(1), Value::Integer(1)];
-    assert_eq!(client.ask(&["EXEC"]), Value::List(replies));
+    assert_eq!(client.submit(&["EXEC"]), Value::List(replies));
 }
 
 /// Every member runs each script itself. A restarted member either replays the scripts from its log, or loads their
@@ -51,30 +51,30 @@ fn all_members_have_the_same_results_after_restarts_and_snapshots() {
     let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
     let mut client = cluster.client(leader);
-    client.ask(&["SET", "first", "1"]);
+    client.submit(&["SET", "first", "1"]);
     for number in 1..=200 {
-        let reply = client.ask(&["EVAL", STORE, "1", "n"]);
+        let reply = client.submit(&["EVAL", STORE, "1", "n"]);
         assert_eq!(reply, Value::Integer(number));
     }
     let behind = (leader + 1) % 3;
     cluster.kill(behind);
     for number in 201..=300 {
         assert_eq!(
-            client.ask(&["EVAL", STORE, "1", "n"]),
+            client.submit(&["EVAL", STORE, "1", "n"]),
             Value::Integer(number)
         );
     }
     cluster.restart(behind);
     wait_until("all members have all results", || {
-        let mut clients = [0, 1, 2].map(|place| cluster.client(place));
+        let mut clients = [0, 1, 2].map(|position| cluster.client(position));
         let keys: Vec<String> = (1..=300).map(|number| format!("k{number}")).collect();
         let words: Vec<&str> = ["MGET", "n"]
             .into_iter()
             .chain(keys.iter().map(String::as_str))
             .collect();
         let all = clients.each_mut().map(|client| {
-            client.ask(&["READONLY"]);
-            client.ask(&words)
+            client.submit(&["READONLY"]);
+            client.submit(&words)
         });
         let is_current = |values: &Value| matches!(values, Value::List(values) if values[0] == Value::bulk("300"));
         all.iter().all(is_current).then(|| {
@@ -90,17 +90,20 @@ fn a_script_that_takes_all_its_steps_does_not_change_the_leader() {
     let leader = cluster.leader();
     let mut client = cluster.client(leader);
     let term = |cluster: &Cluster| {
-        let info = cluster.client(leader).ask(&["INFO", "replication"]).text();
+        let info = cluster
+            .client(leader)
+            .submit(&["INFO", "replication"])
+            .text();
         let line = info.lines().find(|line| line.starts_with("term:"));
         line.expect("the term").to_owned()
     };
     let before = term(&cluster);
     for _ in 0..20 {
-        let reply = client.ask(&["EVAL", "redis.call('incr', 'n') while true do end", "0"]);
+        let reply = client.submit(&["EVAL", "redis.call('incr', 'n') while true do end", "0"]);
         assert!(reply.text().contains("2000000 steps"), "{reply:?}");
     }
     assert_eq!(
-        client.ask(&["GET", "n"]),
+        client.submit(&["GET", "n"]),
         Value::bulk("20"),
         "writes before an error stay"
     );
@@ -112,24 +115,27 @@ fn a_script_that_takes_all_its_steps_does_not_change_the_leader() {
 #[test]
 fn scripts_are_refused_while_the_log_must_stay_readable_for_the_previous_release() {
     let cluster = Cluster::start(1, &["--hold-version"]);
-    let mut client = cluster.leaders_client();
-    let reply = client.ask(&["EVAL", "return redis.call('incr', KEYS[1])", "1", "a"]);
+    let mut client = cluster.leader_client();
+    let reply = client.submit(&["EVAL", "return redis.call('incr', KEYS[1])", "1", "a"]);
     let expected =
         "ERR 'eval' needs an upgrade of all members, and none may run with --hold-version";
     assert_eq!(reply, Value::Error(expected.to_owned()));
-    assert_eq!(client.ask(&["EXISTS", "a"]), Value::Integer(0));
-    assert_eq!(client.ask(&["EVAL_RO", "return 1", "0"]), Value::Integer(1));
+    assert_eq!(client.submit(&["EXISTS", "a"]), Value::Integer(0));
+    assert_eq!(
+        client.submit(&["EVAL_RO", "return 1", "0"]),
+        Value::Integer(1)
+    );
 }
 
 #[test]
 fn locks_can_be_released_when_memory_is_full() {
     let cluster = Cluster::start(1, &["--max-memory", "1mb"]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     // When memory is full, the server refuses scripts that may add data, for example with APPEND. Name the lock
     // "append" to check that a key is not mistaken for a command.
-    assert_eq!(client.ask(&["SET", "append", "me"]), Value::ok());
+    assert_eq!(client.submit(&["SET", "append", "me"]), Value::ok());
     assert_eq!(
-        client.ask(&["SET", "large", &"x".repeat(1 << 20)]),
+        client.submit(&["SET", "large", &"x".repeat(1 << 20)]),
         Value::ok()
     );
     for set in [
@@ -137,12 +143,12 @@ fn locks_can_be_released_when_memory_is_full() {
         "return redis.call(ARGV[1], KEYS[1], ARGV[2])",
         "local run = redis.pcall return run(ARGV[1], KEYS[1], ARGV[2])",
     ] {
-        let reply = client.ask(&["EVAL", set, "1", "a", "SET", "1"]);
+        let reply = client.submit(&["EVAL", set, "1", "a", "SET", "1"]);
         assert!(reply.text().starts_with("OOM "), "{set}: {reply:?}");
     }
     let release = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
     assert_eq!(
-        client.ask(&["EVAL", release, "1", "append", "me"]),
+        client.submit(&["EVAL", release, "1", "append", "me"]),
         Value::Integer(1)
     );
 }

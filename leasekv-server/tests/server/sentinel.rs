@@ -20,7 +20,7 @@ fn field(state: &Value, name: &str) -> String {
 }
 
 fn list(client: &mut Client, words: &[&str]) -> Vec<Value> {
-    match client.ask(words) {
+    match client.submit(words) {
         Value::List(list) => list,
         other => panic!("{words:?}: {other:?}"),
     }
@@ -30,11 +30,11 @@ fn list(client: &mut Client, words: &[&str]) -> Vec<Value> {
 fn every_member_names_the_leader_and_the_others() {
     let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
-    let port = |place| cluster.address(place).port().to_string();
-    for place in 0..3 {
-        let mut client = cluster.client(place);
+    let port = |position| cluster.address(position).port().to_string();
+    for position in 0..3 {
+        let mut client = cluster.client(position);
         let address = wait_until("it has heard of the leader", || {
-            let address = client.ask(&["SENTINEL", "get-master-addr-by-name", "mymaster"]);
+            let address = client.submit(&["SENTINEL", "get-master-addr-by-name", "mymaster"]);
             (address != Value::Null).then_some(address)
         });
         let expected = [Value::bulk("127.0.0.1"), Value::bulk(&port(leader))];
@@ -42,7 +42,7 @@ fn every_member_names_the_leader_and_the_others() {
 
         let masters = list(&mut client, &["SENTINEL", "MASTERS"]);
         assert_eq!(masters.len(), 1);
-        let master = client.ask(&["SENTINEL", "MASTER", "mymaster"]);
+        let master = client.submit(&["SENTINEL", "MASTER", "mymaster"]);
         for state in [&masters[0], &master] {
             assert_eq!(field(state, "name"), "mymaster");
             assert_eq!(field(state, "port"), port(leader));
@@ -65,10 +65,10 @@ fn every_member_names_the_leader_and_the_others() {
             assert_eq!(replicas, [], "libraries would read from them");
         }
         let sentinels = list(&mut client, &["SENTINEL", "SENTINELS", "mymaster"]);
-        assert_eq!(ports(&sentinels), all_but(place));
+        assert_eq!(ports(&sentinels), all_but(position));
 
         let role = list(&mut client, &["ROLE"]);
-        match place == leader {
+        match position == leader {
             true => assert_eq!(role[0], Value::bulk("master")),
             false => assert_eq!(
                 role[..3],
@@ -80,29 +80,29 @@ fn every_member_names_the_leader_and_the_others() {
             ),
         }
 
-        let unknown = client.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "other"]);
+        let unknown = client.submit(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "other"]);
         assert_eq!(unknown, Value::Null);
-        let unknown = client.ask(&["SENTINEL", "MASTER", "other"]);
+        let unknown = client.submit(&["SENTINEL", "MASTER", "other"]);
         let expected = Value::Error("ERR No such master with that name".to_owned());
         assert_eq!(unknown, expected);
     }
     // A member without a majority reports the leader as down.
     let mut client = cluster.client(leader);
-    for place in (0..3).filter(|&place| place != leader) {
-        cluster.kill(place);
+    for position in (0..3).filter(|&position| position != leader) {
+        cluster.kill(position);
     }
     wait_until("the leader notices that it is alone", || {
-        let master = client.ask(&["SENTINEL", "MASTER", "mymaster"]);
+        let master = client.submit(&["SENTINEL", "MASTER", "mymaster"]);
         (field(&master, "flags") == "s_down,o_down,master").then_some(())
     });
-    let address = client.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
+    let address = client.submit(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
     assert_eq!(address, Value::Null);
 }
 
 /// Waits until a member has heard of a leader.
 fn wait_for_leader(client: &mut Client) {
     wait_until("it has heard of the leader", || {
-        let address = client.ask(&["SENTINEL", "get-master-addr-by-name", "mymaster"]);
+        let address = client.submit(&["SENTINEL", "get-master-addr-by-name", "mymaster"]);
         (address != Value::Null).then_some(())
     });
 }
@@ -112,14 +112,14 @@ fn wait_for_leader(client: &mut Client) {
 #[test]
 fn subscribed_clients_get_no_message_when_a_started_member_hears_of_the_leader() {
     let cluster = Cluster::launch(3, &[], None);
-    for mut client in [0, 1, 2].map(|place| {
-        let mut client = cluster.client(place);
-        client.ask(&["HELLO", "3"]);
-        client.ask(&["SUBSCRIBE", "+switch-master"]);
+    for mut client in [0, 1, 2].map(|position| {
+        let mut client = cluster.client(position);
+        client.submit(&["HELLO", "3"]);
+        client.submit(&["SUBSCRIBE", "+switch-master"]);
         client
     }) {
         wait_for_leader(&mut client);
-        assert_eq!(client.ask(&["ECHO", "a"]), Value::bulk("a"));
+        assert_eq!(client.submit(&["ECHO", "a"]), Value::bulk("a"));
     }
 }
 
@@ -129,31 +129,31 @@ fn subscribed_clients_get_the_address_of_a_new_leader() {
     // log would not vote in the failover, because its disk might have been wiped.
     let mut cluster = Cluster::with_data(3, &[]);
     let old = cluster.leader();
-    let [mut plain, mut newer] = [(); 2].map(|()| cluster.client((old + 1) % 3));
-    wait_for_leader(&mut plain);
+    let [mut resp2, mut resp3] = [(); 2].map(|()| cluster.client((old + 1) % 3));
+    wait_for_leader(&mut resp2);
     let words = |words: &[&str]| Value::List(words.iter().map(|word| Value::bulk(word)).collect());
     for (number, channel) in (1..).zip(["news", "+switch-master"]) {
-        let Value::List(reply) = plain.ask(&["SUBSCRIBE", channel]) else {
+        let Value::List(reply) = resp2.submit(&["SUBSCRIBE", channel]) else {
             panic!("expected a list");
         };
         assert_eq!(reply[1..], [Value::bulk(channel), Value::Integer(number)]);
     }
-    newer.ask(&["HELLO", "3"]);
-    newer.ask(&["PSUBSCRIBE", "[+]s*"]);
+    resp3.submit(&["HELLO", "3"]);
+    resp3.submit(&["PSUBSCRIBE", "[+]s*"]);
     cluster.kill(old);
-    let [old, new] = [old, cluster.leader()].map(|place| cluster.address(place).port());
+    let [old, new] = [old, cluster.leader()].map(|position| cluster.address(position).port());
     let switched = format!("mymaster 127.0.0.1 {old} 127.0.0.1 {new}");
     let replica = format!("slave 127.0.0.1:{old} 127.0.0.1 {old} @ mymaster 127.0.0.1 {new}");
-    let message = plain.read().expect("a message");
+    let message = resp2.read().expect("a message");
     assert_eq!(message, words(&["message", "+switch-master", &switched]));
-    assert_eq!(plain.ask(&["PING"]), words(&["pong", ""]));
+    assert_eq!(resp2.submit(&["PING"]), words(&["pong", ""]));
     for (channel, text) in [("+switch-master", &switched), ("+slave", &replica)] {
-        let message = newer.read().expect("a message");
+        let message = resp3.read().expect("a message");
         assert_eq!(message, words(&["pmessage", "[+]s*", channel, text]));
     }
-    let pong = newer.ask(&["PING"]);
+    let pong = resp3.submit(&["PING"]);
     assert_eq!(pong, Value::Simple("PONG".to_owned()));
-    let clients = newer.ask(&["CLIENT", "LIST", "TYPE", "pubsub"]).text();
+    let clients = resp3.submit(&["CLIENT", "LIST", "TYPE", "pubsub"]).text();
     assert!(clients.contains(" sub=2 psub=0 ") && clients.contains(" sub=0 psub=1 "));
 }
 
@@ -165,7 +165,7 @@ fn subscriptions_have_limits() {
         "ERR a client can subscribe to up to 100000 channels with names of up to 4096 bytes"
             .to_owned(),
     );
-    assert_eq!(client.ask(&["SUBSCRIBE", &"x".repeat(4_097)]), refused);
+    assert_eq!(client.submit(&["SUBSCRIBE", &"x".repeat(4_097)]), refused);
     let names: Vec<String> = (0..100_000).map(|number| number.to_string()).collect();
     let words: Vec<&str> = ["SUBSCRIBE"]
         .into_iter()
@@ -178,10 +178,10 @@ fn subscriptions_have_limits() {
         let reply = client.read().expect("a reply");
         assert!(matches!(reply, Value::List(_)), "{reply:?}");
     }
-    assert_eq!(client.ask(&["PSUBSCRIBE", "x"]), refused);
+    assert_eq!(client.submit(&["PSUBSCRIBE", "x"]), refused);
     let again = ["subscribe", "5"].map(Value::bulk);
     let again = [&again[..], &[Value::Integer(100_000)]].concat();
-    assert_eq!(client.ask(&["SUBSCRIBE", "5"]), Value::List(again));
+    assert_eq!(client.submit(&["SUBSCRIBE", "5"]), Value::List(again));
 }
 
 #[test]
@@ -189,27 +189,27 @@ fn a_replaced_leader_closes_the_connections_that_need_a_leader() {
     let cluster = Cluster::start(3, &[]);
     let old = cluster.leader();
     let [mut plain, mut reader, mut observer] = [(); 3].map(|()| cluster.client(old));
-    assert_eq!(plain.ask(&["SET", "a", "1"]), Value::ok());
-    assert_eq!(reader.ask(&["SET", "a", "1"]), Value::ok());
-    assert_eq!(reader.ask(&["READONLY"]), Value::ok());
-    observer.ask(&["PING"]);
+    assert_eq!(plain.submit(&["SET", "a", "1"]), Value::ok());
+    assert_eq!(reader.submit(&["SET", "a", "1"]), Value::ok());
+    assert_eq!(reader.submit(&["READONLY"]), Value::ok());
+    observer.submit(&["PING"]);
     cluster.signal(old, Signal::STOP);
     wait_until("another member leads", || {
-        let mut others = (0..3).filter(|&place| place != old);
-        others.find(|&place| {
-            let info = cluster.client(place).ask(&["INFO", "replication"]);
+        let mut others = (0..3).filter(|&position| position != old);
+        others.find(|&position| {
+            let info = cluster.client(position).submit(&["INFO", "replication"]);
             info.text().contains("raft_role:leader")
         })
     });
     cluster.signal(old, Signal::CONT);
     assert!(plain.is_closed());
-    reader.ask(&["PING"]);
-    observer.ask(&["PING"]);
+    reader.submit(&["PING"]);
+    observer.submit(&["PING"]);
     // The deposed leader replies with `MOVED`. Sentinel clients do not follow such redirects. So a client that still
     // sends requests a second later is disconnected, which makes it look up the leader again.
     let mut late = cluster.client(old);
     for _ in 0..2 {
-        let moved = late.ask(&["GET", "a"]).text();
+        let moved = late.submit(&["GET", "a"]).text();
         assert!(moved.starts_with("MOVED "), "{moved}");
     }
     std::thread::sleep(Duration::from_secs(1));

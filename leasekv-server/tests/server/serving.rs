@@ -13,16 +13,16 @@ fn three_servers_are_one_store_and_followers_name_the_leader() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
     let mut client = cluster.client(leader);
-    assert_eq!(client.ask(&["SET", "a", "1"]), Value::ok());
-    assert_eq!(client.ask(&["GET", "a"]), Value::bulk("1"));
+    assert_eq!(client.submit(&["SET", "a", "1"]), Value::ok());
+    assert_eq!(client.submit(&["GET", "a"]), Value::bulk("1"));
     let mut follower = cluster.client((leader + 1) % 3);
-    let moved = follower.ask(&["GET", "a"]);
+    let moved = follower.submit(&["GET", "a"]);
     let expected = format!("MOVED 15495 {}", cluster.address(leader));
     assert_eq!(moved, Value::Error(expected));
     // After `READONLY` the follower answers reads itself. It may lag behind the leader, so poll for the value.
-    assert_eq!(follower.ask(&["READONLY"]), Value::ok());
+    assert_eq!(follower.submit(&["READONLY"]), Value::ok());
     wait_until("the follower knows it", || {
-        (follower.ask(&["GET", "a"]) == Value::bulk("1")).then_some(())
+        (follower.submit(&["GET", "a"]) == Value::bulk("1")).then_some(())
     });
 }
 
@@ -30,14 +30,14 @@ fn three_servers_are_one_store_and_followers_name_the_leader() {
 fn clients_find_the_leader_and_all_members() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
-    for place in 0..3 {
-        let mut client = cluster.client(place);
+    for position in 0..3 {
+        let mut client = cluster.client(position);
         wait_until("it has heard of the leader", || {
-            let info = client.ask(&["INFO"]).text();
+            let info = client.submit(&["INFO"]).text();
             info.contains(&format!("leader:000{}", leader + 1))
                 .then_some(())
         });
-        let Value::List(ranges) = client.ask(&["CLUSTER", "SLOTS"]) else {
+        let Value::List(ranges) = client.submit(&["CLUSTER", "SLOTS"]) else {
             panic!("no list");
         };
         let [Value::List(range)] = &ranges[..] else {
@@ -53,12 +53,12 @@ fn clients_find_the_leader_and_all_members() {
             master[..2],
             [Value::bulk("127.0.0.1"), Value::Integer(port)]
         );
-        let nodes = client.ask(&["CLUSTER", "NODES"]).text();
+        let nodes = client.submit(&["CLUSTER", "NODES"]).text();
         assert_eq!(nodes.lines().count(), 3);
         assert_eq!(nodes.matches("myself").count(), 1);
         assert!(
             client
-                .ask(&["CLUSTER", "INFO"])
+                .submit(&["CLUSTER", "INFO"])
                 .text()
                 .contains("cluster_state:ok")
         );
@@ -69,7 +69,7 @@ fn clients_find_the_leader_and_all_members() {
 fn replies_of_a_long_pipeline_come_in_order_whoever_gives_them() {
     const COUNT: usize = 20_000;
     let cluster = Cluster::start(1, &[]);
-    let client = cluster.leaders_client();
+    let client = cluster.leader_client();
     let mut pipeline = Vec::new();
     for number in 0..COUNT {
         let number = number.to_string();
@@ -95,44 +95,49 @@ fn replies_of_a_long_pipeline_come_in_order_whoever_gives_them() {
 #[test]
 fn a_client_introduces_itself_in_either_protocol() {
     let cluster = Cluster::start(1, &[]);
-    let mut client = cluster.leaders_client();
-    let Value::List(told) = client.ask(&["HELLO", "3", "SETNAME", "me"]) else {
+    let mut client = cluster.leader_client();
+    let Value::List(hello) = client.submit(&["HELLO", "3", "SETNAME", "me"]) else {
         panic!("no map");
     };
-    assert_eq!(told[..2], [Value::bulk("server"), Value::bulk("redis")]);
-    assert_eq!(client.ask(&["GET", "none"]), Value::Null);
-    assert_eq!(client.ask(&["CLIENT", "GETNAME"]), Value::bulk("me"));
-    assert!(client.ask(&["CLIENT", "LIST"]).text().contains("name=me"));
-    let refused = client.ask(&["HELLO", "4"]);
+    assert_eq!(hello[..2], [Value::bulk("server"), Value::bulk("redis")]);
+    assert_eq!(client.submit(&["GET", "none"]), Value::Null);
+    assert_eq!(client.submit(&["CLIENT", "GETNAME"]), Value::bulk("me"));
+    assert!(
+        client
+            .submit(&["CLIENT", "LIST"])
+            .text()
+            .contains("name=me")
+    );
+    let refused = client.submit(&["HELLO", "4"]);
     assert_eq!(
         refused,
         Value::Error("NOPROTO unsupported protocol version".to_owned())
     );
-    let unknown = client.ask(&["GEOPOS", "a"]).text();
+    let unknown = client.submit(&["GEOPOS", "a"]).text();
     assert!(
         unknown.starts_with("ERR unknown command 'GEOPOS'"),
         "{unknown}"
     );
-    assert_eq!(client.ask(&["SELECT", "0"]), Value::ok());
-    assert!(client.ask(&["SELECT", "16"]).text().starts_with("ERR"));
-    assert_eq!(client.ask(&["CONFIG", "GET", "appendo*"]), {
+    assert_eq!(client.submit(&["SELECT", "0"]), Value::ok());
+    assert!(client.submit(&["SELECT", "16"]).text().starts_with("ERR"));
+    assert_eq!(client.submit(&["CONFIG", "GET", "appendo*"]), {
         Value::List(vec![Value::bulk("appendonly"), Value::bulk("yes")])
     });
-    assert_eq!(client.ask(&["QUIT"]), Value::ok());
+    assert_eq!(client.submit(&["QUIT"]), Value::ok());
     assert!(client.is_closed());
 }
 
 #[test]
 fn info_tells_of_keys_that_end_and_of_an_idle_leader() {
     let cluster = Cluster::start(3, &[]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     assert_eq!(
-        client.ask(&["MSET", "a", "1", "b", "1", "c", "1"]),
+        client.submit(&["MSET", "a", "1", "b", "1", "c", "1"]),
         Value::ok()
     );
-    client.ask(&["EXPIRE", "a", "100"]);
-    client.ask(&["EXPIRE", "b", "300"]);
-    let keyspace = client.ask(&["INFO", "keyspace"]).text();
+    client.submit(&["EXPIRE", "a", "100"]);
+    client.submit(&["EXPIRE", "b", "300"]);
+    let keyspace = client.submit(&["INFO", "keyspace"]).text();
     let (start, ttl_ms) = keyspace.trim_end().rsplit_once('=').expect("a figure");
     assert!(
         start.ends_with("db0:keys=3,expires=2,avg_ttl"),
@@ -141,7 +146,7 @@ fn info_tells_of_keys_that_end_and_of_an_idle_leader() {
     let ttl_ms: u64 = ttl_ms.parse().expect("a number");
     assert!((100_000..=200_000).contains(&ttl_ms), "{keyspace}");
     std::thread::sleep(Duration::from_millis(1_500));
-    let replication = client.ask(&["INFO", "replication"]).text();
+    let replication = client.submit(&["INFO", "replication"]).text();
     assert!(replication.contains("state_age_ms:0\r\n"), "{replication}");
     assert!(
         replication.contains("connected_slaves:2\r\n"),
@@ -153,7 +158,7 @@ fn info_tells_of_keys_that_end_and_of_an_idle_leader() {
 fn probes_and_prometheus_are_answered_over_http() {
     let http = free_addresses(1)[0];
     let cluster = Cluster::start(1, &["--http", &http.to_string()]);
-    cluster.leaders_client().ask(&["SET", "a", "1"]);
+    cluster.leader_client().submit(&["SET", "a", "1"]);
     let get = |path: &str| {
         let mut stream = TcpStream::connect(http).expect("it listens");
         write!(stream, "GET {path} HTTP/1.1\r\nhost: here\r\n\r\n").expect("it is read");

@@ -44,22 +44,31 @@ fn survives_its_leader(sync_ms: u32) {
         return;
     };
     let mut cluster = Cluster::launch(3, &[], None);
-    (0..3).for_each(|place| cluster.kill(place));
+    (0..3).for_each(|position| cluster.kill(position));
     let library = library.display();
-    cluster.set_shell(&format!(
+    cluster.set_shell_prelude(&format!(
         "export LD_PRELOAD='{library}' SYNC_MS={sync_ms}; "
     ));
-    (0..3).for_each(|place| cluster.restart(place));
-    assert_eq!(cluster.insist(&["SET", "before", "1"]), Value::ok());
+    (0..3).for_each(|position| cluster.restart(position));
+    assert_eq!(
+        cluster.submit_with_retries(&["SET", "before", "1"]),
+        Value::ok()
+    );
     let leader = cluster.leader();
     cluster.kill(leader);
     let killed_at = Instant::now();
-    assert_eq!(cluster.insist(&["SET", "after", "2"]), Value::ok());
+    assert_eq!(
+        cluster.submit_with_retries(&["SET", "after", "2"]),
+        Value::ok()
+    );
     println!(
         "syncs of {sync_ms} ms: a write after {:?}",
         killed_at.elapsed()
     );
-    assert_eq!(cluster.insist(&["GET", "before"]), Value::bulk("1"));
+    assert_eq!(
+        cluster.submit_with_retries(&["GET", "before"]),
+        Value::bulk("1")
+    );
 }
 
 #[test]

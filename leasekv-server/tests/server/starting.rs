@@ -5,12 +5,12 @@ use std::process::Command;
 use crate::cluster::Cluster;
 
 /// Runs the program, and returns its output on stderr and its exit status.
-fn run(words: &[&str]) -> (String, Option<i32>) {
+fn run(args: &[&str]) -> (String, Option<i32>) {
     let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
     program
         .env_remove("RUST_LOG")
         .env_remove("LEASEKV_PASSWORD");
-    let output = program.args(words).output().expect("it runs");
+    let output = program.args(args).output().expect("it runs");
     (
         String::from_utf8_lossy(&output.stderr).into_owned(),
         output.status.code(),
@@ -45,7 +45,7 @@ fn a_mistake_is_one_clear_line() {
 #[test]
 fn an_address_and_a_directory_have_one_server() {
     let cluster = Cluster::start(1, &[]);
-    let (address, data) = (cluster.address(0).to_string(), cluster.data(0));
+    let (address, data) = (cluster.address(0).to_string(), cluster.data_dir(0));
     let data = data.to_str().expect("a plain name");
     let (said, status) = run(&["--data", "/none/such", "--listen", &address]);
     assert!(

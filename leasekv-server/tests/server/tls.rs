@@ -34,7 +34,7 @@ fn write_certificates(directory: &Path, name: &str) {
 }
 
 /// Returns settings for a client that trusts the authority with this certificate.
-fn trust(path: &Path) -> Arc<ClientConfig> {
+fn client_config(path: &Path) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     let authority = CertificateDer::from_pem_file(path).expect("a certificate");
     roots.add(authority).expect("a sound one");
@@ -55,7 +55,7 @@ fn clients_and_members_speak_encrypted_and_strangers_are_refused() {
         let path = directory.path().join(name);
         path.to_str().expect("a plain name").to_owned()
     };
-    let words = |cert: &str| {
+    let options = |cert: &str| {
         let files = [
             path(&format!("{cert}-cert")),
             path(&format!("{cert}-key")),
@@ -72,17 +72,20 @@ fn clients_and_members_speak_encrypted_and_strangers_are_refused() {
         ]
         .map(str::to_owned)
     };
-    let trusted = words("a");
+    let trusted = options("a");
     let trusted: Vec<&str> = trusted.iter().map(String::as_str).collect();
-    let tls = trust(&directory.path().join("a-ca"));
+    let tls = client_config(&directory.path().join("a-ca"));
     let mut cluster = Cluster::start_with(3, &trusted, Some(tls));
     assert_eq!(
-        cluster.insist(&["SET", "a", &"x".repeat(1_000_000)]),
+        cluster.submit_with_retries(&["SET", "a", &"x".repeat(1_000_000)]),
         Value::ok()
     );
-    assert_eq!(cluster.insist(&["STRLEN", "a"]), Value::Integer(1_000_000));
+    assert_eq!(
+        cluster.submit_with_retries(&["STRLEN", "a"]),
+        Value::Integer(1_000_000)
+    );
     // These replies do not fit into a socket's buffer, so the server must send them in several writes.
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     client
         .send(&request(&["GET", "a"]).repeat(20))
         .expect("it is read");
@@ -91,13 +94,13 @@ fn clients_and_members_speak_encrypted_and_strangers_are_refused() {
     }
 
     let mut plain = Client::connect(cluster.address(0)).expect("it listens");
-    assert!(plain.try_ask(&["PING"]).is_err());
+    assert!(plain.try_submit(&["PING"]).is_err());
 
     // A server with a certificate of another authority must not become a member.
     cluster.terminate(2);
-    let foreign = words("b");
+    let foreign = options("b");
     let foreign: Vec<&str> = foreign.iter().map(String::as_str).collect();
-    cluster.set_words(&[]);
+    cluster.set_options(&[]);
     cluster.spawn(2, &foreign);
     wait_until("both sides refuse", || {
         let is_refused = cluster.log(0).contains("invalid peer certificate");
@@ -110,5 +113,5 @@ fn clients_and_members_speak_encrypted_and_strangers_are_refused() {
             .skip_while(|line| !line.contains("ending"))
             .any(|line| line.contains("linked to"))
     );
-    assert_eq!(cluster.insist(&["SET", "a", "1"]), Value::ok());
+    assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
 }

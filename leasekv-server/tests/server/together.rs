@@ -39,7 +39,7 @@ fn three_servers_are_started_shown_and_ended_with_all_that_they_left() {
     let leader = leader.unwrap_or_else(|| panic!("nobody leads: {servers:?}")) as u16;
     let address = ([127, 0, 0, 1], port + leader).into();
     let mut client = Client::connect(address).expect("it listens");
-    assert_eq!(client.ask(&["SET", "a", "1"]), Value::ok());
+    assert_eq!(client.submit(&["SET", "a", "1"]), Value::ok());
 
     kill_process(Pid::from_child(&program), Signal::INT).expect("it lives");
     let last = lines.last().expect("a line");

@@ -64,8 +64,9 @@ fn repeat_while_leaders_are_killed(cluster: &mut Cluster, transactions: &[Transa
     let work = |transact: Transaction<'_>| {
         let mut connection = None;
         while !is_over.load(Ordering::Relaxed) {
-            // Make sure that `connection` goes to the current leader: `insist` reconnects until the GET succeeds.
-            addresses.insist(&mut connection, &["GET", "a"]);
+            // Make sure that `connection` goes to the current leader: `submit_with_retries` reconnects until the GET
+            // succeeds.
+            addresses.submit_with_retries(&mut connection, &["GET", "a"]);
             match transact(connection.as_mut().expect("it was used")) {
                 Ok(is_run) => {
                     count.fetch_add(is_run.into(), Ordering::Relaxed);
@@ -116,7 +117,7 @@ fn nobody_sees_half_a_transaction_even_if_leaders_are_killed() {
     let read = |client: &mut Client| see_equal(client, &[&["GET", "a"], &["GET", "b"]]);
     let all: [Transaction<'_>; 6] = [&write, &write, &write, &read, &read, &read];
     repeat_while_leaders_are_killed(&mut cluster, &all);
-    let values = cluster.insist(&["MGET", "a", "b"]);
+    let values = cluster.submit_with_retries(&["MGET", "a", "b"]);
     let Value::List(values) = values else {
         panic!("{values:?}: expected a list");
     };
@@ -129,10 +130,10 @@ fn clients_that_watch_a_counter_lose_no_count_even_if_leaders_are_killed() {
     let mut cluster = Cluster::start(3, &[]);
     let (done, unknown) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let count_up = |client: &mut Client| {
-        if let Value::Error(error) = client.try_ask(&["WATCH", "count"])? {
+        if let Value::Error(error) = client.try_submit(&["WATCH", "count"])? {
             return Err(io::Error::other(error));
         }
-        let count = match client.try_ask(&["GET", "count"])? {
+        let count = match client.try_submit(&["GET", "count"])? {
             Value::Null => 0,
             count => count.text().parse::<usize>().map_err(io::Error::other)?,
         };
@@ -152,7 +153,7 @@ fn clients_that_watch_a_counter_lose_no_count_even_if_leaders_are_killed() {
     };
     let all: [Transaction<'_>; 4] = [&count_up; 4];
     repeat_while_leaders_are_killed(&mut cluster, &all);
-    let count = cluster.insist(&["GET", "count"]).text();
+    let count = cluster.submit_with_retries(&["GET", "count"]).text();
     let count: usize = count.parse().expect("a number");
     let (done, unknown) = (done.into_inner(), unknown.into_inner());
     assert!(
@@ -166,11 +167,14 @@ fn clients_that_watch_a_counter_lose_no_count_even_if_leaders_are_killed() {
 #[test]
 fn watches_have_limits() {
     let cluster = Cluster::start(1, &[]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     let key = "x".repeat(60_000);
-    assert_eq!(client.ask(&["WATCH", &key]), Value::ok());
+    assert_eq!(client.submit(&["WATCH", &key]), Value::ok());
     let refused = "ERR a client can watch keys of up to 65536 bytes until it sends EXEC or UNWATCH";
-    assert_eq!(client.ask(&["WATCH", &format!("{key}y")]), error(refused));
+    assert_eq!(
+        client.submit(&["WATCH", &format!("{key}y")]),
+        error(refused)
+    );
     // A key that is already watched takes no more room.
     let again = request(&["WATCH", "a"]).repeat(5_000);
     client.send(&again).expect("it is read");
@@ -185,24 +189,24 @@ fn watches_have_limits() {
         )]
     );
     assert_eq!(end, error(ABORTED));
-    assert_eq!(client.ask(&["WATCH", &format!("{key}y")]), Value::ok());
+    assert_eq!(client.submit(&["WATCH", &format!("{key}y")]), Value::ok());
 }
 
 #[test]
 fn every_watch_gets_an_error_before_an_upgrade_has_ended() {
     let cluster = Cluster::start(1, &["--hold-version"]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     let refused =
         "ERR 'watch' needs an upgrade of all members, and none may run with --hold-version";
     for _ in 0..2 {
-        assert_eq!(client.ask(&["WATCH", "a"]), error(refused));
+        assert_eq!(client.submit(&["WATCH", "a"]), error(refused));
     }
 }
 
 #[test]
 fn followers_redirect_transactions_and_run_reads_if_asked() {
     let cluster = Cluster::start(3, &[]);
-    cluster.insist(&["SET", "a", "1"]);
+    cluster.submit_with_retries(&["SET", "a", "1"]);
     let leader = cluster.leader();
     let mut follower = cluster.client((leader + 1) % 3);
     let (replies, end) =
@@ -210,7 +214,7 @@ fn followers_redirect_transactions_and_run_reads_if_asked() {
     let moved = error(&format!("MOVED 15495 {}", cluster.address(leader)));
     assert_eq!(replies, [moved.clone(), moved]);
     assert_eq!(end, error(ABORTED));
-    assert_eq!(follower.ask(&["READONLY"]), Value::ok());
+    assert_eq!(follower.submit(&["READONLY"]), Value::ok());
     wait_until("the follower has the key", || {
         let end = transact(&mut follower, &[&["GET", "a"], &["EXISTS", "a"]]);
         (end == Value::List(vec![Value::bulk("1"), Value::Integer(1)])).then_some(())
@@ -220,14 +224,14 @@ fn followers_redirect_transactions_and_run_reads_if_asked() {
 #[test]
 fn reads_in_transactions_see_no_expired_keys() {
     let cluster = Cluster::start(1, &[]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     for database in ["0", "7"] {
-        assert_eq!(client.ask(&["SELECT", database]), Value::ok());
+        assert_eq!(client.submit(&["SELECT", database]), Value::ok());
         for commands in [
             &[&["GET", "a"][..]][..],
             &[&["GET", "a"], &["SET", "b", "1"]],
         ] {
-            assert_eq!(client.ask(&["SET", "a", "1", "PX", "30"]), Value::ok());
+            assert_eq!(client.submit(&["SET", "a", "1", "PX", "30"]), Value::ok());
             std::thread::sleep(std::time::Duration::from_millis(31));
             let Value::List(replies) = transact(&mut client, commands) else {
                 panic!("expected a list");
@@ -240,7 +244,7 @@ fn reads_in_transactions_see_no_expired_keys() {
 #[test]
 fn a_transaction_has_limits() {
     let cluster = Cluster::start(1, &["--max-memory", "40mb"]);
-    let mut client = cluster.leaders_client();
+    let mut client = cluster.leader_client();
     let long = "x".repeat(6_000_000);
     let set: &[&str] = &["SET", "a", &long];
     let (replies, end) = try_transact(&mut client, &[set, set, set, set]).expect("replies");
@@ -256,22 +260,22 @@ fn a_transaction_has_limits() {
     let (replies, end) = try_transact(&mut client, &commands).expect("replies");
     assert_eq!(replies.last(), Some(&too_much));
     assert_eq!(end, error(ABORTED));
-    assert_eq!(client.ask(&["GET", "n"]), Value::bulk("100000"));
+    assert_eq!(client.submit(&["GET", "n"]), Value::bulk("100000"));
 
     // When memory is full, only transactions that need more memory are refused.
     let mut other = cluster.client(0);
-    assert_eq!(other.ask(&["MULTI"]), Value::ok());
-    assert_eq!(other.ask(&["SET", "b", "1"]), queued());
+    assert_eq!(other.submit(&["MULTI"]), Value::ok());
+    assert_eq!(other.submit(&["SET", "b", "1"]), queued());
     let oom = "OOM command not allowed when used memory > 'maxmemory'.";
     wait_until("the memory is full", || {
-        let key = client.ask(&["DBSIZE"]);
-        (client.ask(&["SET", &format!("{key:?}"), &long]) == error(oom)).then_some(())
+        let key = client.submit(&["DBSIZE"]);
+        (client.submit(&["SET", &format!("{key:?}"), &long]) == error(oom)).then_some(())
     });
     let because = format!("EXECABORT Transaction discarded because of: {oom}");
-    assert_eq!(other.ask(&["EXEC"]), error(&because));
+    assert_eq!(other.submit(&["EXEC"]), error(&because));
     let (replies, end) = try_transact(&mut client, &[&["SET", "b", "1"]]).expect("replies");
     assert_eq!((replies, end), (vec![error(oom)], error(ABORTED)));
     let freed = transact(&mut client, &[&["GET", "n"], &["FLUSHALL"]]);
     assert_eq!(freed, Value::List(vec![Value::bulk("100000"), Value::ok()]));
-    assert_eq!(client.ask(&["SET", "b", "1"]), Value::ok());
+    assert_eq!(client.submit(&["SET", "b", "1"]), Value::ok());
 }

@@ -54,7 +54,7 @@ fn main() -> ExitCode {
                 }
             };
             let share = simulated.failed as f64 / simulated.count as f64;
-            let [least, most] = interval(real.failed, real.count);
+            let [least, most] = wilson_interval(real.failed, real.count);
             let agrees = (least..=most).contains(&share)
                 && (simulated.cause == real.cause || simulated.failed == 0 || real.failed == 0);
             all_agree &= agrees;
@@ -74,8 +74,9 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(!all_agree))
 }
 
-/// Runs `test` repeatedly on the Python replica that has the bug `mistake`. `how` holds extra simulator arguments.
-fn play(test: &str, mistake: &str, how: &[&str]) -> Result<Runs, String> {
+/// Runs `test` repeatedly on the Python replica that has the bug `mistake`. `extra_args` holds extra simulator
+/// arguments.
+fn play(test: &str, mistake: &str, extra_args: &[&str]) -> Result<Runs, String> {
     let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
     let json = folder.path().join("results.jsonl");
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -83,7 +84,7 @@ fn play(test: &str, mistake: &str, how: &[&str]) -> Result<Runs, String> {
         .arg(package.join(format!("../configs/{test}.json")))
         .arg("-r")
         .arg(package.join("benches/chance/replica.py"))
-        .args(how)
+        .args(extra_args)
         .arg("--json")
         .arg(&json)
         .env("MISTAKE", mistake)
@@ -114,7 +115,7 @@ fn play(test: &str, mistake: &str, how: &[&str]) -> Result<Runs, String> {
 }
 
 /// The 95 % Wilson confidence interval for the failure rate.
-fn interval(failed: usize, count: usize) -> [f64; 2] {
+fn wilson_interval(failed: usize, count: usize) -> [f64; 2] {
     const Z: f64 = 1.96;
     let (n, share) = (count as f64, failed as f64 / count as f64);
     let middle = share + Z * Z / (2.0 * n);

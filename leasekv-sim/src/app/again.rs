@@ -6,9 +6,9 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 
-use super::jobs::{How, make_all};
+use super::jobs::{RunSettings, run_all};
 use super::plan::Task;
-use crate::drivers::real::processes::Stage;
+use crate::drivers::real::processes::RunContext;
 use crate::trace::file;
 use crate::verdict::samples::Sweep;
 
@@ -17,14 +17,14 @@ const MAX_SEEDS: usize = 50;
 
 /// A failed run that will be repeated to check that it is reproducible.
 #[derive(Debug)]
-pub struct Failed {
+pub struct FailedRun {
     /// The run's settings, such as its config and seed. Output files are turned off.
     pub task: Task,
     pub digest: u64,
 }
 
 /// Returns shell commands for rerunning the failed seeds, one command per config.
-pub fn commands(sweeps: &[Sweep]) -> String {
+pub fn rerun_commands(sweeps: &[Sweep]) -> String {
     let mut text = String::new();
     for sweep in sweeps {
         let failed = sweep
@@ -52,11 +52,15 @@ pub fn commands(sweeps: &[Sweep]) -> String {
 /// # Errors
 ///
 /// A one-line message, if the simulator cannot execute a run.
-pub fn play(failed: Vec<Failed>, how: How<'_>, stage: &mut Stage<'_>) -> Result<String, String> {
-    let how = How {
+pub fn check_reproducible(
+    failed: Vec<FailedRun>,
+    settings: RunSettings<'_>,
+    context: &mut RunContext<'_>,
+) -> Result<String, String> {
+    let settings = RunSettings {
         show_notes: false,
         show_output: false,
-        ..how
+        ..settings
     };
     let key = |task: &Task| (task.config.name.clone(), task.seed);
     let before: HashMap<_, u64> = failed
@@ -65,10 +69,10 @@ pub fn play(failed: Vec<Failed>, how: How<'_>, stage: &mut Stage<'_>) -> Result<
         .collect();
     let tasks = failed.into_iter().map(|run| run.task).collect();
     let mut text = String::new();
-    make_all(tasks, how, stage, |_, made| {
-        let (config, seed) = key(&made.task);
-        let now = made.trace.map(|trace| file::digest(&trace));
-        if made.report.complete && now.as_ref() != before.get(&(config.clone(), seed)) {
+    run_all(tasks, settings, context, |_, finished| {
+        let (config, seed) = key(&finished.task);
+        let now = finished.trace.map(|trace| file::digest(&trace));
+        if finished.report.complete && now.as_ref() != before.get(&(config.clone(), seed)) {
             let line = format!(
                 "Note: {config} with seed {seed} went differently when it was played again. The program depends on \
                  something that the seed does not decide, such as the order of a set of objects, or a file.\n"

@@ -126,7 +126,7 @@ pub struct Options {
 
     /// With --virtual: make a run with every seed from 0 to N-1, from A to B-1, or in a list such
     /// as 3,17,42, and show a summary
-    #[arg(long, value_name = "N|A..B|LIST", value_parser = Seeds::read, requires = "virtual", conflicts_with = "seed")]
+    #[arg(long, value_name = "N|A..B|LIST", value_parser = Seeds::parse, requires = "virtual", conflicts_with = "seed")]
     pub(super) seeds: Option<Seeds>,
 
     /// Run the test, or each test of `all`, N times, and show how often it failed, and why; the

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::input;
 use crate::show::changes;
-use crate::trace::played::Played;
+use crate::trace::run_results::RunResults;
 use crate::verdict::comparison::compare;
 use crate::verdict::samples::Sweep;
 
@@ -17,7 +17,7 @@ pub struct Baseline {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct BaselineDiff {
     /// The differences from the earlier results, formatted for the user.
     pub text: String,
     /// Whether any metric has become worse.
@@ -38,9 +38,9 @@ impl Baseline {
     }
 
     /// Compares new results with the earlier ones.
-    pub fn against(&self, sweeps: &[Sweep]) -> Held {
+    pub fn diff(&self, sweeps: &[Sweep]) -> BaselineDiff {
         let comparison = compare(&self.sweeps, sweeps);
-        Held {
+        BaselineDiff {
             text: changes::text(&comparison, &input::name(&self.path)),
             is_worse: comparison.changes.iter().any(|change| change.is_worse()),
         }
@@ -53,7 +53,7 @@ impl Baseline {
 ///
 /// An error message in one line that names the file.
 pub fn read(files: &[impl AsRef<Path>]) -> Result<Vec<Sweep>, String> {
-    let mut played = Played::default();
+    let mut played = RunResults::default();
     for path in files {
         let path = path.as_ref();
         played

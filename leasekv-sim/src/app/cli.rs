@@ -21,13 +21,13 @@ use clap::Parser;
 use clap::error::ErrorKind;
 
 use super::arguments::Options;
-use super::places::{self, Written};
-use super::plan::Replicas;
-use super::prepare::{ends, plan};
-use super::runner::{End, Outcome};
-use super::{check, disk, merge, perform, pictures, runner};
-use crate::drivers::real::children::OWN_REPLICA;
-use crate::drivers::real::strays::Mark;
+use super::output_files::{self, Written};
+use super::plan::ReplicaMode;
+use super::prepare::{batch_outputs, plan};
+use super::runner::{BatchStatus, Outcome};
+use super::{check, disk, merge, perform, runner, trace_files};
+use crate::drivers::real::children::BUILT_IN_REPLICA;
+use crate::drivers::real::strays::ProcessTag;
 use crate::drivers::real::watchdog;
 use crate::grading::gradescope;
 use crate::input;
@@ -40,26 +40,27 @@ const PIPE_CLOSED: u8 = 141;
 /// Runs the simulator. If the binary was invoked under the name `leasekv`, it acts as a replica instead.
 pub fn main() -> ExitCode {
     let called = std::env::args_os().next();
-    if called.is_some_and(|path| Path::new(&path).file_name() == Some(OsStr::new(OWN_REPLICA))) {
+    if called.is_some_and(|path| Path::new(&path).file_name() == Some(OsStr::new(BUILT_IN_REPLICA)))
+    {
         return leasekv::course::program::main();
     }
     if std::env::args_os()
         .nth(1)
         .is_some_and(|first| first == watchdog::ARGUMENT)
     {
-        let mark = std::env::args_os().nth(2);
-        let mark = mark.and_then(|text| Mark::read(text.to_str()?));
-        return match watchdog::watch(mark.as_ref()) {
+        let tag = std::env::args_os().nth(2);
+        let tag = tag.and_then(|text| ProcessTag::parse(text.to_str()?));
+        return match watchdog::watch(tag.as_ref()) {
             Ok(()) => ExitCode::SUCCESS,
             Err(_) => ExitCode::from(UNUSABLE),
         };
     }
     let options = match Options::try_parse() {
         Ok(options) => options,
-        Err(said) => {
+        Err(error) => {
             // Ignore an error: it means that the output is not read any more.
-            let _ = said.print();
-            return match said.kind() {
+            let _ = error.print();
+            return match error.kind() {
                 ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::SUCCESS,
                 _ => ExitCode::from(UNUSABLE),
             };
@@ -67,13 +68,13 @@ pub fn main() -> ExitCode {
     };
     match run(&options) {
         Ok(status) => ExitCode::from(status),
-        Err(said) => {
-            let _ = writeln!(std::io::stderr(), "error: {said}");
+        Err(error) => {
+            let _ = writeln!(std::io::stderr(), "error: {error}");
             // Also write the error to the results file for Gradescope, the autograder, so that the student sees it.
             let grades = options.gradescope.as_deref();
-            if let Some(path) = grades.filter(|path| !input::is_standard(path)) {
+            if let Some(path) = grades.filter(|path| !input::is_stdio(path)) {
                 // Ignore a failed write, because the user has already seen the error on stderr.
-                let _ = std::fs::write(path, gradescope::refusal(&said));
+                let _ = std::fs::write(path, gradescope::refusal(&error));
             }
             ExitCode::from(UNUSABLE)
         }
@@ -88,21 +89,24 @@ fn run(options: &Options) -> Result<u8, String> {
         return disk::show(directory, &mut std::io::stdout());
     }
     if let (Some(from), Some(report)) = (&options.from, &options.report) {
-        if !input::is_standard(from) && places::are_same(from, report) {
+        if !input::is_stdio(from) && output_files::are_same(from, report) {
             let path = from.display();
             return Err(format!("{path}: --from and --report need a file each"));
         }
         let mut written = Written::default();
         written.note(
             "report",
-            Ok(pictures::draw(from, report, &options.term_key)?),
+            Ok(trace_files::trace_to_page(from, report, &options.term_key)?),
         );
         // The report has been written, so a failure to print this confirmation does not matter.
-        let _ = std::io::stdout().write_all(written.told().as_bytes());
+        let _ = std::io::stdout().write_all(written.summary().as_bytes());
         return Ok(0);
     }
     if !options.merge.is_empty() {
-        return Ok(status(&merge::merge(&options.merge, ends(options)?)?));
+        return Ok(status(&merge::merge(
+            &options.merge,
+            batch_outputs(options)?,
+        )?));
     }
     let is_series = options
         .seeds
@@ -113,7 +117,7 @@ fn run(options: &Options) -> Result<u8, String> {
     }
     let plan = plan(options)?;
     let outcome = match (&options.seeds, &plan.replicas) {
-        (Some(seeds), Replicas::Embedded(_)) => perform::run(plan, seeds)?,
+        (Some(seeds), ReplicaMode::Embedded(_)) => perform::run(plan, seeds)?,
         _ => runner::run(plan)?,
     };
     Ok(status(&outcome))
@@ -121,14 +125,14 @@ fn run(options: &Options) -> Result<u8, String> {
 
 /// Returns the exit status for an outcome. Also prints an error for each output that could not be written.
 fn status(outcome: &Outcome) -> u8 {
-    for trouble in &outcome.trouble {
+    for trouble in &outcome.errors {
         let _ = writeln!(std::io::stderr(), "error: {trouble}");
     }
-    match outcome.end {
-        End::Interrupted(signal) => 128 + signal,
-        _ if !outcome.trouble.is_empty() => UNUSABLE,
-        End::Unread => PIPE_CLOSED,
-        End::Failed => FAILED,
-        End::Passed => 0,
+    match outcome.status {
+        BatchStatus::Interrupted(signal) => 128 + signal,
+        _ if !outcome.errors.is_empty() => UNUSABLE,
+        BatchStatus::OutputClosed => PIPE_CLOSED,
+        BatchStatus::Failed => FAILED,
+        BatchStatus::Passed => 0,
     }
 }

@@ -9,16 +9,16 @@ use crate::config::built_in::{self, BuiltIn};
 use crate::input;
 
 /// The directory that is searched for config files if the user names none.
-const USUAL: &str = "configs";
+const DEFAULT_DIRECTORY: &str = "configs";
 /// The maximum edit distance for a "did you mean" suggestion of a config name.
 const MAX_TYPOS: usize = 3;
 
 /// A config, and the place where it was found.
 #[derive(Debug)]
-pub struct Found {
+pub struct FoundConfig {
     pub config: Config,
     /// The path of the config's file. For a built-in config, its name.
-    pub shown: String,
+    pub display_name: String,
 }
 
 /// Finds and reads the config for the command-line argument TEST. `-` means stdin. The search order is:
@@ -31,19 +31,21 @@ pub struct Found {
 ///
 /// If the config is invalid, or there is none. For an unknown name, the message lists all configs, and suggests a
 /// similar name if there is one.
-pub fn find(test: &Path, directory: Option<&Path>) -> Result<Found, String> {
-    if input::is_standard(test) {
+pub fn find(test: &Path, directory: Option<&Path>) -> Result<FoundConfig, String> {
+    if input::is_stdio(test) {
         return read(test);
     }
-    let place = directory.unwrap_or(Path::new(USUAL));
+    let search_directory = directory.unwrap_or(Path::new(DEFAULT_DIRECTORY));
     let mut named = test.as_os_str().to_owned();
     named.push(".json");
-    let mut places = vec![test.to_owned()];
-    places.extend(place.parent().map(|parent| parent.join(test)));
-    for directory in std::iter::once(place.to_owned()).chain(subdirectories(place)) {
-        places.extend([directory.join(test), directory.join(&named)]);
+    let mut candidates = vec![test.to_owned()];
+    candidates.extend(search_directory.parent().map(|parent| parent.join(test)));
+    for directory in
+        std::iter::once(search_directory.to_owned()).chain(subdirectories(search_directory))
+    {
+        candidates.extend([directory.join(test), directory.join(&named)]);
     }
-    if let Some(file) = places.into_iter().find(|place| place.is_file()) {
+    if let Some(file) = candidates.into_iter().find(|candidate| candidate.is_file()) {
         return read(&file);
     }
     if let Some(config) = built_in(test).filter(|_| directory.is_none()) {
@@ -51,7 +53,7 @@ pub fn find(test: &Path, directory: Option<&Path>) -> Result<Found, String> {
     }
     match test.exists() || directory.is_some_and(|directory| !directory.is_dir()) {
         true => read(test),
-        false => Err(unknown(test, &names(place, directory.is_none()))),
+        false => Err(unknown(test, &names(search_directory, directory.is_none()))),
     }
 }
 
@@ -61,34 +63,34 @@ pub fn find(test: &Path, directory: Option<&Path>) -> Result<Found, String> {
 /// # Errors
 ///
 /// If the file cannot be read, or the config is invalid.
-pub fn of_suite(name: &str, directory: Option<&Path>) -> Result<Found, String> {
-    let directory_or_usual = directory.unwrap_or(Path::new(USUAL));
-    let file = directory_or_usual.join(format!("{name}.json"));
+pub fn of_suite(name: &str, directory: Option<&Path>) -> Result<FoundConfig, String> {
+    let directory_or_default = directory.unwrap_or(Path::new(DEFAULT_DIRECTORY));
+    let file = directory_or_default.join(format!("{name}.json"));
     match built_in(Path::new(name)) {
         Some(config) if directory.is_none() && !file.exists() => parse(config),
         _ => read(&file),
     }
 }
 
-fn read(file: &Path) -> Result<Found, String> {
-    Ok(Found {
+fn read(file: &Path) -> Result<FoundConfig, String> {
+    Ok(FoundConfig {
         config: Config::load(file).map_err(|error| error.to_string())?,
-        shown: input::name(file),
+        display_name: input::name(file),
     })
 }
 
-fn parse(found: &BuiltIn) -> Result<Found, String> {
+fn parse(found: &BuiltIn) -> Result<FoundConfig, String> {
     let (_, name) = found.group_and_name();
     let config = Config::parse(found.text.as_bytes(), found.path, name.to_owned());
-    Ok(Found {
+    Ok(FoundConfig {
         config: config.map_err(|error| error.to_string())?,
-        shown: found.path.to_owned(),
+        display_name: found.path.to_owned(),
     })
 }
 
 /// Returns the built-in config for a TEST argument such as `chaos`, `extra/chaos` or `configs/extra/chaos.json`.
 fn built_in(test: &Path) -> Option<&'static BuiltIn> {
-    let path = test.strip_prefix(USUAL).unwrap_or(test);
+    let path = test.strip_prefix(DEFAULT_DIRECTORY).unwrap_or(test);
     let path = match path.extension() == Some(OsStr::new("json")) {
         true => path.with_extension(""),
         false => path.to_owned(),

@@ -9,21 +9,21 @@
 //! | [`runner`] | executes a plan in real or virtual time, and shows each run when it ends |
 //! | [`jobs`] | distributes runs over threads |
 //! | [`again`] | checks that failed runs of Python replicas are reproducible |
-//! | [`kept`] | keeps the worst failed run of each kind |
+//! | [`worst_runs`] | keeps the worst failed run of each kind |
 //! | [`perform`] | executes a batch of runs in virtual time, and shows a summary at the end |
 //! | [`seeds`] | the seeds that the user has selected |
 //! | [`sweep`] | runs a config with many seeds on all processors |
 //! | [`merge`] | `--merge`: combines several result files |
 //! | [`baseline`] | `--baseline`: compares results with earlier ones |
-//! | [`ends`] | the summary of many runs: the last line and the HTML page |
+//! | [`batch_outputs`] | the summary of many runs: the last line and the HTML page |
 //! | [`narrator`] | shows the log messages of replicas that run inside the simulator |
 //! | [`panics`] | catches panics and returns their messages |
 //! | [`check`] | `--check`: checks a history file |
 //! | [`disk`] | `--disk`: describes a replica's directory |
-//! | [`pictures`] | writes traces and HTML pages, and converts a trace to a page |
+//! | [`trace_files`] | writes traces and HTML pages, and converts a trace to a page |
 //! | [`configs`] | finds the config for a TEST argument |
 //! | [`program`] | finds the replica's program, and checks that it can be started |
-//! | [`places`] | opens the files to be written |
+//! | [`output_files`] | opens the files to be written |
 //! | [`replay`] | suggests shell commands that repeat a run or convert a trace to a page |
 //!
 //! No other module may use this one.
@@ -31,19 +31,17 @@
 pub mod again;
 pub mod arguments;
 pub mod baseline;
+pub mod batch_outputs;
 pub mod check;
 pub mod cli;
 pub mod configs;
 pub mod disk;
-pub mod ends;
 pub mod jobs;
-pub mod kept;
 pub mod merge;
 pub mod narrator;
+pub mod output_files;
 pub mod panics;
 pub mod perform;
-pub mod pictures;
-pub mod places;
 pub mod plan;
 pub mod prepare;
 pub mod program;
@@ -51,3 +49,5 @@ pub mod replay;
 pub mod runner;
 pub mod seeds;
 pub mod sweep;
+pub mod trace_files;
+pub mod worst_runs;

@@ -5,16 +5,16 @@ use std::io::{self, Write};
 
 use env_logger::{Builder, Env, Target};
 
-use crate::drivers::virtual_time::speaker::speaker;
-use crate::show::terminal::Lines;
+use crate::drivers::virtual_time::speaker::running_replica;
+use crate::show::terminal::LineSender;
 
 /// Shows the replicas' log messages from now on, as selected by `RUST_LOG`.
-pub fn start(lines: Lines) {
+pub fn start(lines: LineSender) {
     let mut builder = Builder::from_env(Env::default().default_filter_or("off"));
     builder
         .format(|to, record| {
             let (level, what) = (record.level(), record.args());
-            match speaker() {
+            match running_replica() {
                 Some((time, id)) => {
                     let time = time.as_secs_f64();
                     writeln!(to, "[{time:.4}  Replica {id}]: [{level:<5}] {what}")
@@ -22,15 +22,15 @@ pub fn start(lines: Lines) {
                 None => writeln!(to, "[{level:<5}] {what}"),
             }
         })
-        .target(Target::Pipe(Box::new(Shown(lines))));
+        .target(Target::Pipe(Box::new(TerminalWriter(lines))));
     // Ignore an error: a process can have only one logger, and in tests another one may be installed already.
     let _ = builder.try_init();
 }
 
 /// Sends log messages to the terminal. The logger always writes complete lines.
-struct Shown(Lines);
+struct TerminalWriter(LineSender);
 
-impl Write for Shown {
+impl Write for TerminalWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(bytes);
         self.0.send(text.trim_end_matches('\n').to_owned());

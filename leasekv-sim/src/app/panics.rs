@@ -12,17 +12,17 @@ thread_local! {
     static SAID: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-static IN_PLACE: Once = Once::new();
+static INSTALL_HOOK: Once = Once::new();
 
 /// Calls a function. If it panics, returns the panic's message and location as an error, and prints nothing.
 pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
-    IN_PLACE.call_once(|| {
+    INSTALL_HOOK.call_once(|| {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            let is_caught = SAID.with_borrow_mut(|said| {
-                let is_caught = said.is_some();
+            let is_caught = SAID.with_borrow_mut(|message| {
+                let is_caught = message.is_some();
                 if is_caught {
-                    *said = Some(panic.to_string());
+                    *message = Some(panic.to_string());
                 }
                 is_caught
             });
@@ -33,8 +33,8 @@ pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     });
     SAID.set(Some(String::new()));
     let done = catch_unwind(AssertUnwindSafe(work));
-    let said = SAID.take().unwrap_or_default();
-    done.map_err(|_| said)
+    let message = SAID.take().unwrap_or_default();
+    done.map_err(|_| message)
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use std::time::Instant;
 
 use indicatif::ProgressBar;
 
-use super::ends::Summary;
-use super::places::{GrowingFile, Written};
-use super::plan::{Ends, Plan, Replicas, Task};
-use super::runner::{End, Outcome};
+use super::batch_outputs::Summary;
+use super::output_files::{IncrementalFile, Written};
+use super::plan::{BatchOutputs, Plan, ReplicaMode, Task};
+use super::runner::{BatchStatus, Outcome};
 use super::seeds::Seeds;
 use super::sweep::sweep;
 use crate::drivers::real::signals::Signals;
@@ -16,7 +16,7 @@ use crate::record::history;
 use crate::show::paint::Paint;
 use crate::show::{progress, summary};
 use crate::trace::results;
-use crate::verdict::samples::{Sample, Sweep, Way};
+use crate::verdict::samples::{RunMode, Sample, Sweep};
 use leasekv::replica::Options;
 
 /// Runs every config of the plan with every seed, until a signal requests a stop.
@@ -25,7 +25,7 @@ use leasekv::replica::Options;
 ///
 /// A one-line message if no run can be started, or if the plan uses an external replica program.
 pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
-    let Replicas::Embedded(options) = &plan.replicas else {
+    let ReplicaMode::Embedded(options) = &plan.replicas else {
         return Err("only embedded replicas can be swept".to_owned());
     };
     let signals =
@@ -42,14 +42,14 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
     let bar = progress::of_sweeps(runs);
     let started = Instant::now();
     let mut written = Written::default();
-    let mut ends = plan.ends;
-    let mut json = ends.json.take().map(GrowingFile::new);
+    let mut outputs = plan.outputs;
+    let mut json = outputs.json.take().map(IncrementalFile::new);
     let mut sweeps = Vec::with_capacity(plan.tasks.len());
     for mut task in plan.tasks {
         bar.set_prefix(task.config.name.clone());
-        let way = Way {
+        let way = RunMode {
             is_virtual: true,
-            at_a_time: 1,
+            jobs: 1,
         };
         let mut swept = Sweep::new(&task.config, task.command(&plan.replicas), way);
         let keep_json = json.is_some();
@@ -66,7 +66,7 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
         });
         if let Some(json) = &mut json {
             let lines = swept.samples.iter_mut().filter_map(|it| it.json.take());
-            json.add(&lines.collect::<String>(), &mut written);
+            json.append(&lines.collect::<String>(), &mut written);
         }
         if let (Some(target), [only]) = (task.history.take(), swept.samples.as_slice()) {
             let events = only.history.as_deref().unwrap_or_default();
@@ -76,56 +76,56 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
     }
     bar.finish_and_clear();
     if let Some(json) = json {
-        json.end("results", &mut written);
+        json.close("results", &mut written);
     }
     let signal = signals.stop_signal();
-    let many = Summary {
+    let batch = Summary {
         sweeps: &sweeps,
         planned: runs,
         took: started.elapsed(),
         was_interrupted: signal.is_some(),
     };
-    Ok(conclude(&many, ends, signal, written))
+    Ok(report_summary(&batch, outputs, signal, written))
 }
 
 /// Reports the results of many runs: prints tables, writes the HTML page, and compares the results with a baseline. If
 /// the page cannot be written, the rest is still reported.
-pub fn conclude(
-    many: &Summary<'_>,
-    ends: Ends,
+pub fn report_summary(
+    batch: &Summary<'_>,
+    outputs: BatchOutputs,
     signal: Option<u8>,
     mut written: Written,
 ) -> Outcome {
-    let failures: String = many.sweeps.iter().map(summary::failures).collect();
+    let failures: String = batch.sweeps.iter().map(summary::failures).collect();
     let mut text = format!(
         "{}\n{failures}{}",
-        summary::tables(many.sweeps),
-        many.last_line()
+        summary::tables(batch.sweeps),
+        batch.last_line()
     );
     let mut is_worse = false;
-    if let Some(baseline) = ends.baseline {
-        let held = baseline.against(many.sweeps);
-        text += &held.text;
-        is_worse = held.is_worse;
+    if let Some(baseline) = outputs.baseline {
+        let diff = baseline.diff(batch.sweeps);
+        text += &diff.text;
+        is_worse = diff.is_worse;
     }
-    if let Some(target) = ends.report {
-        written.note("report", many.draw(target));
+    if let Some(target) = outputs.report {
+        written.note("report", batch.write_page(target));
     }
-    many.grade(ends.grades, &mut written);
-    text += &written.told();
-    let mut trouble = written.trouble;
+    batch.write_grades(outputs.grades, &mut written);
+    text += &written.summary();
+    let mut errors = written.errors;
     match io::stdout().lock().write_all(text.as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            trouble.push(format!("stdout: {error}"));
+            errors.push(format!("stdout: {error}"));
         }
         _ => {}
     }
-    let end = match signal {
-        Some(signal) => End::Interrupted(signal),
-        None if many.violations() == 0 && !is_worse => End::Passed,
-        None => End::Failed,
+    let status = match signal {
+        Some(signal) => BatchStatus::Interrupted(signal),
+        None if batch.violations() == 0 && !is_worse => BatchStatus::Passed,
+        None => BatchStatus::Failed,
     };
-    Outcome { end, trouble }
+    Outcome { status, errors }
 }
 
 fn play(
@@ -146,7 +146,7 @@ fn play(
         if keep_json {
             let command = command_of(sample.seed);
             let violation = sample.violation.as_deref();
-            sample.json = Some(results::line(&run.report, true, &command, violation));
+            sample.json = Some(results::json_line(&run.report, true, &command, violation));
         }
         if only_one && task.history.is_some() {
             sample.history.clone_from(&run.report.history);
@@ -157,7 +157,7 @@ fn play(
         for sample in samples.iter_mut().filter(|sample| sample.json.is_none()) {
             let command = command_of(sample.seed);
             let violation = sample.violation.as_deref();
-            let line = results::line_of_panic(&task.config, sample.seed, &command, violation);
+            let line = results::json_line_of_panic(&task.config, sample.seed, &command, violation);
             sample.json = Some(line);
         }
     }

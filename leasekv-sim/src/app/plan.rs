@@ -6,19 +6,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::baseline::Baseline;
-use super::pictures::Pictures;
-use super::places::Target;
+use super::output_files::OutputFile;
 use super::program;
 use super::replay;
+use super::trace_files::TraceFiles;
 use crate::config::Config;
 use crate::config::suite::Test;
-use crate::drivers::python::pace::Machine;
-use crate::drivers::real::children::OWN_REPLICA;
+use crate::drivers::python::timings::MachineLoad;
+use crate::drivers::real::children::BUILT_IN_REPLICA;
 use crate::drivers::virtual_time;
 use crate::grading::points::Points;
 use crate::show::output;
 use crate::show::paint::Paint;
-use crate::trace::compile::Circumstances;
+use crate::trace::compile::Invocation;
 use leasekv::course::arguments::OPTIONS_VARIABLE;
 use leasekv::replica::Options;
 
@@ -29,14 +29,14 @@ pub struct Task {
     pub test: Option<&'static Test>,
     pub config: Arc<Config>,
     /// The path of the config file, or the name of a built-in config.
-    pub shown: String,
+    pub display_name: String,
     /// The config's name or path as the user has written it.
-    pub called: String,
+    pub config_argument: String,
     pub seed: u64,
     /// The file for the clients' history.
-    pub history: Option<Target>,
+    pub history: Option<OutputFile>,
     /// The files for the trace and the HTML page.
-    pub pictures: Pictures,
+    pub trace_files: TraceFiles,
 }
 
 impl Task {
@@ -45,34 +45,34 @@ impl Task {
         Task {
             test: self.test,
             config: Arc::clone(&self.config),
-            shown: self.shown.clone(),
-            called: self.called.clone(),
+            display_name: self.display_name.clone(),
+            config_argument: self.config_argument.clone(),
             seed,
             history: None,
-            pictures: Pictures::default(),
+            trace_files: TraceFiles::default(),
         }
     }
 
     /// Describes how the run is executed: the replica program, real or virtual time, and the command to reproduce it.
-    pub(super) fn circumstances(&self, replicas: &Replicas) -> Circumstances {
+    pub(super) fn circumstances(&self, replicas: &ReplicaMode) -> Invocation {
         let command = format!("{} --seed {}", self.command(replicas), self.seed);
         match replicas {
-            Replicas::Processes(program) => Circumstances {
+            ReplicaMode::Processes(program) => Invocation {
                 is_virtual: false,
                 command,
                 program: program.display().to_string(),
-                constants: serde_json::Value::Null,
+                replica_options: serde_json::Value::Null,
             },
-            Replicas::Python(program, _) => Circumstances {
+            ReplicaMode::Python(program, _) => Invocation {
                 is_virtual: true,
                 command,
                 program: program.display().to_string(),
-                constants: serde_json::Value::Null,
+                replica_options: serde_json::Value::Null,
             },
-            Replicas::Embedded(options) => Circumstances {
+            ReplicaMode::Embedded(options) => Invocation {
                 is_virtual: true,
                 program: "embedded cores in virtual time".to_owned(),
-                constants: virtual_time::order::constants(options),
+                replica_options: virtual_time::run_spec::constants(options),
                 command,
             },
         }
@@ -80,31 +80,31 @@ impl Task {
 
     /// Builds the error message for a replica program that cannot run in virtual time: the reason `why`, followed by
     /// the shell command for running it in real time.
-    pub(super) fn refused(&self, why: &str, program: &Path) -> String {
-        let program = program::shown(program);
-        let command = replay::command(&self.called, Some(&program), "", false);
+    pub(super) fn refusal_message(&self, why: &str, program: &Path) -> String {
+        let program = program::display_path(program);
+        let command = replay::command(&self.config_argument, Some(&program), "", false);
         format!("{why}. In real time: {command} --seed {}", self.seed)
     }
 
     /// Returns the shell command that repeats the run, without the `--seed` option.
-    pub fn command(&self, replicas: &Replicas) -> String {
+    pub fn command(&self, replicas: &ReplicaMode) -> String {
         // By default, the simulator prefers a replica program in the current directory to the built-in replica. If
         // there is such a program, the built-in replica must be selected with `--replica`.
-        let own = program::chosen(None).map(|_| OWN_REPLICA);
+        let own = program::chosen(None).map(|_| BUILT_IN_REPLICA);
         match replicas {
-            Replicas::Embedded(options) => {
-                replay::command(&self.called, own, &options.changes(), true)
+            ReplicaMode::Embedded(options) => {
+                replay::command(&self.config_argument, own, &options.changes(), true)
             }
-            Replicas::Python(program, machine) => {
-                let shown = program::shown(program);
+            ReplicaMode::Python(program, machine) => {
+                let shown = program::display_path(program);
                 let slow = match machine {
-                    Machine::Idle => "",
-                    Machine::Overloaded => " --slow",
+                    MachineLoad::Idle => "",
+                    MachineLoad::Overloaded => " --slow",
                 };
-                replay::command(&self.called, Some(&shown), "", true) + slow
+                replay::command(&self.config_argument, Some(&shown), "", true) + slow
             }
-            Replicas::Processes(program) => {
-                let shown = program::shown(program);
+            ReplicaMode::Processes(program) => {
+                let shown = program::display_path(program);
                 let replica = match program::is_own(program) {
                     true => own,
                     false => Some(shown.as_str()),
@@ -112,7 +112,7 @@ impl Task {
                 // The replicas read their options from this environment variable, so repeating the run needs the same
                 // value.
                 let options = std::env::var(OPTIONS_VARIABLE).unwrap_or_default();
-                replay::command(&self.called, replica, &options, false)
+                replay::command(&self.config_argument, replica, &options, false)
             }
         }
     }
@@ -129,34 +129,34 @@ pub struct Plan {
     /// tables.
     pub is_repeated: bool,
     /// The way to run the replicas: which program, and in real or in virtual time.
-    pub replicas: Replicas,
+    pub replicas: ReplicaMode,
     /// The number of runs to execute in parallel.
     pub jobs: usize,
     pub show_output: bool,
     /// Where to keep the replicas' data directories after the run. `None` if they are not kept.
     pub directories: Option<PathBuf>,
     /// The directory for the traces of failed runs. One trace is kept for each kind of failure.
-    pub keep: PathBuf,
+    pub failed_runs_directory: PathBuf,
     /// The output files that summarize all runs, and earlier results to compare with.
-    pub ends: Ends,
+    pub outputs: BatchOutputs,
 }
 
 impl Plan {
     /// Returns the heading that is printed before a batch of runs.
     pub fn heading(&self, paint: Paint) -> String {
         let single = self.tasks.first().filter(|_| !self.is_suite);
-        let config = single.map_or("all", |task| &task.shown);
-        output::heading(config, &self.replicas.shown(), None, paint)
+        let config = single.map_or("all", |task| &task.display_name);
+        output::heading(config, &self.replicas.description(), None, paint)
     }
 }
 
 /// The output files that summarize all runs, and earlier results to compare with.
 #[derive(Debug, Default)]
-pub struct Ends {
+pub struct BatchOutputs {
     /// The output file for the results, in JSON Lines format.
-    pub json: Option<Target>,
+    pub json: Option<OutputFile>,
     /// The file for the HTML page about all runs.
-    pub report: Option<Target>,
+    pub report: Option<OutputFile>,
     /// The optional result files for the grading service Gradescope and for CI systems.
     pub grades: Grades,
     /// The earlier results with which the new ones are compared.
@@ -167,31 +167,37 @@ pub struct Ends {
 #[derive(Debug, Default)]
 pub struct Grades {
     /// The output file for Gradescope, and how many points each test is worth.
-    pub gradescope: Option<(Target, Points)>,
+    pub gradescope: Option<(OutputFile, Points)>,
     /// The output file for JUnit XML, which CI systems read.
-    pub junit: Option<Target>,
+    pub junit: Option<OutputFile>,
 }
 
 /// The way to run the replicas: which program, and in real or in virtual time.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Replicas {
+pub enum ReplicaMode {
     /// Each replica runs the given executable in its own process, in real time.
     Processes(PathBuf),
     /// The replicas run inside the simulator's process, in virtual time, with the given options.
     Embedded(Box<Options>),
     /// Each replica runs the given Python program in its own process, in virtual time.
-    Python(PathBuf, Machine),
+    Python(PathBuf, MachineLoad),
 }
 
-impl Replicas {
+impl ReplicaMode {
     /// Describes the replica program, for the heading of the simulator's output.
-    pub fn shown(&self) -> String {
-        let built_in = format!("the built-in replica {OWN_REPLICA}");
+    pub fn description(&self) -> String {
+        let built_in = format!("the built-in replica {BUILT_IN_REPLICA}");
         match self {
-            Replicas::Processes(program) if program::own().as_ref() == Ok(program) => built_in,
-            Replicas::Processes(program) => program::shown(program),
-            Replicas::Python(program, _) => format!("{} in virtual time", program::shown(program)),
-            Replicas::Embedded(_) => format!("{built_in} in virtual time"),
+            ReplicaMode::Processes(program)
+                if program::simulator_path().as_ref() == Ok(program) =>
+            {
+                built_in
+            }
+            ReplicaMode::Processes(program) => program::display_path(program),
+            ReplicaMode::Python(program, _) => {
+                format!("{} in virtual time", program::display_path(program))
+            }
+            ReplicaMode::Embedded(_) => format!("{built_in} in virtual time"),
         }
     }
 }

@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use super::arguments::Options;
 use super::baseline::Baseline;
-use super::configs::{self, Found};
-use super::pictures::Pictures;
-use super::places::{self, Target};
-use super::plan::{Ends, Grades, Plan, Replicas, Task};
+use super::configs::{self, FoundConfig};
+use super::output_files::{self, OutputFile};
+use super::plan::{BatchOutputs, Grades, Plan, ReplicaMode, Task};
 use super::program;
+use super::trace_files::TraceFiles;
 use crate::config::Config;
 use crate::config::suite::{TESTS, Test};
-use crate::drivers::python::pace::Machine;
+use crate::drivers::python::timings::MachineLoad;
 use crate::grading::points::Points;
 use crate::input;
 use leasekv::course::arguments::{OPTIONS_VARIABLE, option_warnings, parse_options};
@@ -37,12 +37,12 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
         vec![single_task(test, options)?]
     };
     let replicas = replicas(options)?;
-    if !matches!(replicas, Replicas::Embedded(_)) {
+    if !matches!(replicas, ReplicaMode::Embedded(_)) {
         tasks
             .iter()
             .try_for_each(|task| refuse_disks(&task.config))?;
     }
-    let is_embedded = matches!(replicas, Replicas::Embedded(_));
+    let is_embedded = matches!(replicas, ReplicaMode::Embedded(_));
     let is_series = options
         .seeds
         .as_ref()
@@ -50,7 +50,7 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     let is_repeated = options.runs.is_some() || (is_series && !is_embedded);
     let is_sweep = is_repeated || (options.seeds.is_some() && is_embedded);
     let of_task = |path: &PathBuf, task: &Task| match is_suite {
-        true => places::with_name(path, &task.config.name),
+        true => output_files::with_name(path, &task.config.name),
         false => path.clone(),
     };
     let per_task = [
@@ -64,7 +64,7 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
         ("--gradescope", options.gradescope.as_ref()),
         ("--junit", options.junit.as_ref()),
     ];
-    let is_piped = |path: &&PathBuf| is_suite && input::is_standard(path);
+    let is_piped = |path: &&PathBuf| is_suite && input::is_stdio(path);
     if let Some((name, _)) = per_task
         .iter()
         .find(|(_, path)| path.as_ref().is_some_and(is_piped))
@@ -80,22 +80,22 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
         let once = once
             .iter()
             .filter_map(|&(name, path)| Some((name, path?.clone())));
-        refuse_same(&once.chain(wanted).collect::<Vec<_>>())?;
+        refuse_same_file(&once.chain(wanted).collect::<Vec<_>>())?;
     }
-    let ends = Ends {
-        report: try_out(once[1].1)?,
-        ..ends_of(options, false)?
+    let outputs = BatchOutputs {
+        report: check_writable(once[1].1)?,
+        ..batch_outputs_with(options, false)?
     };
-    if let Some((_, points)) = &ends.grades.gradescope {
+    if let Some((_, points)) = &outputs.grades.gradescope {
         for task in &tasks {
             points.of(&task.config.name)?;
         }
     }
     for task in &mut tasks {
         let [history, trace, report] =
-            per_task.map(|(_, path)| try_out(path.map(|path| of_task(path, task)).as_ref()));
+            per_task.map(|(_, path)| check_writable(path.map(|path| of_task(path, task)).as_ref()));
         task.history = history?;
-        task.pictures = Pictures {
+        task.trace_files = TraceFiles {
             trace: trace?,
             report: report?,
             term_key: options.term_key.clone(),
@@ -137,8 +137,8 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
         jobs,
         show_output: !is_suite && !is_repeated && !options.silence,
         directories: options.directories.clone(),
-        keep: options.keep.clone(),
-        ends,
+        failed_runs_directory: options.keep.clone(),
+        outputs,
     })
 }
 
@@ -148,22 +148,22 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
 /// # Errors
 ///
 /// A description of the invalid option, in one line.
-pub fn ends(options: &Options) -> Result<Ends, String> {
-    ends_of(options, true)
+pub fn batch_outputs(options: &Options) -> Result<BatchOutputs, String> {
+    batch_outputs_with(options, true)
 }
 
-fn ends_of(options: &Options, with_report: bool) -> Result<Ends, String> {
+fn batch_outputs_with(options: &Options, with_report: bool) -> Result<BatchOutputs, String> {
     let baseline = options
         .baseline
         .as_deref()
         .map(Baseline::read)
         .transpose()?;
-    Ok(Ends {
-        json: try_out(options.json.as_ref())?,
-        report: try_out(options.report.as_ref().filter(|_| with_report))?,
+    Ok(BatchOutputs {
+        json: check_writable(options.json.as_ref())?,
+        report: check_writable(options.report.as_ref().filter(|_| with_report))?,
         grades: Grades {
-            gradescope: try_out(options.gradescope.as_ref())?.zip(Some(points(options)?)),
-            junit: try_out(options.junit.as_ref())?,
+            gradescope: check_writable(options.gradescope.as_ref())?.zip(Some(points(options)?)),
+            junit: check_writable(options.junit.as_ref())?,
         },
         baseline,
     })
@@ -183,15 +183,16 @@ fn points(options: &Options) -> Result<Points, String> {
     Points::read(&text).map_err(wrong)
 }
 
-fn try_out(path: Option<&PathBuf>) -> Result<Option<Target>, String> {
-    path.map(|path| Target::try_out(path)).transpose()
+fn check_writable(path: Option<&PathBuf>) -> Result<Option<OutputFile>, String> {
+    path.map(|path| OutputFile::check_writable(path))
+        .transpose()
 }
 
 /// Returns an error if two options name the same file.
-fn refuse_same(wanted: &[(&str, PathBuf)]) -> Result<(), String> {
-    for (place, (name, path)) in wanted.iter().enumerate() {
-        let mut before = wanted[..place].iter();
-        if let Some((other, _)) = before.find(|(_, other)| places::are_same(other, path)) {
+fn refuse_same_file(wanted: &[(&str, PathBuf)]) -> Result<(), String> {
+    for (position, (name, path)) in wanted.iter().enumerate() {
+        let mut before = wanted[..position].iter();
+        if let Some((other, _)) = before.find(|(_, other)| output_files::are_same(other, path)) {
             let path = path.display();
             return Err(format!("{path}: {other} and {name} need a file each"));
         }
@@ -212,20 +213,20 @@ fn refuse_disks(config: &Config) -> Result<(), String> {
 
 /// Chooses the replica program and the way to run it. The options for leasekv's own replicas are validated here, so
 /// that a mistake is reported once instead of by every replica.
-fn replicas(options: &Options) -> Result<Replicas, String> {
+fn replicas(options: &Options) -> Result<ReplicaMode, String> {
     let read = || parse_options(std::env::var_os(OPTIONS_VARIABLE));
     let program = match program::chosen(options.replica.as_deref()) {
         Some(program) => program::check(&program)?,
-        None => program::own()?,
+        None => program::simulator_path()?,
     };
     let is_own = program::is_own(&program);
     if options.r#virtual && !is_own {
         program::check_python(&program)?;
         let machine = match options.slow {
-            true => Machine::Overloaded,
-            false => Machine::Idle,
+            true => MachineLoad::Overloaded,
+            false => MachineLoad::Idle,
         };
-        return Ok(Replicas::Python(program, machine));
+        return Ok(ReplicaMode::Python(program, machine));
     }
     if options.slow {
         return Err("--slow: only a replica in Python can be played on a slow machine".to_owned());
@@ -235,12 +236,12 @@ fn replicas(options: &Options) -> Result<Replicas, String> {
             // Ignore write errors: stderr may be a closed pipe.
             let _ = writeln!(std::io::stderr(), "{warning}");
         }
-        return Ok(Replicas::Embedded(Box::new(read()?)));
+        return Ok(ReplicaMode::Embedded(Box::new(read()?)));
     }
     if is_own {
         read()?;
     }
-    Ok(Replicas::Processes(program))
+    Ok(ReplicaMode::Processes(program))
 }
 
 fn all_tasks(options: &Options) -> Result<Vec<Task>, String> {
@@ -257,16 +258,21 @@ fn single_task(test: &Path, options: &Options) -> Result<Task, String> {
     Ok(task(None, found, &test.to_string_lossy(), options.seed))
 }
 
-fn task(test: Option<&'static Test>, found: Found, called: &str, seed: Option<u64>) -> Task {
+fn task(
+    test: Option<&'static Test>,
+    found: FoundConfig,
+    config_argument: &str,
+    seed: Option<u64>,
+) -> Task {
     // Keep random seeds to 32 bits, so that they are short enough to retype.
     let drawn = || u64::from(rand::random::<u32>());
     Task {
         test,
         seed: seed.or(found.config.seed).unwrap_or_else(drawn),
         config: Arc::new(found.config),
-        shown: found.shown,
-        called: called.to_owned(),
+        display_name: found.display_name,
+        config_argument: config_argument.to_owned(),
         history: None,
-        pictures: Pictures::default(),
+        trace_files: TraceFiles::default(),
     }
 }

@@ -8,12 +8,12 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::drivers::real::children::OWN_REPLICA;
+use crate::drivers::real::children::BUILT_IN_REPLICA;
 
 /// The file names that the university courses CS 3700 and CS 4730 require for a student's replica program.
-const OF_COURSE: [&str; 2] = ["3700kvstore", "4730kvstore"];
+const COURSE_PROGRAM_NAMES: [&str; 2] = ["3700kvstore", "4730kvstore"];
 /// The number of bytes that are read from a program to check its `#!` line. That line must be shorter than this.
-const START_BYTES: u64 = 256;
+const HEAD_BYTES: u64 = 256;
 
 /// Returns the program to test, or `None` for the built-in replica. In order of preference:
 ///
@@ -22,7 +22,7 @@ const START_BYTES: u64 = 256;
 /// 3. The built-in replica.
 pub fn chosen(given: Option<&Path>) -> Option<PathBuf> {
     match given {
-        Some(path) if path == Path::new(OWN_REPLICA) && !path.is_file() => None,
+        Some(path) if path == Path::new(BUILT_IN_REPLICA) && !path.is_file() => None,
         Some(path) => Some(path.to_owned()),
         None => in_directory(Path::new("")),
     }
@@ -30,7 +30,7 @@ pub fn chosen(given: Option<&Path>) -> Option<PathBuf> {
 
 /// Looks in `directory` for `3700kvstore` or `4730kvstore`, the university course's names for a replica program.
 pub fn in_directory(directory: &Path) -> Option<PathBuf> {
-    let mut programs = OF_COURSE.iter().map(|name| directory.join(name));
+    let mut programs = COURSE_PROGRAM_NAMES.iter().map(|name| directory.join(name));
     programs.find(|path| path.is_file())
 }
 
@@ -39,18 +39,19 @@ pub fn in_directory(directory: &Path) -> Option<PathBuf> {
 /// # Errors
 ///
 /// If the operating system cannot report the path.
-pub fn own() -> Result<PathBuf, String> {
+pub fn simulator_path() -> Result<PathBuf, String> {
     std::env::current_exe()
         .map_err(|error| format!("the simulator does not find its own program: {error}"))
 }
 
 /// Whether `program` is one of this project's executables: the running simulator, or `leasekv` in the same directory.
 pub fn is_own(program: &Path) -> bool {
-    own().is_ok_and(|own| own == program || own.with_file_name(OWN_REPLICA) == program)
+    simulator_path()
+        .is_ok_and(|own| own == program || own.with_file_name(BUILT_IN_REPLICA) == program)
 }
 
 /// Formats a program's path for display. A path inside the current directory becomes relative.
-pub fn shown(program: &Path) -> String {
+pub fn display_path(program: &Path) -> String {
     let here = std::env::current_dir().unwrap_or_default();
     match program.strip_prefix(here) {
         Ok(inside) if program.is_absolute() => format!("./{}", inside.display()),
@@ -83,7 +84,7 @@ pub fn check(program: &Path) -> Result<PathBuf, String> {
     if metadata.len() == 0 {
         return Err(wrong("an empty file".to_owned()));
     }
-    check_start(&start(program)).map_err(wrong)?;
+    check_shebang(&read_head(program)).map_err(wrong)?;
     // Make the path absolute. A bare file name would be looked up in $PATH instead of the current directory.
     std::path::absolute(program).map_err(|error| wrong(error.to_string()))
 }
@@ -94,8 +95,8 @@ pub fn check(program: &Path) -> Result<PathBuf, String> {
 ///
 /// If the program is not a Python script.
 pub fn check_python(program: &Path) -> Result<(), String> {
-    let start = start(program);
-    let line = start.split(|&byte| byte == b'\n').next();
+    let head = read_head(program);
+    let line = head.split(|&byte| byte == b'\n').next();
     let line = String::from_utf8_lossy(line.unwrap_or_default());
     match line.starts_with("#!") && line.contains("python") {
         true => Ok(()),
@@ -108,24 +109,24 @@ pub fn check_python(program: &Path) -> Result<(), String> {
 }
 
 /// The first bytes of a program; empty if the file is not readable.
-fn start(program: &Path) -> Vec<u8> {
-    let mut start = Vec::new();
+fn read_head(program: &Path) -> Vec<u8> {
+    let mut head = Vec::new();
     let opened = File::open(program);
-    let _ = opened.and_then(|file| file.take(START_BYTES).read_to_end(&mut start));
-    start
+    let _ = opened.and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
+    head
 }
 
 /// Checks that a script begins with a valid `#!` line, so that it is not mistaken for a shell script.
-fn check_start(start: &[u8]) -> Result<(), String> {
+fn check_shebang(head: &[u8]) -> Result<(), String> {
     const PYTHON: &str = "the first line must be `#!/usr/bin/env python3`";
-    if start.starts_with(&[0xFF, 0xFE]) || start.starts_with(&[0xFE, 0xFF]) {
+    if head.starts_with(&[0xFF, 0xFE]) || head.starts_with(&[0xFE, 0xFF]) {
         return Err("saved as UTF-16; save it as UTF-8".to_owned());
     }
-    if start.is_empty() || start.contains(&0) {
+    if head.is_empty() || head.contains(&0) {
         // The file is unreadable or a binary, so there is no `#!` line to check.
         return Ok(());
     }
-    let line = start.split(|&byte| byte == b'\n').next();
+    let line = head.split(|&byte| byte == b'\n').next();
     let line = String::from_utf8_lossy(line.unwrap_or_default());
     if let Some(line) = line.strip_prefix("\u{feff}#!") {
         let line = line.trim_end();
@@ -183,7 +184,7 @@ mod tests {
 
     #[test]
     fn the_beginning_of_a_program_tells_whether_it_can_be_started() {
-        let wrong = |start: &str| check_start(start.as_bytes()).err().unwrap_or_default();
+        let wrong = |start: &str| check_shebang(start.as_bytes()).err().unwrap_or_default();
         for good in [
             "",
             "\x7fELF\0",
@@ -228,7 +229,7 @@ mod tests {
             "its first line names `no-such-language`, which is not installed"
         );
         assert_eq!(
-            check_start(b"\xFF\xFE#\0!\0").unwrap_err(),
+            check_shebang(b"\xFF\xFE#\0!\0").unwrap_err(),
             "saved as UTF-16; save it as UTF-8"
         );
     }

@@ -3,7 +3,7 @@
 use std::env;
 use std::path::Path;
 
-use crate::drivers::real::children::OWN_REPLICA;
+use crate::drivers::real::children::BUILT_IN_REPLICA;
 use leasekv::course::arguments::OPTIONS_VARIABLE;
 
 /// The environment variable in which a wrapper script, such as `./run`, passes its own name to the simulator.
@@ -18,28 +18,33 @@ pub fn program() -> String {
 
 /// Builds the shell command that repeats a run. The caller must append `--seed`.
 ///
-/// - `called`: the name or path of the run's config.
+/// - `config_argument`: the name or path of the run's config.
 /// - `replica`: the program under test, or `None` to leave out `-r` and use the default.
 /// - `options`: leasekv's settings, which the command passes in an environment variable.
-pub fn command(called: &str, replica: Option<&str>, options: &str, is_virtual: bool) -> String {
-    command_of(&program(), called, replica, options, is_virtual)
+pub fn command(
+    config_argument: &str,
+    replica: Option<&str>,
+    options: &str,
+    is_virtual: bool,
+) -> String {
+    command_of(&program(), config_argument, replica, options, is_virtual)
 }
 
 /// Whether a command from [`command`] selects a replica other than the built-in one.
 pub fn names_other_replica(command: &str) -> bool {
     let replica = command.split_once(" -r ");
-    replica.is_some_and(|(_, rest)| rest.split(' ').next() != Some(OWN_REPLICA))
+    replica.is_some_and(|(_, rest)| rest.split(' ').next() != Some(BUILT_IN_REPLICA))
 }
 
 /// Returns the shell command that turns a trace file into an HTML page.
-pub fn drawing(trace: &Path) -> String {
+pub fn report_command(trace: &Path) -> String {
     let trace = quoted(&trace.display().to_string());
     format!("{} --from {trace} --report report.html", program())
 }
 
 fn command_of(
     program: &str,
-    called: &str,
+    config_argument: &str,
     replica: Option<&str>,
     options: &str,
     is_virtual: bool,
@@ -53,7 +58,7 @@ fn command_of(
     if let Some(replica) = replica {
         text.push_str(&format!("-r {} ", quoted(replica)));
     }
-    text.push_str(&quoted(called));
+    text.push_str(&quoted(config_argument));
     if is_virtual {
         text.push_str(" --virtual");
     }

@@ -5,14 +5,14 @@
 use std::time::Instant;
 
 use super::again;
-use super::ends::Summary;
-use super::jobs::{How, Made, make_all};
-use super::kept::Kept;
+use super::batch_outputs::Summary;
+use super::jobs::{FinishedRun, RunSettings, run_all};
 use super::narrator;
-use super::places::{GrowingFile, Written};
-use super::plan::{Plan, Replicas, Task};
+use super::output_files::{IncrementalFile, Written};
+use super::plan::{Plan, ReplicaMode, Task};
 use super::program;
-use crate::drivers::real::processes::Stage;
+use super::worst_runs::WorstRuns;
+use crate::drivers::real::processes::RunContext;
 use crate::drivers::real::signals::Signals;
 use crate::drivers::real::watchdog::Watchdog;
 use crate::show::paint::Paint;
@@ -20,20 +20,20 @@ use crate::show::terminal::Terminal;
 use crate::show::{output, strip, summary, table};
 use crate::trace::{file, results};
 use crate::verdict::report::Report;
-use crate::verdict::samples::{Sample, Sweep, Way};
+use crate::verdict::samples::{RunMode, Sample, Sweep};
 
 /// The outcome of all planned runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     /// Whether all tests passed, or the reason why the runs ended early.
-    pub end: End,
+    pub status: BatchStatus,
     /// One line for each file that could not be written.
-    pub trouble: Vec<String>,
+    pub errors: Vec<String>,
 }
 
 /// The overall result of the planned runs, or the reason why they ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum BatchStatus {
     /// All tests have passed, without a violation, and nothing is worse than the baseline. One exception: with
     /// `--seeds` or `--merge`, in-process replicas may fail a test, as long as there is no violation.
     Passed,
@@ -42,7 +42,7 @@ pub enum End {
     /// A signal with this number has ended the runs early.
     Interrupted(u8),
     /// The runs ended early because the reader of the output has gone, as with `leasekv-sim | head`.
-    Unread,
+    OutputClosed,
 }
 
 /// Executes all planned runs, and shows their results.
@@ -51,34 +51,34 @@ pub enum End {
 ///
 /// An error message in one line, if no more runs can be made.
 pub fn run(plan: Plan) -> Result<Outcome, String> {
-    let itself = program::own()?;
+    let itself = program::simulator_path()?;
     let mut signals =
         Signals::install().map_err(|error| format!("signals cannot be handled: {error}"))?;
     let watchdog = Watchdog::start(&itself)
         .map_err(|error| format!("the watchdog does not start: {error}"))?;
     let mut terminal =
         Terminal::open().map_err(|error| format!("the terminal thread does not start: {error}"))?;
-    let mut stage = Stage {
+    let mut context = RunContext {
         watchdog: &watchdog,
         signals: &mut signals,
         terminal: &mut terminal,
     };
-    let mut outcome = perform(plan, &mut stage)?;
+    let mut outcome = perform(plan, &mut context)?;
     if let Some(error) = terminal.close() {
-        outcome.trouble.push(format!("stdout: {error}"));
+        outcome.errors.push(format!("stdout: {error}"));
     }
     Ok(outcome)
 }
 
-fn perform(plan: Plan, stage: &mut Stage<'_>) -> Result<Outcome, String> {
+fn perform(plan: Plan, context: &mut RunContext<'_>) -> Result<Outcome, String> {
     let started = Instant::now();
     let total = plan.tasks.len();
-    let is_python = matches!(plan.replicas, Replicas::Python(..));
+    let is_python = matches!(plan.replicas, ReplicaMode::Python(..));
     if plan.is_suite || plan.is_repeated {
-        let paint = Paint::new(stage.terminal.colour());
-        stage.terminal.text(plan.heading(paint));
+        let paint = Paint::new(context.terminal.colour());
+        context.terminal.text(plan.heading(paint));
     }
-    let how = How {
+    let settings = RunSettings {
         replicas: &plan.replicas,
         at_a_time: plan.jobs.clamp(1, total.max(1)),
         show_notes: !plan.is_suite && !plan.is_repeated,
@@ -86,19 +86,19 @@ fn perform(plan: Plan, stage: &mut Stage<'_>) -> Result<Outcome, String> {
         keep_failed: plan.is_repeated || is_python,
         directories: plan.directories.as_deref(),
     };
-    let mut gathering = Gathering {
-        paint: Paint::new(stage.terminal.colour()),
+    let mut collector = ResultCollector {
+        paint: Paint::new(context.terminal.colour()),
         is_suite: plan.is_suite,
         is_repeated: plan.is_repeated,
         shows_output: plan.show_output,
         headings: headings(&plan),
-        way: Way {
-            is_virtual: !matches!(plan.replicas, Replicas::Processes(_)),
-            at_a_time: if is_python { 1 } else { how.at_a_time },
+        way: RunMode {
+            is_virtual: !matches!(plan.replicas, ReplicaMode::Processes(_)),
+            jobs: if is_python { 1 } else { settings.at_a_time },
         },
         replicas: &plan.replicas,
-        json: plan.ends.json.map(GrowingFile::new),
-        kept: Kept::new(plan.keep),
+        json: plan.outputs.json.map(IncrementalFile::new),
+        worst_runs: WorstRuns::new(plan.failed_runs_directory),
         failed: Vec::new(),
         complete: 0,
         all_good: true,
@@ -106,17 +106,17 @@ fn perform(plan: Plan, stage: &mut Stage<'_>) -> Result<Outcome, String> {
         sweeps: Vec::new(),
         written: Written::default(),
     };
-    if gathering.way.is_virtual && plan.show_output {
-        narrator::start(stage.terminal.lines());
+    if collector.way.is_virtual && plan.show_output {
+        narrator::start(context.terminal.lines());
     }
-    gathering.announce(stage.terminal);
-    make_all(plan.tasks, how, stage, |terminal, made| {
-        gathering.take(made, terminal);
+    collector.print_next_heading(context.terminal);
+    run_all(plan.tasks, settings, context, |terminal, made| {
+        collector.record(made, terminal);
     })?;
-    let Gathering {
+    let ResultCollector {
         paint,
         json,
-        kept,
+        worst_runs,
         mut failed,
         complete,
         mut all_good,
@@ -124,59 +124,59 @@ fn perform(plan: Plan, stage: &mut Stage<'_>) -> Result<Outcome, String> {
         sweeps,
         mut written,
         ..
-    } = gathering;
+    } = collector;
     if let Some(json) = json {
-        json.end("results", &mut written);
+        json.close("results", &mut written);
     }
-    let signal = stage.signals.stop_signal();
+    let signal = context.signals.stop_signal();
     if plan.is_suite && !plan.is_repeated {
-        let table = table::table(&reports, total, paint, stage.terminal.columns());
-        stage.terminal.text(format!("\n{table}"));
+        let table = table::table(&reports, total, paint, context.terminal.columns());
+        context.terminal.text(format!("\n{table}"));
         if complete < total {
             let note = format!("Interrupted: {complete} tests were run.\n");
-            stage.terminal.text(note);
+            context.terminal.text(note);
         }
     }
-    let many = Summary {
+    let batch = Summary {
         sweeps: &sweeps,
         planned: total as u64,
         took: started.elapsed(),
         was_interrupted: complete < total,
     };
     if plan.is_repeated {
-        stage.terminal.text(summary::tables(&sweeps));
-        stage.terminal.text(kept.table(&sweeps));
+        context.terminal.text(summary::tables(&sweeps));
+        context.terminal.text(worst_runs.table(&sweeps));
         if is_python {
-            stage.terminal.text(again::commands(&sweeps));
+            context.terminal.text(again::rerun_commands(&sweeps));
         }
-        stage.terminal.text(many.last_line());
-        failed.retain(|run| kept.is_worst(&run.task.config.name, run.task.seed));
+        context.terminal.text(batch.last_line());
+        failed.retain(|run| worst_runs.is_worst(&run.task.config.name, run.task.seed));
     }
     if is_python && complete == total {
-        let text = again::play(failed, how, stage)?;
-        stage.terminal.text(text);
+        let text = again::check_reproducible(failed, settings, context)?;
+        context.terminal.text(text);
     }
-    if let Some(target) = plan.ends.report {
-        written.note("report", many.draw(target));
+    if let Some(target) = plan.outputs.report {
+        written.note("report", batch.write_page(target));
     }
-    many.grade(plan.ends.grades, &mut written);
-    if let Some(baseline) = plan.ends.baseline {
-        let held = baseline.against(&sweeps);
-        stage.terminal.text(held.text);
-        all_good &= !held.is_worse;
+    batch.write_grades(plan.outputs.grades, &mut written);
+    if let Some(baseline) = plan.outputs.baseline {
+        let diff = baseline.diff(&sweeps);
+        context.terminal.text(diff.text);
+        all_good &= !diff.is_worse;
     }
-    stage.terminal.text(written.told());
-    let end = match signal {
-        _ if complete == total && all_good => End::Passed,
-        _ if complete == total => End::Failed,
-        Some(signal) => End::Interrupted(signal),
+    context.terminal.text(written.summary());
+    let status = match signal {
+        _ if complete == total && all_good => BatchStatus::Passed,
+        _ if complete == total => BatchStatus::Failed,
+        Some(signal) => BatchStatus::Interrupted(signal),
         // The output was closed, but a failure before that takes priority.
-        None if !all_good => End::Failed,
-        None => End::Unread,
+        None if !all_good => BatchStatus::Failed,
+        None => BatchStatus::OutputClosed,
     };
     Ok(Outcome {
-        end,
-        trouble: written.trouble,
+        status,
+        errors: written.errors,
     })
 }
 
@@ -192,8 +192,8 @@ fn headings(plan: &Plan) -> Vec<Option<Heading>> {
             Some(Heading::Group(test.group))
         }
         None => Some(Heading::Single {
-            shown: task.shown.clone(),
-            program: plan.replicas.shown(),
+            display_name: task.display_name.clone(),
+            program: plan.replicas.description(),
             seed: task.seed,
             purpose: output::purpose(&task.config),
         }),
@@ -205,7 +205,7 @@ fn headings(plan: &Plan) -> Vec<Option<Heading>> {
 enum Heading {
     Group(&'static str),
     Single {
-        shown: String,
+        display_name: String,
         program: String,
         seed: u64,
         purpose: String,
@@ -213,7 +213,7 @@ enum Heading {
 }
 
 /// Collects the results of the runs, and shows them.
-struct Gathering<'p> {
+struct ResultCollector<'p> {
     paint: Paint,
     is_suite: bool,
     is_repeated: bool,
@@ -221,12 +221,12 @@ struct Gathering<'p> {
     shows_output: bool,
     /// The heading to print above each run. `None` if the run has no heading, or if it is already printed.
     headings: Vec<Option<Heading>>,
-    way: Way,
-    replicas: &'p Replicas,
-    json: Option<GrowingFile>,
-    kept: Kept,
+    way: RunMode,
+    replicas: &'p ReplicaMode,
+    json: Option<IncrementalFile>,
+    worst_runs: WorstRuns,
     /// Failed runs of Python replicas. They are rerun later, to check that the failures are reproducible.
-    failed: Vec<again::Failed>,
+    failed: Vec<again::FailedRun>,
     /// The number of runs that have a result, that is, were not interrupted.
     complete: usize,
     /// Whether all runs so far have passed without a violation.
@@ -237,41 +237,46 @@ struct Gathering<'p> {
     written: Written,
 }
 
-impl Gathering<'_> {
+impl ResultCollector<'_> {
     /// Prints the next run's heading, if that run has one.
-    fn announce(&mut self, terminal: &mut Terminal) {
+    fn print_next_heading(&mut self, terminal: &mut Terminal) {
         let next = self.headings.get_mut(self.complete);
         match next.and_then(Option::take) {
             None => {}
             Some(Heading::Group(name)) => terminal.text(output::group(name, self.paint)),
             Some(Heading::Single {
-                shown,
+                display_name,
                 program,
                 seed,
                 purpose,
             }) => {
-                terminal.text(output::heading(&shown, &program, Some(seed), self.paint));
+                terminal.text(output::heading(
+                    &display_name,
+                    &program,
+                    Some(seed),
+                    self.paint,
+                ));
                 terminal.text(purpose);
             }
         }
     }
 
     /// Prints a finished run, and records its results for the summary and the output files.
-    fn take(&mut self, made: Made, terminal: &mut Terminal) {
-        let violation = made.violation();
-        let was_interrupted = made.was_interrupted();
-        self.show(&made, terminal);
-        let Made {
+    fn record(&mut self, finished: FinishedRun, terminal: &mut Terminal) {
+        let violation = finished.violation();
+        let was_interrupted = finished.was_interrupted();
+        self.show(&finished, terminal);
+        let FinishedRun {
             task,
             report,
-            broken,
-            found,
+            broken_invariant,
+            violations,
             circumstances,
             written,
             trace,
             aborted,
-        } = made;
-        self.written.add(written);
+        } = finished;
+        self.written.merge(written);
         self.all_good &= violation.is_none();
         // An interrupted run is left out of the output files and the summary.
         if was_interrupted {
@@ -281,55 +286,57 @@ impl Gathering<'_> {
         self.all_good &= report.passed();
         if let Some(json) = &mut self.json {
             let command = &circumstances.command;
-            let line = results::line(&report, self.way.is_virtual, command, violation.as_deref());
-            json.add(&line, &mut self.written);
+            let line =
+                results::json_line(&report, self.way.is_virtual, command, violation.as_deref());
+            json.append(&line, &mut self.written);
         }
         if let Some(trace) = &trace
-            && matches!(self.replicas, Replicas::Python(..))
+            && matches!(self.replicas, ReplicaMode::Python(..))
         {
-            self.failed.push(again::Failed {
+            self.failed.push(again::FailedRun {
                 task: task.with_seed(task.seed),
                 digest: file::digest(trace),
             });
         }
         if let Some(trace) = trace.filter(|_| self.is_repeated) {
-            let cause = output::cause(&report, found.first());
-            self.kept.take(&report, &cause, &trace, &mut self.written);
+            let cause = output::cause(&report, violations.first());
+            self.worst_runs
+                .record(&report, &cause, &trace, &mut self.written);
         }
-        let mut sample = Sample::of(&report, broken.as_ref());
+        let mut sample = Sample::of(&report, broken_invariant.as_ref());
         if let Some(why) = aborted {
-            why.clone_into(&mut sample.why);
+            why.clone_into(&mut sample.main_cause);
         }
         self.sweep_of(&task).samples.push(sample);
         if self.is_suite && !self.is_repeated {
             self.reports.push(report);
         }
-        self.announce(terminal);
+        self.print_next_heading(terminal);
     }
 
     fn sweep_of(&mut self, task: &Task) -> &mut Sweep {
         let mut sweeps = self.sweeps.iter();
-        let place = sweeps.position(|sweep| sweep.config == task.config.name);
-        let place = place.unwrap_or_else(|| {
+        let position = sweeps.position(|sweep| sweep.config == task.config.name);
+        let position = position.unwrap_or_else(|| {
             let command = task.command(self.replicas);
             self.sweeps
                 .push(Sweep::new(&task.config, command, self.way));
             self.sweeps.len() - 1
         });
-        &mut self.sweeps[place]
+        &mut self.sweeps[position]
     }
 
-    fn show(&self, made: &Made, terminal: &mut Terminal) {
-        let (report, paint) = (&made.report, self.paint);
-        if let Some(what) = &made.broken {
+    fn show(&self, finished: &FinishedRun, terminal: &mut Terminal) {
+        let (report, paint) = (&finished.report, self.paint);
+        if let Some(what) = &finished.broken_invariant {
             terminal.text(format!("VIOLATION {what}\n"));
         }
-        if made.was_interrupted() && self.way.at_a_time > 1 {
+        if finished.was_interrupted() && self.way.jobs > 1 {
             terminal.text(output::interrupted_line(report));
             return;
         }
-        let description = made.task.test.map_or("", |test| test.description);
-        terminal.text(match (made.task.test, made.aborted) {
+        let description = finished.task.test.map_or("", |test| test.description);
+        terminal.text(match (finished.task.test, finished.aborted) {
             (Some(_), Some(why)) => output::aborted_line(report, why, paint),
             (None, Some(why)) => output::aborted_report(report, why, paint),
             _ if self.is_repeated && report.complete => {
@@ -338,15 +345,20 @@ impl Gathering<'_> {
             (Some(_), None) if report.complete => output::test_line(description, report, paint),
             _ => output::report(report, self.shows_output, paint),
         });
-        if made.task.test.is_none() && !self.is_repeated {
-            let look = strip::Look {
+        if finished.task.test.is_none() && !self.is_repeated {
+            let look = strip::ChartStyle {
                 columns: terminal.columns(),
-                unicode: strip::knows_unicode(),
+                unicode: strip::supports_unicode(),
                 paint,
             };
             terminal.text(strip::chart(report, look));
         }
-        let command = &made.circumstances.command;
-        terminal.text(output::why(report, made.found.first(), command, paint));
+        let command = &finished.circumstances.command;
+        terminal.text(output::failure_explanation(
+            report,
+            finished.violations.first(),
+            command,
+            paint,
+        ));
     }
 }

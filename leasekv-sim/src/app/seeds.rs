@@ -16,13 +16,13 @@ impl Seeds {
     /// # Errors
     ///
     /// A description of what is expected.
-    pub fn read(text: &str) -> Result<Seeds, String> {
+    pub fn parse(text: &str) -> Result<Seeds, String> {
         let parts: Option<Vec<Range<u64>>> = match text.parse() {
             Ok(count) => Some(std::iter::once(0..count).collect()),
             Err(_) => text
                 .trim_end_matches(',')
                 .split(',')
-                .map(|part| read_part(part.trim()))
+                .map(|part| parse_part(part.trim()))
                 .collect(),
         };
         let seeds = Seeds(parts.unwrap_or_default());
@@ -58,7 +58,7 @@ impl Seeds {
     }
 }
 
-fn read_part(text: &str) -> Option<Range<u64>> {
+fn parse_part(text: &str) -> Option<Range<u64>> {
     match text.split_once("..") {
         None => text
             .parse()
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn seeds_are_a_number_a_range_or_a_list() {
-        let read = |text| Seeds::read(text).map(|seeds| seeds.iter().collect::<Vec<_>>());
+        let read = |text| Seeds::parse(text).map(|seeds| seeds.iter().collect::<Vec<_>>());
         assert_eq!(read("3"), Ok(vec![0, 1, 2]));
         assert_eq!(read("7..9"), Ok(vec![7, 8]));
         assert_eq!(read("3,17, 40..42"), Ok(vec![3, 17, 40, 41]));
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn several_threads_keep_the_order() {
-        let seeds = Seeds::read("50..90,3,17").unwrap();
+        let seeds = Seeds::parse("50..90,3,17").unwrap();
         let together: Vec<u64> = seeds.par_iter().collect();
         assert_eq!(together, seeds.iter().collect::<Vec<_>>());
         assert_eq!(seeds.count(), 42);

@@ -10,31 +10,31 @@ use rayon::prelude::*;
 use super::panics::catch;
 use super::seeds::Seeds;
 use crate::config::Config;
-use crate::drivers::virtual_time::order::Order;
 use crate::drivers::virtual_time::run::{Run, run};
+use crate::drivers::virtual_time::run_spec::RunSpec;
 use crate::verdict::samples::Sample;
 use leasekv::replica::Options;
 
-/// Runs a config once per seed, in parallel, and returns a summary of each run. The callback `keep` makes the
-/// summaries. Once `is_over` returns `true`, the remaining seeds are skipped.
+/// Runs a config once per seed, in parallel, and returns a summary of each run. The callback `summarize` makes the
+/// summaries. Once `should_stop` returns `true`, the remaining seeds are skipped.
 pub fn sweep(
     config: &Arc<Config>,
     seeds: &Seeds,
     options: &Options,
-    is_over: impl Fn() -> bool + Sync,
-    keep: impl Fn(&Run) -> Sample + Sync,
+    should_stop: impl Fn() -> bool + Sync,
+    summarize: impl Fn(&Run) -> Sample + Sync,
 ) -> Vec<Sample> {
     seeds
         .par_iter()
-        .filter(|_| !is_over())
+        .filter(|_| !should_stop())
         .map(|seed| {
-            let order = Order {
+            let spec = RunSpec {
                 options: options.clone(),
-                ..Order::new(Arc::clone(config), seed)
+                ..RunSpec::new(Arc::clone(config), seed)
             };
-            match catch(|| run(&order)) {
-                Ok(run) => keep(&run),
-                Err(said) => Sample::of_panic(seed, said),
+            match catch(|| run(&spec)) {
+                Ok(run) => summarize(&run),
+                Err(message) => Sample::of_panic(seed, message),
             }
         })
         .collect()

@@ -9,7 +9,7 @@ use leasekv::machine::disk::DiskFaults;
 pub(super) const KEY: &str = "disk";
 
 /// The default fault rates of a simulated disk. A config can override them.
-pub const USUAL_DISK: DiskFaults = DiskFaults {
+pub const DEFAULT_DISK_FAULTS: DiskFaults = DiskFaults {
     slow: 0.02,
     stuck: 0.0,
     fail: 0.0,
@@ -24,19 +24,19 @@ pub(super) fn read(top: &Section<'_>) -> Result<Option<DiskFaults>, ConfigError>
     };
     let Value::Object(map) = value else {
         let allowed = "an object with any of \"slow\", \"stuck\", \"fail\", \"full\" and \"flip\"";
-        return Err(top.wrong(KEY, value, allowed));
+        return Err(top.invalid_value(KEY, value, allowed));
     };
     let section = Section {
         file: top.file,
         path: "disk.",
         map,
     };
-    section.only(&["slow", "stuck", "fail", "full", "flip"])?;
+    section.deny_unknown_keys(&["slow", "stuck", "fail", "full", "flip"])?;
     Ok(Some(DiskFaults {
-        slow: section.fraction("slow", USUAL_DISK.slow)?,
-        stuck: section.fraction("stuck", USUAL_DISK.stuck)?,
-        fail: section.fraction("fail", USUAL_DISK.fail)?,
-        full: section.fraction("full", USUAL_DISK.full)?,
-        flip: section.fraction("flip", USUAL_DISK.flip)?,
+        slow: section.fraction("slow", DEFAULT_DISK_FAULTS.slow)?,
+        stuck: section.fraction("stuck", DEFAULT_DISK_FAULTS.stuck)?,
+        fail: section.fraction("fail", DEFAULT_DISK_FAULTS.fail)?,
+        full: section.fraction("full", DEFAULT_DISK_FAULTS.full)?,
+        flip: section.fraction("flip", DEFAULT_DISK_FAULTS.flip)?,
     }))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::section::{ConfigError, MAX_SECONDS, Section};
-use crate::fault::{Planned, Sides, Stop, Who};
+use crate::fault::{KillMode, PlannedFault, Sides, Who};
 use crate::protocol::roster::Roster;
 use leasekv::id::Id;
 
@@ -26,15 +26,15 @@ pub struct PlannedEvent {
     /// The event's `type` in the config file.
     pub name: String,
     /// The fault that the event causes.
-    pub kind: Planned,
+    pub kind: PlannedFault,
     /// How long a killed or paused replica stays down. `None` if this event does not bring a replica back.
-    pub lasts: Option<Duration>,
+    pub duration: Option<Duration>,
 }
 
 impl PlannedEvent {
     /// Whether the event restarts replicas.
-    pub fn starts_again(&self) -> bool {
-        matches!(self.kind, Planned::Kill { .. }) && self.lasts.is_some()
+    pub fn restarts(&self) -> bool {
+        matches!(self.kind, PlannedFault::Kill { .. }) && self.duration.is_some()
     }
 }
 
@@ -45,25 +45,27 @@ pub(super) fn read(top: &Section<'_>, roster: Roster) -> Result<Vec<PlannedEvent
     };
     let Some(list) = value.as_array().filter(|list| list.len() <= MAX_EVENTS) else {
         let allowed = format!("a list of at most {MAX_EVENTS} events {{\"type\", \"time\"}}");
-        return Err(top.wrong("events", value, &allowed));
+        return Err(top.invalid_value("events", value, &allowed));
     };
     let mut events = Vec::with_capacity(list.len());
     for (index, value) in list.iter().enumerate() {
-        let place = format!("events[{index}]");
+        let key = format!("events[{index}]");
         let Value::Object(map) = value else {
-            return Err(top.wrong(&place, value, "an event {\"type\", \"time\"}"));
+            return Err(top.invalid_value(&key, value, "an event {\"type\", \"time\"}"));
         };
-        let path = format!("{place}.");
+        let path = format!("{key}.");
         let event = Section {
             file: top.file,
             path: &path,
             map,
         };
-        let named = event.required("type", TYPES)?;
-        let kind = kind(&event, named, roster)?;
-        let lasts = match kind {
-            Planned::Kill { how, .. } if how != Stop::Forever => Some(seconds(&event, "down")?),
-            Planned::Pause { .. } if map.contains_key("duration") => {
+        let type_name = event.required("type", TYPES)?;
+        let kind = kind(&event, type_name, roster)?;
+        let duration = match kind {
+            PlannedFault::Kill { how, .. } if how != KillMode::Forever => {
+                Some(seconds(&event, "down")?)
+            }
+            PlannedFault::Pause { .. } if map.contains_key("duration") => {
                 Some(seconds(&event, "duration")?)
             }
             _ => None,
@@ -71,9 +73,9 @@ pub(super) fn read(top: &Section<'_>, roster: Roster) -> Result<Vec<PlannedEvent
         let time = event.number("time", None, 0.0, LATEST_EVENT, "seconds")?;
         events.push(PlannedEvent {
             time: Duration::from_secs_f64(time),
-            name: named.as_str().unwrap_or_default().to_owned(),
+            name: type_name.as_str().unwrap_or_default().to_owned(),
             kind,
-            lasts,
+            duration,
         });
     }
     events.sort_by_key(|event| event.time);
@@ -81,59 +83,64 @@ pub(super) fn read(top: &Section<'_>, roster: Roster) -> Result<Vec<PlannedEvent
 }
 
 /// Parses the fault that an event describes. Rejects JSON fields that do not apply to the event's `type`.
-fn kind(event: &Section<'_>, named: &Value, roster: Roster) -> Result<Planned, ConfigError> {
-    let kill = |replica, how| Planned::Kill { replica, how };
-    let simple = |kind| event.only(&["type", "time"]).map(|()| kind);
-    match named.as_str() {
-        Some("kill_leader") => simple(kill(Who::Leader, Stop::Forever)),
-        Some("kill_non_leader") => simple(kill(Who::NonLeader, Stop::Forever)),
-        Some("part_easy") => simple(Planned::Split(Sides::LeaderInMajority)),
-        Some("part_hard") => simple(Planned::Split(Sides::Random)),
-        Some("part_end") => simple(Planned::Heal),
-        Some("isolate_leader") => simple(Planned::Split(Sides::LeaderAlone)),
+fn kind(
+    event: &Section<'_>,
+    type_name: &Value,
+    roster: Roster,
+) -> Result<PlannedFault, ConfigError> {
+    let kill = |replica, how| PlannedFault::Kill { replica, how };
+    let simple = |kind| event.deny_unknown_keys(&["type", "time"]).map(|()| kind);
+    match type_name.as_str() {
+        Some("kill_leader") => simple(kill(Who::Leader, KillMode::Forever)),
+        Some("kill_non_leader") => simple(kill(Who::NonLeader, KillMode::Forever)),
+        Some("part_easy") => simple(PlannedFault::Split(Sides::LeaderInMajority)),
+        Some("part_hard") => simple(PlannedFault::Split(Sides::Random)),
+        Some("part_end") => simple(PlannedFault::Heal),
+        Some("isolate_leader") => simple(PlannedFault::Split(Sides::LeaderAlone)),
         Some("split") => {
-            event.only(&["type", "time", "sides"])?;
-            Ok(Planned::Split(Sides::Listed(sides(event, roster)?)))
+            event.deny_unknown_keys(&["type", "time", "sides"])?;
+            Ok(PlannedFault::Split(Sides::Listed(sides(event, roster)?)))
         }
         Some("cut") => {
-            event.only(&["type", "time", "from", "to"])?;
+            event.deny_unknown_keys(&["type", "time", "from", "to"])?;
             let (from, to) = (who(event, "from", roster)?, who(event, "to", roster)?);
             if from == to && from != Who::Random {
                 let value = event.required("to", "")?;
-                return Err(event.wrong("to", value, "another replica than `from`"));
+                return Err(event.invalid_value("to", value, "another replica than `from`"));
             }
-            Ok(Planned::Cut { cut: (from, to) })
+            Ok(PlannedFault::Cut { cut: (from, to) })
         }
         Some("pause") => {
-            event.only(&["type", "time", "replica", "duration"])?;
+            event.deny_unknown_keys(&["type", "time", "replica", "duration"])?;
             let replica = who(event, "replica", roster)?;
-            Ok(Planned::Pause { replica })
+            Ok(PlannedFault::Pause { replica })
         }
         Some(type_ @ ("crash" | "restart" | "wipe")) => {
-            event.only(&["type", "time", "replica", "down"])?;
-            Ok(Planned::Kill {
+            event.deny_unknown_keys(&["type", "time", "replica", "down"])?;
+            Ok(PlannedFault::Kill {
                 how: match type_ {
-                    "crash" => Stop::Crash,
-                    "restart" => Stop::Restart,
-                    _ => Stop::Wipe,
+                    "crash" => KillMode::Crash,
+                    "restart" => KillMode::Restart,
+                    _ => KillMode::Wipe,
                 },
                 replica: who(event, "replica", roster)?,
             })
         }
         Some("power_loss") => {
-            event.only(&["type", "time", "down"])?;
-            Ok(kill(Who::All, Stop::Crash))
+            event.deny_unknown_keys(&["type", "time", "down"])?;
+            Ok(kill(Who::All, KillMode::Crash))
         }
         Some("resume") => {
-            event.only(&["type", "time", "replica"])?;
+            event.deny_unknown_keys(&["type", "time", "replica"])?;
             let allowed = ids(roster);
             let one = event.map.get("replica").map(|value| {
-                replica(value, roster).ok_or_else(|| event.wrong("replica", value, &allowed))
+                replica(value, roster)
+                    .ok_or_else(|| event.invalid_value("replica", value, &allowed))
             });
             let replica = one.transpose()?.map_or(Who::All, Who::Replica);
-            Ok(Planned::Resume { replica })
+            Ok(PlannedFault::Resume { replica })
         }
-        _ => Err(event.wrong("type", named, TYPES)),
+        _ => Err(event.invalid_value("type", type_name, TYPES)),
     }
 }
 
@@ -164,7 +171,7 @@ fn sides(event: &Section<'_>, roster: Roster) -> Result<Vec<Vec<usize>>, ConfigE
         }
         Some(sides).filter(|sides| sides.len() <= roster.replicas())
     };
-    read().ok_or_else(|| event.wrong("sides", value, &allowed))
+    read().ok_or_else(|| event.invalid_value("sides", value, &allowed))
 }
 
 fn who(event: &Section<'_>, key: &str, roster: Roster) -> Result<Who, ConfigError> {
@@ -175,7 +182,7 @@ fn who(event: &Section<'_>, key: &str, roster: Roster) -> Result<Who, ConfigErro
         Some("random") => Some(Who::Random),
         _ => replica(value, roster).map(Who::Replica),
     }
-    .ok_or_else(|| event.wrong(key, value, &allowed))
+    .ok_or_else(|| event.invalid_value(key, value, &allowed))
 }
 
 fn replica(value: &Value, roster: Roster) -> Option<usize> {

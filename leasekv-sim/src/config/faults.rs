@@ -94,7 +94,7 @@ fn latency(top: &Section<'_>) -> Result<Latency, ConfigError> {
     let Value::Object(map) = value else {
         let allowed =
             "an object {\"type\", \"min_ms\", \"max_ms\"} or {\"type\", \"mean_ms\", \"max_ms\"}";
-        return Err(top.wrong("latency", value, allowed));
+        return Err(top.invalid_value("latency", value, allowed));
     };
     let section = Section {
         file: top.file,
@@ -105,18 +105,18 @@ fn latency(top: &Section<'_>) -> Result<Latency, ConfigError> {
     let named = section.required("type", allowed)?;
     match named.as_str() {
         Some("uniform") => {
-            section.only(&["type", "min_ms", "max_ms"])?;
+            section.deny_unknown_keys(&["type", "min_ms", "max_ms"])?;
             let min = milliseconds(&section, "min_ms", None, 0.0)?;
             let max = milliseconds(&section, "max_ms", None, min.as_secs_f64() * 1e3)?;
             Ok(Latency::Uniform(min, max))
         }
         Some("exponential") => {
-            section.only(&["type", "mean_ms", "max_ms"])?;
+            section.deny_unknown_keys(&["type", "mean_ms", "max_ms"])?;
             let mean = milliseconds(&section, "mean_ms", None, 0.0)?;
             let max = milliseconds(&section, "max_ms", None, mean.as_secs_f64() * 1e3)?;
             Ok(Latency::Exponential { mean, max })
         }
-        _ => Err(section.wrong("type", named, allowed)),
+        _ => Err(section.invalid_value("type", named, allowed)),
     }
 }
 
@@ -128,7 +128,7 @@ fn clock_drift_ppm(top: &Section<'_>) -> Result<u32, ConfigError> {
         return Ok(within as u32);
     };
     if top.map.contains_key("clock_drift_ppm") {
-        return Err(top.wrong(BEYOND, value, "not together with clock_drift_ppm"));
+        return Err(top.invalid_value(BEYOND, value, "not together with clock_drift_ppm"));
     }
     top.integer(BEYOND, None, bound + 1, MAX_DRIFT_PPM)
         .map(|beyond| beyond as u32)
@@ -138,9 +138,9 @@ fn milliseconds(
     section: &Section<'_>,
     key: &str,
     default: Option<f64>,
-    least: f64,
+    min_ms: f64,
 ) -> Result<Duration, ConfigError> {
     section
-        .number(key, default, least, MAX_DELAY_MS, "ms")
+        .number(key, default, min_ms, MAX_DELAY_MS, "ms")
         .map(|ms| Duration::from_secs_f64(ms / 1e3))
 }

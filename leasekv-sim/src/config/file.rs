@@ -25,7 +25,7 @@ use super::faults::{self, Faults};
 use super::metric::Metric;
 use super::section::{ConfigError, Section, quoted};
 use crate::input;
-use crate::protocol::roster::{CLIENTS, Roster};
+use crate::protocol::roster::{DEFAULT_CLIENTS, Roster};
 use leasekv::machine::disk::DiskFaults;
 use leasekv::text;
 
@@ -106,7 +106,7 @@ impl Config {
                 "{shown}: larger than {MAX_FILE_BYTES} bytes"
             )));
         }
-        let name = match input::is_standard(file) {
+        let name = match input::is_stdio(file) {
             true => "stdin".to_owned(),
             false => (file.file_stem().unwrap_or_default())
                 .to_string_lossy()
@@ -137,7 +137,7 @@ impl Config {
             map,
         };
         if let Some(wait) = map.get("wait") {
-            return Err(top.wrong("wait", wait, "this key is called start_wait"));
+            return Err(top.invalid_value("wait", wait, "this key is called start_wait"));
         }
         let mut known = vec![
             "lifetime",
@@ -161,9 +161,9 @@ impl Config {
         ];
         known.extend(faults::KEYS);
         known.push(disk::KEY);
-        top.only(&known)?;
+        top.deny_unknown_keys(&known)?;
         let tests = top.section("tests", "tests.")?;
-        tests.only(&[
+        tests.deny_unknown_keys(&[
             "benchmarks",
             "maximum_get_fail_fraction",
             "maximum_put_fail_fraction",
@@ -176,7 +176,7 @@ impl Config {
             purpose: purpose(&top)?,
             lifetime: top.seconds("lifetime", None, 5.0)?,
             replicas,
-            clients: top.integer("clients", Some(CLIENTS as u64), 1, MAX_CLIENTS)? as usize,
+            clients: top.integer("clients", Some(DEFAULT_CLIENTS as u64), 1, MAX_CLIENTS)? as usize,
             shared_keys: top.integer("shared_keys", Some(0), 0, MAX_SHARED_KEYS)? as usize,
             requests: top.integer("requests", None, 0, MAX_REQUESTS)? as u32,
             punctual: top.flag("punctual")?,
@@ -206,7 +206,7 @@ impl Config {
 
     /// Whether the replicas need stable storage.
     pub fn has_disks(&self) -> bool {
-        self.disk.is_some() || self.events.iter().any(PlannedEvent::starts_again)
+        self.disk.is_some() || self.events.iter().any(PlannedEvent::restarts)
     }
 
     /// Returns the IDs of the run's participants.
@@ -226,14 +226,14 @@ fn purpose(top: &Section<'_>) -> Result<Option<String>, ConfigError> {
         .map(|text| Some(text.to_owned()))
         .ok_or_else(|| {
             let allowed = format!("one line of at most {MAX_PURPOSE_CHARACTERS} characters");
-            top.wrong("purpose", value, &allowed)
+            top.invalid_value("purpose", value, &allowed)
         })
 }
 
 fn benchmarks(tests: &Section<'_>) -> Result<[[f64; 3]; 4], ConfigError> {
     const ALLOWED: &str = "three numbers from 0, none below the one before (bonus, full, partial)";
     let section = tests.section("benchmarks", "tests.benchmarks.")?;
-    section.only(&Metric::ALL.map(Metric::name))?;
+    section.deny_unknown_keys(&Metric::ALL.map(Metric::name))?;
     let mut benchmarks = [[0.0; 3]; 4];
     for (metric, thresholds) in Metric::ALL.into_iter().zip(&mut benchmarks) {
         let value = section.required(metric.name(), ALLOWED)?;
@@ -243,7 +243,7 @@ fn benchmarks(tests: &Section<'_>) -> Result<[[f64; 3]; 4], ConfigError> {
         *thresholds = numbers
             .and_then(|numbers| <[f64; 3]>::try_from(numbers).ok())
             .filter(|[bonus, full, partial]| 0.0 <= *bonus && bonus <= full && full <= partial)
-            .ok_or_else(|| section.wrong(metric.name(), value, ALLOWED))?;
+            .ok_or_else(|| section.invalid_value(metric.name(), value, ALLOWED))?;
     }
     Ok(benchmarks)
 }
@@ -259,7 +259,7 @@ fn seed(top: &Section<'_>) -> Result<Option<u64>, ConfigError> {
         .or_else(|| value.as_i64().map(i64::cast_unsigned))
         .or_else(|| value.as_f64().filter(|n| n.abs() >= 9e18).map(f64::to_bits))
         .map(Some)
-        .ok_or_else(|| top.wrong("seed", value, "a whole number"))
+        .ok_or_else(|| top.invalid_value("seed", value, "a whole number"))
 }
 
 #[cfg(test)]

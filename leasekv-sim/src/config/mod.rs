@@ -23,7 +23,7 @@ mod metric;
 mod section;
 pub mod suite;
 
-pub use disk::USUAL_DISK;
+pub use disk::DEFAULT_DISK_FAULTS;
 pub use events::PlannedEvent;
 pub use faults::{DRIFT_BOUND_PPM, Faults, Latency};
 pub use file::Config;

@@ -34,7 +34,7 @@ pub(super) struct Section<'a> {
 }
 
 impl<'a> Section<'a> {
-    pub(super) fn wrong(&self, key: &str, value: &Value, allowed: &str) -> ConfigError {
+    pub(super) fn invalid_value(&self, key: &str, value: &Value, allowed: &str) -> ConfigError {
         let Section { file, path, .. } = self;
         ConfigError(format!(
             "{file}: {path}{key} = {}: {allowed}",
@@ -49,7 +49,7 @@ impl<'a> Section<'a> {
             .ok_or_else(|| ConfigError(format!("{file}: {path}{key} is missing: {allowed}")))
     }
 
-    pub(super) fn only(&self, known: &[&str]) -> Result<(), ConfigError> {
+    pub(super) fn deny_unknown_keys(&self, known: &[&str]) -> Result<(), ConfigError> {
         match self
             .map
             .iter()
@@ -59,7 +59,7 @@ impl<'a> Section<'a> {
             Some((key, value)) => {
                 let key: String = key.chars().take(QUOTED_CHARACTERS).collect();
                 let allowed = format!("unknown key; known are {}", known.join(", "));
-                Err(self.wrong(key.escape_default().to_string().as_str(), value, &allowed))
+                Err(self.invalid_value(key.escape_default().to_string().as_str(), value, &allowed))
             }
         }
     }
@@ -71,7 +71,7 @@ impl<'a> Section<'a> {
                 path,
                 map,
             }),
-            other => Err(self.wrong(key, other, "an object")),
+            other => Err(self.invalid_value(key, other, "an object")),
         }
     }
 
@@ -79,29 +79,29 @@ impl<'a> Section<'a> {
         &self,
         key: &str,
         default: Option<f64>,
-        least: f64,
-        most: f64,
+        min: f64,
+        max: f64,
         unit: &str,
     ) -> Result<f64, ConfigError> {
         let gap = if unit.is_empty() { "" } else { " " };
-        let allowed = format!("a number from {least} to {most}{gap}{unit}");
+        let allowed = format!("a number from {min} to {max}{gap}{unit}");
         let value = match (self.map.get(key), default) {
             (None, Some(default)) => return Ok(default),
             _ => self.required(key, &allowed)?,
         };
         value
             .as_f64()
-            .filter(|number| (least..=most).contains(number))
-            .ok_or_else(|| self.wrong(key, value, &allowed))
+            .filter(|number| (min..=max).contains(number))
+            .ok_or_else(|| self.invalid_value(key, value, &allowed))
     }
 
     pub(super) fn seconds(
         &self,
         key: &str,
         default: Option<f64>,
-        least: f64,
+        min: f64,
     ) -> Result<Duration, ConfigError> {
-        self.number(key, default, least, MAX_SECONDS, "seconds")
+        self.number(key, default, min, MAX_SECONDS, "seconds")
             .map(Duration::from_secs_f64)
     }
 
@@ -115,25 +115,25 @@ impl<'a> Section<'a> {
         };
         value
             .as_bool()
-            .ok_or_else(|| self.wrong(key, value, "true or false"))
+            .ok_or_else(|| self.invalid_value(key, value, "true or false"))
     }
 
     pub(super) fn integer(
         &self,
         key: &str,
         default: Option<u64>,
-        least: u64,
-        most: u64,
+        min: u64,
+        max: u64,
     ) -> Result<u64, ConfigError> {
-        let allowed = format!("a whole number from {least} to {most}");
+        let allowed = format!("a whole number from {min} to {max}");
         let value = match (self.map.get(key), default) {
             (None, Some(default)) => return Ok(default),
             _ => self.required(key, &allowed)?,
         };
         value
             .as_u64()
-            .filter(|number| (least..=most).contains(number))
-            .ok_or_else(|| self.wrong(key, value, &allowed))
+            .filter(|number| (min..=max).contains(number))
+            .ok_or_else(|| self.invalid_value(key, value, &allowed))
     }
 }
 

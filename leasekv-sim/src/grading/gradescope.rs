@@ -24,15 +24,15 @@ pub fn results(
     let mut total = 0.0;
     let mut tests: Vec<Value> = Vec::with_capacity(sweeps.len());
     for sweep in sweeps {
-        let most = points.of(&sweep.config)?;
+        let max_score = points.of(&sweep.config)?;
         let (good, all) = (good_runs(sweep), sweep.samples.len());
-        let score = rounded(most * good as f64 / all.max(1) as f64);
+        let score = rounded(max_score * good as f64 / all.max(1) as f64);
         total += score;
         tests.push(json!({
             "name": sweep.config,
             "name_format": "text",
             "score": score,
-            "max_score": most,
+            "max_score": max_score,
             "status": if good == all && all > 0 { "passed" } else { "failed" },
             "output": description(sweep),
             "output_format": "text",

@@ -17,12 +17,12 @@ pub fn xml(sweeps: &[Sweep], took: Duration) -> String {
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n<testsuite name=\"leasekv\" {counts}>\n"
     );
     for sweep in sweeps {
-        let (name, said) = (escaped(&sweep.config), escaped(&description(sweep)));
+        let (name, details) = (escaped(&sweep.config), escaped(&description(sweep)));
         let failed = sweep.samples.iter().find(|sample| !is_good(sample));
         let result = match failed.map(|sample| escaped(why(sample))) {
             None if sweep.samples.is_empty() => "<skipped/>".to_owned(),
-            None => format!("<system-out>{said}</system-out>"),
-            Some(why) => format!("<failure message=\"{why}\">{said}</failure>"),
+            None => format!("<system-out>{details}</system-out>"),
+            Some(why) => format!("<failure message=\"{why}\">{details}</failure>"),
         };
         writeln!(
             text,

@@ -38,7 +38,7 @@ fn good_runs(sweep: &Sweep) -> usize {
 }
 
 fn why(sample: &Sample) -> &str {
-    let said = sample.violation.as_deref().unwrap_or(&sample.why);
+    let said = sample.violation.as_deref().unwrap_or(&sample.main_cause);
     if said.is_empty() {
         "no cause is known"
     } else {

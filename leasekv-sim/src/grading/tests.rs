@@ -1,14 +1,14 @@
 //! Test fixtures: example run results for the grading tests.
 
 use crate::show::golden;
-use crate::verdict::samples::{Sample, Sweep, Way};
+use crate::verdict::samples::{RunMode, Sample, Sweep};
 
 /// Example results for two configs: `crash-3` passes both of its runs, and `put` passes two of three.
 pub(super) fn examples() -> Vec<Sweep> {
     let report = golden::report();
-    let way = Way {
+    let way = RunMode {
         is_virtual: true,
-        at_a_time: 1,
+        jobs: 1,
     };
     let sweep = |config: &str, passed: &[bool]| Sweep {
         config: config.to_owned(),
@@ -16,7 +16,7 @@ pub(super) fn examples() -> Vec<Sweep> {
             .map(|(&passed, seed)| Sample {
                 seed,
                 passed,
-                why: "replica 0001 said \u{1b}[31m<b>\"no\"</b> & left]]>".to_owned(),
+                main_cause: "replica 0001 said \u{1b}[31m<b>\"no\"</b> & left]]>".to_owned(),
                 violation: None,
                 values: [Some(7.0), Some(0.0), Some(0.0), Some(0.0005)],
                 ..Sample::of(&report, None)

@@ -25,11 +25,11 @@ const WINDOWS_NS: [u64; 6] = [
     u64::MAX,
 ];
 /// The HTML page draws up to this many similar messages one by one. Larger groups are merged.
-const FEW: usize = 3;
+const MAX_UNMERGED: usize = 3;
 
 /// The messages that the HTML page shows, either individually or merged into groups ("bands").
 #[derive(Debug)]
-pub(super) struct Chosen {
+pub(super) struct Selection {
     /// The messages that are shown separately, by their indices in the trace.
     pub(super) kept: Vec<usize>,
     /// Groups of similar messages, for all messages that are not shown separately.
@@ -39,9 +39,9 @@ pub(super) struct Chosen {
 /// A group of similar messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Band {
-    /// The group's first message, as an index into `Chosen::kept`.
+    /// The group's first message, as an index into `Selection::kept`.
     pub(super) first: usize,
-    /// The group's last message, as an index into `Chosen::kept`.
+    /// The group's last message, as an index into `Selection::kept`.
     pub(super) last: usize,
     /// The number of messages in the group, including the first and the last one.
     pub(super) count: usize,
@@ -49,21 +49,21 @@ pub(super) struct Band {
 
 /// Messages can be merged if they agree in all of these: sender, receiver, type, delivery outcome, effect on the
 /// client, and time window.
-type Alike<'a> = (Id, Id, &'a str, Fate, Option<Effect>, u64);
+type GroupKey<'a> = (Id, Id, &'a str, Fate, Option<Effect>, u64);
 
 /// Selects the messages that the HTML page draws individually, and merges the rest into groups. `limit` is a soft limit
 /// on the number of selected messages.
-pub(super) fn choose(messages: &[Message], limit: usize) -> Chosen {
+pub(super) fn choose(messages: &[Message], limit: usize) -> Selection {
     if messages.len() <= limit {
-        return Chosen {
+        return Selection {
             kept: (0..messages.len()).collect(),
             bands: Vec::new(),
         };
     }
-    let telling = telling(messages, limit / 2);
+    let informative = informative(messages, limit / 2);
     let mut chosen = None;
     for window in WINDOWS_NS {
-        let tried = within(messages, &telling, window);
+        let tried = merge_in_windows(messages, &informative, window);
         let enough = tried.kept.len() <= limit;
         chosen = Some(tried);
         if enough {
@@ -81,11 +81,11 @@ pub(super) fn choose(messages: &[Message], limit: usize) -> Chosen {
 /// Selects at most `limit` messages that are worth drawing individually:
 /// - each client request's first attempt, last attempt and successful attempt
 /// - undelivered messages, and answers that are wrong, duplicate or unexpected
-fn telling(messages: &[Message], limit: usize) -> HashSet<usize> {
+fn informative(messages: &[Message], limit: usize) -> HashSet<usize> {
     let mut attempts: HashMap<u32, (&str, &str)> = HashMap::new();
     let mut mids: HashSet<&str> = HashSet::new();
     let mut failed = Vec::new();
-    for (place, message) in messages.iter().enumerate() {
+    for (position, message) in messages.iter().enumerate() {
         let mid = message.mid.as_deref();
         if let (Some(request), Some(mid)) = (message.request, mid) {
             attempts.entry(request).or_insert((mid, mid)).1 = mid;
@@ -94,16 +94,16 @@ fn telling(messages: &[Message], limit: usize) -> HashSet<usize> {
             (Some(Effect::Completed), _) => mids.extend(mid),
             (Some(Effect::Duplicate | Effect::Wrong | Effect::Unexpected), _) => {
                 mids.extend(mid);
-                failed.push(place);
+                failed.push(position);
             }
             (_, Fate::Delivered | Fate::UnderWay) => {}
-            _ => failed.push(place),
+            _ => failed.push(position),
         }
     }
     mids.extend(attempts.values().flat_map(|(first, last)| [*first, *last]));
     let of_them = messages.iter().enumerate();
     let of_them = of_them.filter(|(_, it)| it.mid.as_deref().is_some_and(|it| mids.contains(it)));
-    let all = of_them.map(|(place, _)| place).take(limit / 2);
+    let all = of_them.map(|(position, _)| position).take(limit / 2);
     let mut telling: HashSet<usize> = all.collect();
     // If there are too many undelivered messages and bad answers, keep only the earliest and the latest ones.
     let half = limit / 4;
@@ -114,9 +114,9 @@ fn telling(messages: &[Message], limit: usize) -> HashSet<usize> {
     telling
 }
 
-fn within(messages: &[Message], telling: &HashSet<usize>, window: u64) -> Chosen {
-    let mut alike: HashMap<Alike<'_>, (usize, Vec<usize>)> = HashMap::new();
-    for (place, it) in messages.iter().enumerate() {
+fn merge_in_windows(messages: &[Message], informative: &HashSet<usize>, window: u64) -> Selection {
+    let mut groups: HashMap<GroupKey<'_>, (usize, Vec<usize>)> = HashMap::new();
+    for (position, it) in messages.iter().enumerate() {
         let key = (
             it.from,
             it.to,
@@ -125,27 +125,27 @@ fn within(messages: &[Message], telling: &HashSet<usize>, window: u64) -> Chosen
             it.effect,
             it.time_ns / window,
         );
-        let (count, some) = alike.entry(key).or_default();
+        let (count, some) = groups.entry(key).or_default();
         *count += 1;
         // Store only the group's first few messages and its latest one. That is enough to draw a small group in full,
         // and a large group by its first and last message.
-        if some.len() > FEW {
+        if some.len() > MAX_UNMERGED {
             some.pop();
         }
-        some.push(place);
+        some.push(position);
     }
-    let mut places: HashSet<usize> = telling.clone();
+    let mut positions: HashSet<usize> = informative.clone();
     let mut ends = Vec::new();
-    for (count, some) in alike.values() {
+    for (count, some) in groups.values() {
         match (some.first(), some.last()) {
-            (Some(first), Some(last)) if *count > FEW => {
-                places.extend([first, last]);
+            (Some(first), Some(last)) if *count > MAX_UNMERGED => {
+                positions.extend([first, last]);
                 ends.push((*first, *last, *count));
             }
-            _ => places.extend(some),
+            _ => positions.extend(some),
         }
     }
-    let mut kept: Vec<usize> = places.into_iter().collect();
+    let mut kept: Vec<usize> = positions.into_iter().collect();
     kept.sort_unstable();
     let on_page: BTreeMap<usize, usize> =
         kept.iter().enumerate().map(|(at, it)| (*it, at)).collect();
@@ -155,7 +155,7 @@ fn within(messages: &[Message], telling: &HashSet<usize>, window: u64) -> Chosen
         last: on_page[&last],
         count,
     });
-    Chosen {
+    Selection {
         bands: bands.collect(),
         kept,
     }
@@ -207,8 +207,8 @@ mod tests {
         };
         let chosen = choose(&many, 1_000);
         assert!(chosen.kept.len() <= 1_000);
-        for place in [0, 500, 70_000, 80_000, 99_999] {
-            assert!(chosen.kept.contains(&place), "{place}");
+        for position in [0, 500, 70_000, 80_000, 99_999] {
+            assert!(chosen.kept.contains(&position), "{position}");
         }
         let told: usize = chosen.bands.iter().map(|band| band.count).sum();
         assert_eq!(told, 100_000 - 3, "every other message is in a band");

@@ -20,14 +20,14 @@ use leasekv::id::Id;
 /// page leaves out details.
 const MAX_BYTES: usize = 9_000_000;
 /// The size limits for the first try at building the HTML page. They are halved until the page is small enough.
-const FIRST: Budget = Budget {
+const INITIAL_BUDGET: Budget = Budget {
     datagrams_bytes: 6_000_000,
     messages: 30_000,
     states: 60_000,
     output_bytes: 1_000_000,
 };
 /// Once an HTML page is down to about this many messages, it is not shrunk further, even if it is still too large.
-const LEAST_MESSAGES: usize = 1_000;
+const MIN_MESSAGES: usize = 1_000;
 /// The minimum number of bytes that remain of a truncated datagram.
 const MIN_CUT_BYTES: usize = 64;
 /// The maximum number of message types that are shown separately. A third-party replica may send any number of types.
@@ -124,16 +124,16 @@ struct Budget {
 }
 
 /// Converts a trace to the JSON for its HTML page. `term_key` names the message field that holds the Raft term.
-pub(super) fn of(trace: &Trace, term_key: &str) -> String {
-    let mut budget = FIRST;
+pub(super) fn to_json(trace: &Trace, term_key: &str) -> String {
+    let mut budget = INITIAL_BUDGET;
     loop {
-        let data = within(trace, term_key, budget);
-        if data.len() <= MAX_BYTES || budget.messages <= LEAST_MESSAGES {
+        let data = to_json_within(trace, term_key, budget);
+        if data.len() <= MAX_BYTES || budget.messages <= MIN_MESSAGES {
             return data;
         }
         // Truncate datagrams first: the end of a long datagram is the least useful data on the page.
         budget.datagrams_bytes /= 2;
-        if budget.datagrams_bytes < FIRST.datagrams_bytes / 8 {
+        if budget.datagrams_bytes < INITIAL_BUDGET.datagrams_bytes / 8 {
             budget.messages /= 2;
             budget.states /= 2;
             budget.output_bytes /= 2;
@@ -141,7 +141,7 @@ pub(super) fn of(trace: &Trace, term_key: &str) -> String {
     }
 }
 
-fn within(trace: &Trace, term_key: &str, budget: Budget) -> String {
+fn to_json_within(trace: &Trace, term_key: &str, budget: Budget) -> String {
     let parties: Vec<Id> = trace
         .start
         .replicas
@@ -163,11 +163,12 @@ fn within(trace: &Trace, term_key: &str, budget: Budget) -> String {
             .map(|(at, it)| (it.number, at))
             .collect(),
     };
-    let place = |number: usize| match is_whole {
+    let position = |number: usize| match is_whole {
         true => Some(number),
         false => on_page.get(&number).copied(),
     };
-    let (mut messages, kinds) = messages(&shown, &by_mid, &party, &place, budget.datagrams_bytes);
+    let (mut messages, kinds) =
+        messages(&shown, &by_mid, &party, &position, budget.datagrams_bytes);
     if !is_whole {
         messages.number = shown.iter().map(|it| it.number).collect();
     }
@@ -183,8 +184,8 @@ fn within(trace: &Trace, term_key: &str, budget: Budget) -> String {
         total: trace.messages.len(),
         bands: chosen.bands,
         attempts,
-        states: states(&trace.states, &party, &place, budget.states),
-        output: printed::of(&trace.output, &trace.start.replicas, budget.output_bytes),
+        states: states(&trace.states, &party, &position, budget.states),
+        output: printed::trim(&trace.output, &trace.start.replicas, budget.output_bytes),
         leaders: &trace.leaders,
         faults: &trace.faults,
         notes: &trace.notes,
@@ -218,7 +219,7 @@ fn attempts<'a>(
 ) -> (Attempts<'a>, HashMap<&'a str, usize>) {
     let mut attempts = Attempts::default();
     let mut by_mid = HashMap::new();
-    for (place, message) in messages.iter().enumerate() {
+    for (position, message) in messages.iter().enumerate() {
         let (Some(mid), Some(request)) = (&message.mid, message.request) else {
             continue;
         };
@@ -228,7 +229,7 @@ fn attempts<'a>(
         attempts.mid.push(mid);
         attempts.request.push(request);
         attempts.client.push(party(message.from));
-        attempts.message.push(place);
+        attempts.message.push(position);
         attempts.put.push(u8::from(message.kind == "put"));
         attempts.key.push(text("key"));
         attempts.value.push(text("value"));
@@ -241,12 +242,12 @@ fn messages<'a>(
     by_mid: &HashMap<&str, usize>,
     party: &impl Fn(Id) -> i32,
     on_page: &impl Fn(usize) -> Option<usize>,
-    room: usize,
+    max_bytes: usize,
 ) -> (Messages<'a>, Vec<String>) {
     let mut columns = Messages::default();
     let (kinds, number_of) = kinds(messages);
-    let cut = cut_bytes(messages, room);
-    for (place, message) in messages.iter().enumerate() {
+    let cut = truncation_length(messages, max_bytes);
+    for (position, message) in messages.iter().enumerate() {
         columns.from.push(party(message.from));
         columns.to.push(party(message.to));
         columns.kind.push(number_of[message.kind.as_str()]);
@@ -266,16 +267,16 @@ fn messages<'a>(
         let attempt = attempt.and_then(|attempt| i32::try_from(*attempt).ok());
         columns.attempt.push(attempt.unwrap_or(-1));
         let original = message.copy_of.and_then(on_page);
-        if let Some(original) = original.filter(|original| *original < place) {
-            columns.copies.insert(place, original);
+        if let Some(original) = original.filter(|original| *original < position) {
+            columns.copies.insert(position, original);
         }
         if message.mid.is_none() {
-            let related = related(message.data.get(), by_mid);
+            let related = mentioned_attempts(message.data.get(), by_mid);
             if !related.is_empty() {
-                columns.related.insert(place, related);
+                columns.related.insert(position, related);
             }
         }
-        columns.data.push(shortened(&message.data, cut));
+        columns.data.push(truncated(&message.data, cut));
     }
     (columns, kinds)
 }
@@ -316,7 +317,7 @@ fn kinds<'a>(messages: &[&'a Message]) -> (Vec<String>, HashMap<&'a str, usize>)
 
 /// Returns the indices of the attempts whose message IDs occur in a datagram. `by_mid` maps a message ID to the index
 /// of its attempt.
-fn related(datagram: &str, by_mid: &HashMap<&str, usize>) -> Vec<usize> {
+fn mentioned_attempts(datagram: &str, by_mid: &HashMap<&str, usize>) -> Vec<usize> {
     let mut found: Vec<usize> = Vec::new();
     // No JSON parser is needed: message IDs are alphanumeric, so they appear unescaped between quotes.
     for text in datagram.split('"') {
@@ -329,20 +330,20 @@ fn related(datagram: &str, by_mid: &HashMap<&str, usize>) -> Vec<usize> {
     found
 }
 
-/// Returns the length in bytes to which each datagram must be cut so that all of them fit into `room` bytes.
-fn cut_bytes(messages: &[&Message], room: usize) -> usize {
+/// Returns the length in bytes to which each datagram must be cut so that all of them fit into `max_bytes` bytes.
+fn truncation_length(messages: &[&Message], max_bytes: usize) -> usize {
     let mut cut = 1 << 17;
     let total = |cut: usize| -> usize {
         let lengths = messages.iter().map(|message| message.data.get().len());
         lengths.map(|length| length.min(cut)).sum()
     };
-    while cut > MIN_CUT_BYTES && total(cut) > room {
+    while cut > MIN_CUT_BYTES && total(cut) > max_bytes {
         cut /= 2;
     }
     cut
 }
 
-fn shortened(data: &RawValue, cut: usize) -> Cow<'_, RawValue> {
+fn truncated(data: &RawValue, cut: usize) -> Cow<'_, RawValue> {
     let text = data.get();
     if text.len() <= cut {
         return Cow::Borrowed(data);
@@ -420,7 +421,7 @@ mod tests {
     fn mids_are_found_wherever_they_stand() {
         let by_mid = HashMap::from([("abc", 0), ("def", 1)]);
         let datagram = r#"{"entries":[[1,{"MID":"def"}],{"x":"abc"}],"y":"def","z":"abcd"}"#;
-        assert_eq!(related(datagram, &by_mid), [1, 0]);
+        assert_eq!(mentioned_attempts(datagram, &by_mid), [1, 0]);
     }
 
     fn message(kind: String) -> Message {
@@ -462,23 +463,23 @@ mod tests {
     fn only_what_is_long_is_cut_and_it_stays_json() {
         let raw = |text: &str| RawValue::from_string(format!("{text:?}")).unwrap();
         let long = raw(&"é".repeat(200));
-        let short = shortened(&long, 100);
+        let short = truncated(&long, 100);
         let text: String = serde_json::from_str(short.get()).unwrap();
         assert!(
             text.ends_with("(402 bytes, in full in the trace)"),
             "{text}"
         );
-        assert_eq!(shortened(&raw("x"), 100).get(), "\"x\"");
+        assert_eq!(truncated(&raw("x"), 100).get(), "\"x\"");
     }
 
     #[test]
     fn messages_keep_their_numbers_if_all_bands_are_dropped() {
-        use crate::trace::compile::{Circumstances, compile};
+        use crate::trace::compile::{Invocation, compile};
 
-        let circumstances = Circumstances {
+        let circumstances = Invocation {
             is_virtual: true,
             program: String::new(),
-            constants: Value::Null,
+            replica_options: Value::Null,
             command: String::new(),
         };
         let report = crate::show::golden::report();
@@ -491,9 +492,9 @@ mod tests {
         trace.messages = messages.collect();
         let budget = Budget {
             messages: 2,
-            ..FIRST
+            ..INITIAL_BUDGET
         };
-        let data: Value = serde_json::from_str(&within(&trace, "term", budget)).unwrap();
+        let data: Value = serde_json::from_str(&to_json_within(&trace, "term", budget)).unwrap();
         assert_eq!(data["bands"].to_string(), "[]");
         assert_eq!(data["messages"]["number"].to_string(), "[0,3,4,5]");
     }

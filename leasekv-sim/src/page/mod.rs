@@ -53,7 +53,7 @@ const SWEEP_SCRIPTS: [&str; 2] = [
 pub fn of_run(trace: &Trace, term_key: &str) -> String {
     let name = trace.start.config["name"].as_str().unwrap_or("a run");
     let title = format!("{name}, seed {}", trace.start.seed);
-    assemble(&title, &data::of(trace, term_key), &RUN_SCRIPTS)
+    assemble(&title, &data::to_json(trace, term_key), &RUN_SCRIPTS)
 }
 
 /// Creates the HTML page that summarises many runs. `sweeps` holds the results for each config. `planned` is the number
@@ -63,7 +63,7 @@ pub fn of_sweeps(sweeps: &[Sweep], planned: u64) -> String {
         [one] => format!("{}, {} runs", one.config, one.samples.len()),
         _ => format!("{} configs", sweeps.len()),
     };
-    assemble(&title, &sweep::of(sweeps, planned), &SWEEP_SCRIPTS)
+    assemble(&title, &sweep::to_json(sweeps, planned), &SWEEP_SCRIPTS)
 }
 
 /// Assembles a page. `data` is JSON.

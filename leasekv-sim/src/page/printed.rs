@@ -18,13 +18,13 @@ pub(super) struct Output<'a> {
     left_out: Vec<usize>,
 }
 
-/// Trims each replica's output to its first and last lines, so that the total fits into `room` bytes.
-pub(super) fn of<'a>(lines: &'a [Line], replicas: &[Id], room: usize) -> Output<'a> {
+/// Trims each replica's output to its first and last lines, so that the total fits into `max_bytes` bytes.
+pub(super) fn trim<'a>(lines: &'a [Line], replicas: &[Id], max_bytes: usize) -> Output<'a> {
     let mut columns = Output {
         left_out: vec![0; replicas.len()],
         ..Output::default()
     };
-    let each = room / replicas.len().max(1) / 2;
+    let each = max_bytes / replicas.len().max(1) / 2;
     let size = |line: &Line| line.text.len().min(MAX_LINE_BYTES) + 40;
     let mut shown: Vec<(&Line, i32)> = Vec::new();
     for (index, id) in replicas.iter().enumerate() {
@@ -72,7 +72,7 @@ mod tests {
             text: format!("line {at} {}", "é".repeat(700)),
         };
         let lines: Vec<Line> = (1..=1_000).map(line).collect();
-        let columns = of(&lines, &[Id(0), Id(1)], 100_000);
+        let columns = trim(&lines, &[Id(0), Id(1)], 100_000);
         let size: usize = columns.text.iter().map(|text| text.len()).sum();
         assert!((50_000..100_000).contains(&size), "{size}");
         assert_eq!(

@@ -9,13 +9,13 @@ use crate::verdict::samples::{Sample, Sweep};
 /// keeping its minimum and maximum.
 const MAX_VALUES: usize = 2_000;
 /// The number of worst seeds that are listed for each metric.
-const WORST: usize = 5;
+const WORST_SEEDS: usize = 5;
 const MAX_FAILURES: usize = 50;
 /// The longest description of a failure, in characters.
-const MAX_TEXT: usize = 2_000;
+const MAX_FAILURE_CHARACTERS: usize = 2_000;
 
 /// Converts the results of a batch of runs to JSON. `planned` is the number of runs that were requested.
-pub(super) fn of(sweeps: &[Sweep], planned: u64) -> String {
+pub(super) fn to_json(sweeps: &[Sweep], planned: u64) -> String {
     let sweeps: Vec<Value> = sweeps.iter().map(sweep).collect();
     json!({ "planned": planned, "sweeps": sweeps }).to_string()
 }
@@ -35,7 +35,7 @@ fn sweep(sweep: &Sweep) -> Value {
             "unit": unit,
             "thresholds": thresholds,
             "tiers": sweep.tiers(index),
-            "values": spread(sweep.samples.iter().filter_map(value).collect()),
+            "values": distribution(sweep.samples.iter().filter_map(value).collect()),
             "worst": worst(sweep, value, command),
         }));
     }
@@ -46,13 +46,13 @@ fn sweep(sweep: &Sweep) -> Value {
     metrics.push(json!({
         "name": "longest request",
         "unit": "ms",
-        "values": spread(sweep.samples.iter().filter_map(longest).collect()),
+        "values": distribution(sweep.samples.iter().filter_map(longest).collect()),
         "worst": worst(sweep, longest, command),
     }));
     metrics.push(json!({
         "name": "outage after a kill",
         "unit": "ms",
-        "values": spread(outages.copied().map(ms).collect()),
+        "values": distribution(outages.copied().map(ms).collect()),
         "worst": worst(sweep, outage, command),
     }));
     let failures: Vec<Value> = sweep
@@ -61,10 +61,10 @@ fn sweep(sweep: &Sweep) -> Value {
         .filter_map(|sample| {
             let (kind, text) = match &sample.violation {
                 Some(text) => ("violation", text.clone()),
-                None if !sample.passed => ("failed", sample.why.clone()),
+                None if !sample.passed => ("failed", sample.main_cause.clone()),
                 None => return None,
             };
-            let text: String = text.chars().take(MAX_TEXT).collect();
+            let text: String = text.chars().take(MAX_FAILURE_CHARACTERS).collect();
             Some(json!({"seed": sample.seed, "kind": kind, "text": text,
                 "command": command(sample.seed)}))
         })
@@ -77,8 +77,8 @@ fn sweep(sweep: &Sweep) -> Value {
     shown_failures.truncate(MAX_FAILURES);
     json!({
         "config": sweep.config,
-        "virtual": sweep.way.is_virtual,
-        "at_a_time": sweep.way.at_a_time,
+        "virtual": sweep.run_mode.is_virtual,
+        "at_a_time": sweep.run_mode.jobs,
         "seeds": sweep.samples.len(),
         "first": seeds().min(),
         "last": seeds().max(),
@@ -102,14 +102,14 @@ fn worst(
         .filter_map(|sample| Some((value(sample)?, sample.seed)))
         .collect();
     values.sort_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(&b.1)));
-    let worst = values.into_iter().take(WORST);
+    let worst = values.into_iter().take(WORST_SEEDS);
     worst
         .map(|(value, seed)| json!({"seed": seed, "value": value, "command": command(seed)}))
         .collect()
 }
 
 /// Describes a distribution as JSON: the count, a sorted sample of the values, the median and the 99th percentile.
-fn spread(mut values: Vec<f64>) -> Value {
+fn distribution(mut values: Vec<f64>) -> Value {
     values.sort_unstable_by(f64::total_cmp);
     let count = values.len();
     let at = |share: f64| {
@@ -120,7 +120,7 @@ fn spread(mut values: Vec<f64>) -> Value {
     let sorted: Vec<f64> = match count {
         0..=MAX_VALUES => values.clone(),
         _ => (0..MAX_VALUES)
-            .map(|place| values[place * (count - 1) / (MAX_VALUES - 1)])
+            .map(|position| values[position * (count - 1) / (MAX_VALUES - 1)])
             .collect(),
     };
     json!({"count": count, "sorted": sorted, "median": median, "p99": p99})
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn of_many_values_the_ends_stay() {
-        let values = spread((0..5_001).rev().map(f64::from).collect());
+        let values = distribution((0..5_001).rev().map(f64::from).collect());
         let sorted = values["sorted"].as_array().unwrap();
         assert_eq!(sorted.len(), MAX_VALUES);
         assert_eq!(
@@ -141,6 +141,6 @@ mod tests {
         );
         assert_eq!(values["median"], json!(2500.0));
         assert_eq!(values["p99"], json!(4950.0));
-        assert_eq!(spread(Vec::new())["median"], Value::Null);
+        assert_eq!(distribution(Vec::new())["median"], Value::Null);
     }
 }

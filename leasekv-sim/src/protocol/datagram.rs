@@ -19,7 +19,7 @@ const QUOTED_CHARACTERS: usize = 120;
 
 /// The reason why a datagram is not a valid message, in one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub enum DecodeError {
     /// The datagram is empty or not UTF-8 text.
     Unreadable(String),
     /// The datagram is valid UTF-8, but not a valid message. For example, it is not JSON or lacks a required field.
@@ -29,35 +29,37 @@ pub enum Refused {
 /// Decodes and validates a datagram from a replica. A message to another replica keeps its raw bytes, for forwarding.
 ///
 /// If the header is well-formed, the result is `Ok`, so that the caller can use the header. An unknown destination or
-/// an invalid answer to a client then shows up as [`Body::Wrong`].
+/// an invalid answer to a client then shows up as [`Body::Invalid`].
 ///
 /// # Errors
 ///
 /// If the datagram is not a JSON object with a well-formed header (`src`, `dst`, `leader` and `type`).
-pub fn read<'a>(bytes: &'a [u8], roster: &Roster) -> Result<Envelope<'a, &'a [u8]>, Refused> {
+pub fn decode<'a>(bytes: &'a [u8], roster: &Roster) -> Result<Envelope<'a, &'a [u8]>, DecodeError> {
     if bytes.is_empty() {
-        return Err(Refused::Unreadable("empty".to_owned()));
+        return Err(DecodeError::Unreadable("empty".to_owned()));
     }
     let text = std::str::from_utf8(bytes).map_err(|_| {
         let lossy = String::from_utf8_lossy(bytes);
-        Refused::Unreadable(format!("not UTF-8: {}", quoted(&lossy)))
+        DecodeError::Unreadable(format!("not UTF-8: {}", quoted(&lossy)))
     })?;
-    read_text(text, roster).map_err(Refused::Malformed)
+    decode_text(text, roster).map_err(DecodeError::Malformed)
 }
 
-fn read_text<'a>(text: &'a str, roster: &Roster) -> Result<Envelope<'a, &'a [u8]>, String> {
+fn decode_text<'a>(text: &'a str, roster: &Roster) -> Result<Envelope<'a, &'a [u8]>, String> {
     let raw = match serde_json::from_str::<Raw<'a>>(text) {
         Ok(raw) => raw,
-        Err(error) => serde_json::from_str::<Raw<'_>>(&python::without_odd_numbers(text))
+        Err(error) => serde_json::from_str::<Raw<'_>>(&python::replace_non_finite(text))
             .map(Raw::into_owned)
             .map_err(|_| {
-                let why = mistake(text).map_or(error.to_string(), str::to_owned);
+                let why = encoding_hint(text).map_or(error.to_string(), str::to_owned);
                 format!("not a JSON object ({why}): {}", quoted(text))
             })?,
     };
     let src = raw.src.id("src", text)?;
-    let written = match &raw.dst {
-        Loose::Text(dst) if !is_proper(dst) && is_proper(&dst.to_uppercase()) => {
+    let hint = match &raw.dst {
+        LenientField::Text(dst)
+            if !is_well_formed_id(dst) && is_well_formed_id(&dst.to_uppercase()) =>
+        {
             " (IDs have upper-case letters)"
         }
         _ => "",
@@ -70,12 +72,12 @@ fn read_text<'a>(text: &'a str, roster: &Roster) -> Result<Envelope<'a, &'a [u8]
     } else {
         match roster.party(dst) {
             Party::Replica(index) => Body::Unicast(index, text.as_bytes()),
-            Party::Everybody => Body::Broadcast(text.as_bytes()),
+            Party::Broadcast => Body::Broadcast(text.as_bytes()),
             Party::Client(client) => match answer(client, &kind, raw.mid, raw.value, text) {
                 Ok(answer) => Body::Answer(answer),
-                Err(why) => Body::Wrong(why),
+                Err(why) => Body::Invalid(why),
             },
-            Party::Nobody => Body::Wrong(format!("unknown destination{written}: {}", quoted(text))),
+            Party::Unknown => Body::Invalid(format!("unknown destination{hint}: {}", quoted(text))),
         }
     };
     Ok(Envelope {
@@ -87,7 +89,7 @@ fn read_text<'a>(text: &'a str, roster: &Roster) -> Result<Envelope<'a, &'a [u8]
 }
 
 /// Returns a hint if a Python replica seems to have encoded `text` with `str`, or with `json.dumps` twice.
-fn mistake(text: &str) -> Option<&'static str> {
+fn encoding_hint(text: &str) -> Option<&'static str> {
     let inner = serde_json::from_str::<String>(text).unwrap_or_default();
     if inner.starts_with('{') {
         Some("it is a string that contains JSON: `json.dumps` was called twice")
@@ -102,8 +104,8 @@ fn mistake(text: &str) -> Option<&'static str> {
 fn answer<'a>(
     client: usize,
     kind: &str,
-    mid: Loose<'a>,
-    value: Loose<'a>,
+    mid: LenientField<'a>,
+    value: LenientField<'a>,
     text: &str,
 ) -> Result<Answer<'a>, String> {
     let known = AnswerKind::ALL.into_iter().find(|it| it.name() == kind);
@@ -116,16 +118,16 @@ fn answer<'a>(
             format!("unknown type to a client: `{kind}` is not ok, redirect or fail: {text}")
         })?,
         value: match value {
-            Loose::Text(value) => Some(value),
-            Loose::Absent | Loose::Other => None,
+            LenientField::Text(value) => Some(value),
+            LenientField::Absent | LenientField::Other => None,
         },
     })
 }
 
 /// Encodes a client's request as a datagram.
-pub fn write(request: &ClientRequest, to: Id) -> Vec<u8> {
+pub fn encode(request: &ClientRequest, to: Id) -> Vec<u8> {
     #[derive(Serialize)]
-    struct Written<'a> {
+    struct WireRequest<'a> {
         src: Id,
         dst: Id,
         leader: Id,
@@ -136,7 +138,7 @@ pub fn write(request: &ClientRequest, to: Id) -> Vec<u8> {
         #[serde(skip_serializing_if = "Option::is_none")]
         value: Option<&'a str>,
     }
-    serde_json::to_vec(&Written {
+    serde_json::to_vec(&WireRequest {
         src: request.client,
         dst: to,
         leader: request.leader,
@@ -156,12 +158,12 @@ fn quoted(text: &str) -> String {
 /// The fields of a message that the simulator reads. If a field occurs twice, the last one counts.
 #[derive(Default)]
 struct Raw<'a> {
-    src: Loose<'a>,
-    dst: Loose<'a>,
-    leader: Loose<'a>,
-    kind: Loose<'a>,
-    mid: Loose<'a>,
-    value: Loose<'a>,
+    src: LenientField<'a>,
+    dst: LenientField<'a>,
+    leader: LenientField<'a>,
+    kind: LenientField<'a>,
+    mid: LenientField<'a>,
+    value: LenientField<'a>,
 }
 
 impl Raw<'_> {
@@ -212,7 +214,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Raw<'a> {
 }
 
 /// Whether an ID has the required form: four upper-case hexadecimal digits.
-fn is_proper(id: &str) -> bool {
+fn is_well_formed_id(id: &str) -> bool {
     let is_digit = |letter: u8| matches!(letter, b'0'..=b'9' | b'A'..=b'F');
     id.len() == 4 && id.bytes().all(is_digit)
 }
@@ -225,38 +227,38 @@ struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 /// A JSON field that should be a string. Parsing accepts any type, because a wrong type is an error only in some kinds
 /// of message.
 #[derive(Default)]
-enum Loose<'a> {
+enum LenientField<'a> {
     #[default]
     Absent,
     Text(Cow<'a, str>),
     Other,
 }
 
-impl<'a> Loose<'a> {
-    fn into_owned(self) -> Loose<'static> {
+impl<'a> LenientField<'a> {
+    fn into_owned(self) -> LenientField<'static> {
         match self {
-            Loose::Absent => Loose::Absent,
-            Loose::Text(text) => Loose::Text(Cow::Owned(text.into_owned())),
-            Loose::Other => Loose::Other,
+            LenientField::Absent => LenientField::Absent,
+            LenientField::Text(text) => LenientField::Text(Cow::Owned(text.into_owned())),
+            LenientField::Other => LenientField::Other,
         }
     }
 
     fn text(self, key: &str, whole: &str) -> Result<Cow<'a, str>, String> {
         match self {
-            Loose::Text(text) => Ok(text),
-            Loose::Absent => Err(format!("no `{key}`: {}", quoted(whole))),
-            Loose::Other => Err(format!("`{key}` is not a text: {}", quoted(whole))),
+            LenientField::Text(text) => Ok(text),
+            LenientField::Absent => Err(format!("no `{key}`: {}", quoted(whole))),
+            LenientField::Other => Err(format!("`{key}` is not a text: {}", quoted(whole))),
         }
     }
 
     fn id(self, key: &str, whole: &str) -> Result<Id, String> {
         let text = self.text(key, whole)?;
         let shown = quoted(&text);
-        match is_proper(&text) {
+        match is_well_formed_id(&text) {
             true => text.parse().map_err(|_| ()),
             // An oddly spelt ID, such as `000a` for `000A`, is accepted but matches no replica or client. The
             // university course's simulator behaves the same way, because it compares IDs as strings.
-            false if python::reads_as_id(&text) => Ok(Roster::STRANGER),
+            false if python::parses_as_id(&text) => Ok(Roster::UNASSIGNED_ID),
             false => Err(()),
         }
         .map_err(|()| {
@@ -266,50 +268,50 @@ impl<'a> Loose<'a> {
     }
 }
 
-impl<'de: 'a, 'a> Deserialize<'de> for Loose<'a> {
+impl<'de: 'a, 'a> Deserialize<'de> for LenientField<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct LooseVisitor;
         impl<'de> Visitor<'de> for LooseVisitor {
-            type Value = Loose<'de>;
+            type Value = LenientField<'de>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("anything")
             }
 
-            fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Loose<'de>, E> {
-                Ok(Loose::Text(Cow::Borrowed(text)))
+            fn visit_borrowed_str<E>(self, text: &'de str) -> Result<LenientField<'de>, E> {
+                Ok(LenientField::Text(Cow::Borrowed(text)))
             }
 
-            fn visit_str<E>(self, text: &str) -> Result<Loose<'de>, E> {
-                Ok(Loose::Text(Cow::Owned(text.to_owned())))
+            fn visit_str<E>(self, text: &str) -> Result<LenientField<'de>, E> {
+                Ok(LenientField::Text(Cow::Owned(text.to_owned())))
             }
 
-            fn visit_bool<E>(self, _: bool) -> Result<Loose<'de>, E> {
-                Ok(Loose::Other)
+            fn visit_bool<E>(self, _: bool) -> Result<LenientField<'de>, E> {
+                Ok(LenientField::Other)
             }
 
-            fn visit_i64<E>(self, _: i64) -> Result<Loose<'de>, E> {
-                Ok(Loose::Other)
+            fn visit_i64<E>(self, _: i64) -> Result<LenientField<'de>, E> {
+                Ok(LenientField::Other)
             }
 
-            fn visit_u64<E>(self, _: u64) -> Result<Loose<'de>, E> {
-                Ok(Loose::Other)
+            fn visit_u64<E>(self, _: u64) -> Result<LenientField<'de>, E> {
+                Ok(LenientField::Other)
             }
 
-            fn visit_f64<E>(self, _: f64) -> Result<Loose<'de>, E> {
-                Ok(Loose::Other)
+            fn visit_f64<E>(self, _: f64) -> Result<LenientField<'de>, E> {
+                Ok(LenientField::Other)
             }
 
-            fn visit_unit<E>(self) -> Result<Loose<'de>, E> {
-                Ok(Loose::Other)
+            fn visit_unit<E>(self) -> Result<LenientField<'de>, E> {
+                Ok(LenientField::Other)
             }
 
-            fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<Loose<'de>, A::Error> {
-                IgnoredAny.visit_seq(seq).map(|_| Loose::Other)
+            fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<LenientField<'de>, A::Error> {
+                IgnoredAny.visit_seq(seq).map(|_| LenientField::Other)
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Loose<'de>, A::Error> {
-                de::Visitor::visit_map(IgnoredAny, map).map(|_| Loose::Other)
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<LenientField<'de>, A::Error> {
+                de::Visitor::visit_map(IgnoredAny, map).map(|_| LenientField::Other)
             }
         }
         deserializer.deserialize_any(LooseVisitor)

@@ -35,7 +35,7 @@ pub enum Body<'a, P> {
     /// An answer to a client.
     Answer(Answer<'a>),
     /// A message to an unknown destination, or an invalid answer to a client. Contains a description of the problem.
-    Wrong(String),
+    Invalid(String),
 }
 
 /// A replica's answer to a client.
@@ -97,7 +97,7 @@ pub struct Mid(pub [u8; 16]);
 
 impl Mid {
     /// Converts a string to a message ID. Returns `None` unless the string has 16 bytes.
-    pub fn read(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         text.as_bytes().try_into().ok().map(Mid)
     }
 

@@ -21,12 +21,12 @@ const ZEROS: [u32; 65] = [
 /// - a sign, `0x`, or both in this order,
 /// - any Unicode decimal digits,
 /// - a single underscore between two digits or after `0x`.
-pub(super) fn reads_as_id(text: &str) -> bool {
+pub(super) fn parses_as_id(text: &str) -> bool {
     if text.chars().count() != 4 {
         return false;
     }
     let text = text.trim_matches(char::is_whitespace);
-    let mut letters: Vec<char> = text.chars().map(plain).collect();
+    let mut letters: Vec<char> = text.chars().map(to_ascii_digit).collect();
     if let Some('+' | '-') = letters.first() {
         letters.remove(0);
     }
@@ -51,7 +51,7 @@ pub(super) fn reads_as_id(text: &str) -> bool {
 }
 
 /// Converts any Unicode decimal digit to its ASCII equivalent. Other characters are returned unchanged.
-fn plain(letter: char) -> char {
+fn to_ascii_digit(letter: char) -> char {
     let number = u32::from(letter);
     let zeros_before = ZEROS.partition_point(|zero| *zero <= number);
     let value = zeros_before.checked_sub(1).map(|at| number - ZEROS[at]);
@@ -61,7 +61,7 @@ fn plain(letter: char) -> char {
 
 /// Replaces `NaN` and infinite numbers by `null`. Python's JSON module writes and reads them, although JSON does not
 /// allow them.
-pub(super) fn without_odd_numbers(text: &str) -> String {
+pub(super) fn replace_non_finite(text: &str) -> String {
     let mut replaced = String::with_capacity(text.len());
     let (mut in_string, mut escaped) = (false, false);
     let mut rest = text;
@@ -122,7 +122,7 @@ mod tests {
             "\u{ff11}_\u{ff11}F",
             "-000",
         ] {
-            assert!(reads_as_id(text), "{text:?}");
+            assert!(parses_as_id(text), "{text:?}");
         }
         for text in [
             "",
@@ -153,7 +153,7 @@ mod tests {
             "\u{ff21}\u{ff22}\u{ff23}\u{ff24}",
             "\u{b2}001",
         ] {
-            assert!(!reads_as_id(text), "{text:?}");
+            assert!(!parses_as_id(text), "{text:?}");
         }
     }
 
@@ -170,7 +170,7 @@ mod tests {
             let place = |digit: u32| letters[number / count.pow(3 - digit) % count];
             (0..4).map(place).collect()
         });
-        let read: Vec<String> = texts.filter(|text| reads_as_id(text)).collect();
+        let read: Vec<String> = texts.filter(|text| parses_as_id(text)).collect();
         assert_eq!(read.len(), 4000);
         assert_eq!(md5hex(&read.join("\n")), "4c7e4162be6d50dfa2c56b7790b37e7f");
     }

@@ -4,7 +4,7 @@
 
 use leasekv::id::Id;
 
-pub const CLIENTS: usize = 8;
+pub const DEFAULT_CLIENTS: usize = 8;
 
 /// The gap between replica IDs and client IDs. With 5 replicas, the first client has the ID 5 + 16 = 21.
 const CLIENT_ID_OFFSET: usize = 16;
@@ -24,22 +24,22 @@ pub enum Party {
     /// The client with this index.
     Client(usize),
     /// The broadcast ID `FFFF`: all replicas except the sender.
-    Everybody,
+    Broadcast,
     /// No participant of this run.
-    Nobody,
+    Unknown,
 }
 
 impl Roster {
     /// A placeholder ID that belongs to no replica or client. IDs must be spelled exactly, so a misspelling such as
     /// `000a` for `000A` is parsed as this placeholder.
-    pub const STRANGER: Id = Id(0xFFFE);
+    pub const UNASSIGNED_ID: Id = Id(0xFFFE);
 
     /// Creates the participants of a run with this many replicas (3 to 21 in a valid config) and the default number of
     /// clients.
     pub fn new(replicas: usize) -> Self {
         Roster {
             replicas,
-            clients: CLIENTS,
+            clients: DEFAULT_CLIENTS,
         }
     }
 
@@ -71,13 +71,13 @@ impl Roster {
         let number = usize::from(id.0);
         let first_client = self.replicas + CLIENT_ID_OFFSET;
         if id == Id::BROADCAST {
-            Party::Everybody
+            Party::Broadcast
         } else if number < self.replicas {
             Party::Replica(number)
         } else if (first_client..first_client + self.clients).contains(&number) {
             Party::Client(number - first_client)
         } else {
-            Party::Nobody
+            Party::Unknown
         }
     }
 
@@ -103,14 +103,14 @@ mod tests {
     fn five_replicas_have_the_clients_0015_to_001c() {
         let roster = Roster::new(5);
         assert_eq!(roster.client(0), Id(0x15));
-        assert_eq!(roster.client(CLIENTS - 1), Id(0x1C));
+        assert_eq!(roster.client(DEFAULT_CLIENTS - 1), Id(0x1C));
         assert_eq!(roster.party(Id(4)), Party::Replica(4));
-        assert_eq!(roster.party(Id(5)), Party::Nobody);
-        assert_eq!(roster.party(Id(0x14)), Party::Nobody);
+        assert_eq!(roster.party(Id(5)), Party::Unknown);
+        assert_eq!(roster.party(Id(0x14)), Party::Unknown);
         assert_eq!(roster.party(Id(0x15)), Party::Client(0));
         assert_eq!(roster.party(Id(0x1C)), Party::Client(7));
-        assert_eq!(roster.party(Id(0x1D)), Party::Nobody);
-        assert_eq!(roster.party(Id(0xFFFF)), Party::Everybody);
+        assert_eq!(roster.party(Id(0x1D)), Party::Unknown);
+        assert_eq!(roster.party(Id(0xFFFF)), Party::Broadcast);
     }
 
     #[test]
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(roster.client(63), Id(0x54));
         assert_eq!(roster.party(Id(0x1D)), Party::Client(8));
         assert_eq!(roster.party(Id(0x54)), Party::Client(63));
-        assert_eq!(roster.party(Id(0x55)), Party::Nobody);
-        assert_eq!(roster.with_clients(1).party(Id(0x16)), Party::Nobody);
+        assert_eq!(roster.party(Id(0x55)), Party::Unknown);
+        assert_eq!(roster.with_clients(1).party(Id(0x16)), Party::Unknown);
     }
 }

@@ -32,7 +32,7 @@ pub struct HistoryEvent {
     /// If the value in a get's answer was missing or not a string, this is `Some(None)`, serialized as `null`.
     #[serde(
         skip_serializing_if = "Option::is_none",
-        serialize_with = "perhaps_text"
+        serialize_with = "optional_text"
     )]
     pub value: Option<Option<Arc<str>>>,
 }
@@ -54,7 +54,7 @@ fn text<S: serde::Serializer>(text: &Arc<str>, serializer: S) -> Result<S::Ok, S
     serializer.serialize_str(text)
 }
 
-fn perhaps_text<S: serde::Serializer>(
+fn optional_text<S: serde::Serializer>(
     text: &Option<Option<Arc<str>>>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {

@@ -16,7 +16,7 @@ const MAX_MESSAGES: usize = 1_000_000;
 
 /// A message's sequence number within a run, starting at 0. All messages are numbered, even if there are too many to
 /// record.
-pub type Number = usize;
+pub type MessageNumber = usize;
 
 /// The messages of a run, in the order in which the simulation processed them.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ pub struct Journal<P> {
 /// that it does not slow down the run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Message<D = Box<RawValue>> {
-    pub number: Number,
+    pub number: MessageNumber,
     /// The time at which the simulation processed the message. All times are in nanoseconds since the start of the run.
     pub time_ns: u64,
     /// The time at which the message was sent, if it is known.
@@ -50,7 +50,7 @@ pub struct Message<D = Box<RawValue>> {
     pub fate: Fate,
     /// The number of the original message, if this one is a duplicate that the network made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub copy_of: Option<Number>,
+    pub copy_of: Option<MessageNumber>,
     /// The ID that pairs a client's request with its answer. Each retry gets a new ID. `None` for messages between
     /// replicas.
     #[serde(default, rename = "MID", skip_serializing_if = "Option::is_none")]
@@ -169,7 +169,7 @@ impl<P> Default for Journal<P> {
 
 impl<P> Journal<P> {
     /// Adds a message and returns its number.
-    pub fn note(&mut self, message: Message<Data<P>>) -> Number {
+    pub fn push(&mut self, message: Message<Data<P>>) -> MessageNumber {
         let number = self.next_number();
         if self.messages.len() < MAX_MESSAGES {
             self.messages.push(Message { number, ..message });
@@ -180,12 +180,12 @@ impl<P> Journal<P> {
     }
 
     /// Returns the number that the next message will get.
-    pub fn next_number(&self) -> Number {
+    pub fn next_number(&self) -> MessageNumber {
         self.messages.len() + self.left_out
     }
 
     /// Records `time` as the send time of every message whose sender is `from` and whose number is at least `first`.
-    pub fn sent(&mut self, first: Number, from: Id, time: Duration) {
+    pub fn note_sent(&mut self, first: MessageNumber, from: Id, time: Duration) {
         for message in self.messages.iter_mut().skip(first) {
             if message.from == from {
                 message.sent_ns = Some(nanoseconds(time));
@@ -194,7 +194,7 @@ impl<P> Journal<P> {
     }
 
     /// Records that a message arrived at `time`.
-    pub fn arrived(&mut self, number: Number, time: Duration) {
+    pub fn note_arrived(&mut self, number: MessageNumber, time: Duration) {
         if let Some(message) = self.messages.get_mut(number) {
             message.arrived_ns = Some(nanoseconds(time));
             message.fate = Fate::Delivered;
@@ -202,7 +202,7 @@ impl<P> Journal<P> {
     }
 
     /// Marks a recorded message as undelivered, with `fate` as the reason.
-    pub fn failed(&mut self, number: Number, fate: Fate) {
+    pub fn note_undelivered(&mut self, number: MessageNumber, fate: Fate) {
         if let Some(message) = self.messages.get_mut(number) {
             message.fate = fate;
         }
@@ -219,7 +219,7 @@ impl<P> Journal<P> {
     }
 
     /// Records how a client reacted to the answer with this message number.
-    pub fn note_effect(&mut self, number: Number, effect: Effect) {
+    pub fn note_effect(&mut self, number: MessageNumber, effect: Effect) {
         if let Some(message) = self.messages.get_mut(number) {
             message.effect = Some(effect);
         }

@@ -7,19 +7,19 @@
 //! | [`history`] | the clients' requests and answers, for external checkers |
 //! | [`journal`] | all messages, if they are kept |
 //! | [`observed`] | observations that help to explain the result |
-//! | [`lateness`] | delays of the machine, in real time |
+//! | [`host_delays`] | delays of the machine, in real time |
 //! | [`status`] | the present state of a run |
 //! | [`time`] | times in files |
-//! | [`ended`] | all data about a finished run |
+//! | [`run_data`] | all data about a finished run |
 //!
 //! This module must not depend on the code that fills in, judges or prints these records. It must never influence a
 //! run.
 
-pub mod ended;
 pub mod history;
+pub mod host_delays;
 pub mod journal;
-pub mod lateness;
 pub mod observed;
+pub mod run_data;
 pub mod stats;
 pub mod status;
 pub mod time;

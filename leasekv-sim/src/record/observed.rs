@@ -19,7 +19,7 @@ pub const MAX_HOPS: usize = 6;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Observed {
     /// The observations about each replica, by the replica's index.
-    pub replicas: Vec<SeenReplica>,
+    pub replicas: Vec<ObservedReplica>,
     /// The redirects, keyed by `(redirecting replica, target)`.
     pub redirects: BTreeMap<(Id, Id), Redirects>,
     /// The request that was redirected most often.
@@ -29,11 +29,11 @@ pub struct Observed {
     /// The first [`MAX_EXAMPLES`] request messages that got no answer.
     pub unanswered: Vec<Unanswered>,
     /// Messages between replicas, by type.
-    pub types: Vec<SeenType>,
+    pub types: Vec<MessageTypeCounts>,
     /// The number of messages between replicas in each second of the run.
     pub per_second: Vec<u64>,
     /// Puts that a replica acknowledged before it could know that a majority had them.
-    pub early: Counted<EarlyAnswer>,
+    pub early_answers: Counted<EarlyAnswer>,
     /// The first wrong value that a get returned.
     pub wrong_value: Option<WrongValue>,
     /// The first answer that a replica sent to itself instead of to a client.
@@ -50,7 +50,7 @@ pub struct Observed {
 
 /// The counts for one type of message between replicas. A broadcast counts once for each receiver.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct SeenType {
+pub struct MessageTypeCounts {
     /// The messages' `type`.
     pub kind: String,
     /// The number of messages in each phase, in the order of [`Phase::ALL`].
@@ -59,7 +59,7 @@ pub struct SeenType {
     pub senders: Vec<u64>,
 }
 
-impl SeenType {
+impl MessageTypeCounts {
     pub fn count(&self) -> u64 {
         self.phases.iter().sum()
     }
@@ -70,14 +70,14 @@ impl SeenType {
 pub struct Counted<T> {
     pub count: u64,
     /// The first events, at most [`MAX_EXAMPLES`].
-    pub first: Vec<T>,
+    pub examples: Vec<T>,
 }
 
 impl<T> Default for Counted<T> {
     fn default() -> Self {
         Counted {
             count: 0,
-            first: Vec::new(),
+            examples: Vec::new(),
         }
     }
 }
@@ -85,12 +85,12 @@ impl<T> Default for Counted<T> {
 impl<T> Counted<T> {
     pub fn add(&mut self, one: T) {
         self.count += 1;
-        push(&mut self.first, one);
+        push_example(&mut self.examples, one);
     }
 }
 
 /// Adds an example if the list has fewer than [`MAX_EXAMPLES`].
-pub fn push<T>(list: &mut Vec<T>, one: T) {
+pub fn push_example<T>(list: &mut Vec<T>, one: T) {
     if list.len() < MAX_EXAMPLES {
         list.push(one);
     }
@@ -98,22 +98,22 @@ pub fn push<T>(list: &mut Vec<T>, one: T) {
 
 /// The observations about one replica.
 #[derive(Clone, Debug, PartialEq)]
-pub struct SeenReplica {
+pub struct ObservedReplica {
     pub id: Id,
     /// When the replica was last started.
     pub started: Duration,
     /// When the replica sent its startup message (`hello`). `None` if it has sent none since it was last started.
     pub hello: Option<Duration>,
     /// A description of the replica's first message, if that was not the required startup message (`hello`).
-    pub no_greeting: Option<String>,
+    pub instead_of_hello: Option<String>,
     /// The time and sender of the first message sent to the replica before it had announced that it was ready.
-    pub too_early: Option<(Duration, Id)>,
+    pub contacted_before_hello: Option<(Duration, Id)>,
     /// The replica's unexpected death, if any. Scheduled kills do not count.
     pub death: Option<Death>,
     /// When a scheduled fault killed the replica. `None` if it was never killed, or has restarted since.
     pub killed: Option<Duration>,
     /// The first time that the replica ignored SIGTERM and had to be killed.
-    pub stubborn: Option<Duration>,
+    pub ignored_sigterm: Option<Duration>,
     /// The number of requests that the replica received.
     pub requests: u64,
     /// The number of answers that the replica sent to clients.
@@ -123,29 +123,29 @@ pub struct SeenReplica {
     /// The time of the last message to another replica.
     pub last_message: Option<Duration>,
     /// When the replica last claimed to be the leader in a message to a peer.
-    pub last_led: Option<Duration>,
+    pub last_leader_claim: Option<Duration>,
     /// Whether the replica was cut off from the majority at the end of the run.
     pub cut_off: bool,
     /// The amount of output that the replica printed.
     pub printed: Printed,
 }
 
-impl SeenReplica {
-    pub fn new(id: Id) -> SeenReplica {
-        SeenReplica {
+impl ObservedReplica {
+    pub fn new(id: Id) -> ObservedReplica {
+        ObservedReplica {
             id,
             started: Duration::ZERO,
             hello: None,
-            no_greeting: None,
-            too_early: None,
+            instead_of_hello: None,
+            contacted_before_hello: None,
             death: None,
             killed: None,
-            stubborn: None,
+            ignored_sigterm: None,
             requests: 0,
             answers: 0,
             last_answer: None,
             last_message: None,
-            last_led: None,
+            last_leader_claim: None,
             cut_off: false,
             printed: Printed::default(),
         }
@@ -157,11 +157,11 @@ impl SeenReplica {
 pub struct Death {
     pub time: Duration,
     /// The exit status of the process, or the reason why the simulator killed the replica.
-    pub how: String,
+    pub reason: String,
     /// Whether the simulator killed the replica for sending an unreadable datagram.
-    pub closed: bool,
+    pub sent_unreadable: bool,
     /// The last lines of the replica's stderr.
-    pub last_words: Vec<String>,
+    pub stderr_tail: Vec<String>,
 }
 
 /// An amount of replica output, in lines and bytes. Also used as a limit.
@@ -189,21 +189,21 @@ impl Printed {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Redirects {
     pub count: u64,
-    /// The number of redirects to a replica that had been dead for at least [`KNOWN_DEAD`].
-    pub to_the_dead: u64,
-    /// The time and the request number of the first redirect to a long-dead replica (see [`KNOWN_DEAD`]).
-    pub first_to_the_dead: Option<(Duration, u32)>,
+    /// The number of redirects to a replica that had been dead for at least [`DEATH_GRACE_PERIOD`].
+    pub to_dead: u64,
+    /// The time and the request number of the first redirect to a long-dead replica (see [`DEATH_GRACE_PERIOD`]).
+    pub first_to_dead: Option<(Duration, u32)>,
 }
 
 /// The grace period after a replica's death. Redirects to the dead replica are reported only after this period.
-pub const KNOWN_DEAD: Duration = Duration::from_secs(1);
+pub const DEATH_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// A request that was redirected repeatedly.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Redirected {
     /// The request's number.
     pub request: u32,
-    pub times: u64,
+    pub count: u64,
     /// The time of the first redirect.
     pub first: Duration,
     /// The time of the last redirect.
@@ -255,7 +255,7 @@ pub struct EarlyAnswer {
     /// The request's number.
     pub request: u32,
     /// The replicas that could have received the put and confirmed it before the client was answered.
-    pub had: Vec<Id>,
+    pub holders: Vec<Id>,
 }
 
 /// An answer with a wrong value.
@@ -270,11 +270,11 @@ pub struct WrongValue {
     /// Where the wrong value came from.
     pub origin: Origin,
     /// The request number of the put that wrote the expected value.
-    pub current: u32,
+    pub expected_put: u32,
     /// When, and by which replica, the put of the expected value was acknowledged. `None` if it never was.
     pub acknowledged: Option<(Duration, Id)>,
     /// The `leader` field of the answer.
-    pub named: Id,
+    pub named_leader: Id,
     /// The apparent leader at the time of the answer: the last replica that had claimed to lead.
     pub leader: Option<Id>,
     /// Whether this wrong answer was the run's first incorrect message.
@@ -285,13 +285,13 @@ pub struct WrongValue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// The get returned an empty string, as if the key had never been written.
-    Nothing,
+    Empty,
     /// The value is stale: its put was acknowledged, but a later put has overwritten it.
-    Replaced(u32),
+    Overwritten(u32),
     /// The value comes from a refused put: the client got `redirect` or `fail`, and no `ok` afterwards.
     Refused(u32),
     /// The value comes from a put that is still unanswered. Holds that put's request number.
-    Open(u32),
+    Pending(u32),
     /// The value comes from a put to another key.
     OtherKey(u32),
     /// The client that sent the get never wrote this value to any key.
@@ -338,7 +338,7 @@ pub struct TwoLeaders {
 pub enum Phase {
     /// No request was made or answered recently, a living leader is known, and the network is not partitioned.
     Idle,
-    /// Clients were active: a request or an answer was sent less than [`BUSY`] ago.
+    /// Clients were active: a request or an answer was sent less than [`BUSY_PERIOD`] ago.
     Steady,
     /// No leader was known, or the known leader was dead.
     Election,
@@ -347,7 +347,7 @@ pub enum Phase {
 }
 
 /// How long a run stays in [`Phase::Steady`] after a request or an answer.
-pub const BUSY: Duration = Duration::from_millis(50);
+pub const BUSY_PERIOD: Duration = Duration::from_millis(50);
 
 impl Phase {
     pub const ALL: [Phase; 4] = [

@@ -19,7 +19,7 @@ pub struct Status {
     /// The leader, if the simulator knows one.
     pub leader: Option<Id>,
     /// Whether the network is partitioned or a link is cut.
-    pub split: bool,
+    pub is_partitioned: bool,
     /// The number of dead replicas.
     pub dead: usize,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{FaultKind, Partition, Stop};
+use crate::fault::{FaultKind, KillMode, Partition};
 use leasekv::id::Id;
 
 /// The maximum number of leader changes to store; further ones are only counted. Without a limit, replicas that
@@ -49,7 +49,7 @@ pub struct Note {
 
 /// A fault that has happened, with its time. It is written to traces and reports in this form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "FaultKeys")]
+#[serde(try_from = "RawFault")]
 pub struct Fault {
     #[serde(rename = "time_ns", with = "super::time")]
     pub time: Duration,
@@ -65,7 +65,7 @@ pub struct Fault {
 /// A fault as read from a file, before validation. The conversion to `Fault` checks that the fields needed for its
 /// `kind` are present.
 #[derive(Deserialize)]
-struct FaultKeys {
+struct RawFault {
     #[serde(with = "super::time")]
     time_ns: Duration,
     kind: String,
@@ -79,10 +79,10 @@ struct FaultKeys {
     text: String,
 }
 
-impl TryFrom<FaultKeys> for Fault {
+impl TryFrom<RawFault> for Fault {
     type Error = String;
 
-    fn try_from(keys: FaultKeys) -> Result<Fault, String> {
+    fn try_from(keys: RawFault) -> Result<Fault, String> {
         let kind = keys.kind.as_str();
         let replica = keys.replica;
         let replica =
@@ -90,7 +90,7 @@ impl TryFrom<FaultKeys> for Fault {
         let kind = match kind {
             "kill" => FaultKind::Kill {
                 replica: replica?,
-                how: Stop::default(),
+                how: KillMode::default(),
             },
             "died" => FaultKind::Died { replica: replica? },
             "start" => FaultKind::Start {
@@ -125,7 +125,7 @@ impl TryFrom<FaultKeys> for Fault {
 
 impl Timeline {
     /// Records a leader change. If the list is full, the change is only counted.
-    pub fn lead(&mut self, time: Duration, leader: Id) {
+    pub fn note_leader(&mut self, time: Duration, leader: Id) {
         if self.leaders.len() < MAX_LEADERS {
             self.leaders.push(Leader { time, leader });
         } else {

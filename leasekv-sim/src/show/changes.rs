@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{CellAlignment, ContentArrangement, Table};
 
-use crate::verdict::comparison::{CHANCE, Comparison};
+use crate::verdict::comparison::{Comparison, SIGNIFICANCE_LEVEL};
 
 /// A list of config names is cut off after this many, and ends with "and N more".
 const MAX_NAMED: usize = 5;
@@ -51,24 +51,24 @@ pub fn text(comparison: &Comparison, baseline: &str) -> String {
     }
     let better = comparison.changes.len() - worse;
     let noise = comparison.compared - comparison.changes.len();
-    let percent = CHANCE * 100.0;
+    let percent = SIGNIFICANCE_LEVEL * 100.0;
     let _ = writeln!(
         text,
         "Against {baseline}: {worse} worse, {better} better, {noise} within noise \
          (by chance anything is called a change in {percent} % of such comparisons)."
     );
-    if !comparison.unknown.is_empty() {
-        let configs = named(&comparison.unknown);
+    if !comparison.without_baseline.is_empty() {
+        let configs = named(&comparison.without_baseline);
         let _ = writeln!(text, "Not in it, so not compared: {configs}.");
     }
-    if !comparison.without_times.is_empty() {
-        let configs = named(&comparison.without_times);
+    if !comparison.without_latencies.is_empty() {
+        let configs = named(&comparison.without_latencies);
         let _ = writeln!(
             text,
             "Made in another way (in virtual time, or more at a time), so times are not compared: {configs}."
         );
     }
-    if let Some((configs, needed)) = &comparison.too_few {
+    if let Some((configs, needed)) = &comparison.too_few_runs {
         let configs = named(configs);
         let _ = writeln!(
             text,
@@ -107,9 +107,9 @@ mod tests {
                 change("failures", [0.0, 2.0]),
             ],
             compared: 8,
-            unknown: vec!["new".to_owned()],
-            without_times: Vec::new(),
-            too_few: Some(((1..8).map(|it| format!("c{it}")).collect(), 19)),
+            without_baseline: vec!["new".to_owned()],
+            without_latencies: Vec::new(),
+            too_few_runs: Some(((1..8).map(|it| format!("c{it}")).collect(), 19)),
         };
         let shown = text(&comparison, "old.jsonl");
         for part in [

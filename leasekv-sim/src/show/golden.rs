@@ -11,10 +11,10 @@ use super::paint::Paint;
 use super::table;
 use crate::config::tests::config;
 use crate::protocol::message::{Mid, Op};
-use crate::record::ended::Evidence;
+use crate::record::host_delays::{HostDelays, Waiter};
 use crate::record::journal::Fate;
-use crate::record::lateness::{Lateness, Waiter};
-use crate::record::observed::{Duplicate, Observed, SeenType, Unanswered};
+use crate::record::observed::{Duplicate, MessageTypeCounts, Observed, Unanswered};
+use crate::record::run_data::Evidence;
 use crate::record::stats::Counters;
 use crate::record::timeline::Timeline;
 use crate::trace::results;
@@ -58,7 +58,7 @@ pub(crate) fn report() -> Report {
     Report {
         config: Arc::new(config),
         seed: 2001,
-        lasted: Duration::from_millis(2002),
+        duration: Duration::from_millis(2002),
         complete: true,
         leader: Id(0x2003),
         counters,
@@ -66,9 +66,9 @@ pub(crate) fn report() -> Report {
             unanswered_get: 3001,
             unanswered_put: 3002,
             doomed: 3003,
-            not_made: 0,
-            stored: true,
-            somebody_leads: true,
+            unsent: 0,
+            any_put_acknowledged: true,
+            has_leader: true,
             deaths: Vec::new(),
             incorrect: Vec::new(),
         },
@@ -83,16 +83,16 @@ pub(crate) fn report() -> Report {
         observed: observed(),
         linearizability: Linearizability::Holds,
         history: None,
-        lateness: Lateness {
-            turns: 6001,
-            by: Duration::from_millis(6002),
-            overflowed_here: 6003,
-            overflowed_there: 6004,
-            waits: vec![
+        host_delays: HostDelays {
+            stalls: 6001,
+            longest_stall: Duration::from_millis(6002),
+            simulator_overflows: 6003,
+            replica_overflows: 6004,
+            cpu_waits: vec![
                 (Waiter::Simulator, Duration::from_micros(6005)),
                 (Waiter::Replica(Id(6)), Duration::from_micros(6006)),
             ],
-            others: 6006,
+            concurrent_runs: 6006,
             is_estimated: false,
         },
         timeline: Timeline::default(),
@@ -103,7 +103,7 @@ pub(crate) fn report() -> Report {
 fn observed() -> Observed {
     let at = Duration::from_millis;
     Observed {
-        types: vec![SeenType {
+        types: vec![MessageTypeCounts {
             kind: "vote".to_owned(),
             phases: [7001, 7002, 7003, 7004],
             senders: vec![7005],
@@ -131,7 +131,7 @@ fn observed() -> Observed {
 
 #[test]
 fn every_field_is_in_its_place_in_the_json() {
-    let shown = serde_json::to_string_pretty(&results::object(&report())).unwrap();
+    let shown = serde_json::to_string_pretty(&results::to_json(&report())).unwrap();
     assert_eq!(shown.trim(), include_str!("golden/report.json").trim());
 }
 

@@ -7,7 +7,7 @@
 //! | [`strip`] | a chart of a run: leaders, faults, waiting requests |
 //! | [`table`] | the table that the command `all` prints after its last test |
 //! | [`summary`] | tables for many runs |
-//! | [`kinds`] | the kinds of failures in many runs |
+//! | [`failure_kinds`] | the kinds of failures in many runs |
 //! | [`changes`] | the comparison with earlier runs |
 //! | [`paint`] | colours |
 //! | [`terminal`] | writes lines to stdout and a progress bar to stderr, on its own thread |
@@ -17,7 +17,7 @@
 //! and `progress` print anything. The other files just build strings.
 
 pub mod changes;
-pub mod kinds;
+pub mod failure_kinds;
 pub mod output;
 pub mod paint;
 pub mod progress;

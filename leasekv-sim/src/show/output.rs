@@ -12,7 +12,7 @@ use super::reasons;
 use crate::config::Config;
 use crate::config::Metric;
 use crate::fault::FaultKind;
-use crate::record::lateness::{Lateness, Waiter};
+use crate::record::host_delays::{HostDelays, Waiter};
 use crate::record::stats::{Counters, mean, median, percentile};
 use crate::record::time::nanoseconds;
 use crate::trace::Violation;
@@ -65,7 +65,7 @@ pub fn aborted_report(report: &Report, why: &str, paint: Paint) -> String {
     let mut text = format!("\n{}\n\n", paint.heading("# Simulation Aborted"));
     let _ = write_statistics(&mut text, report, paint);
     let verdict = paint.bad(&format!("FAILED {}", report.config.name));
-    let (seed, after) = (report.seed, report.lasted.as_secs_f64());
+    let (seed, after) = (report.seed, report.duration.as_secs_f64());
     format!("{text}\n{verdict} (seed {seed}): aborted after {after:.1} s, {why}\n")
 }
 
@@ -83,12 +83,12 @@ fn write_report(
     writeln!(text, "\n{}\n", paint.heading(title))?;
     write_statistics(text, report, paint)?;
     if !report.complete {
-        let after = report.lasted.as_secs_f64();
+        let after = report.duration.as_secs_f64();
         return writeln!(text, "\nInterrupted after {after:.1} s: not judged.");
     }
     writeln!(text, "\n{}", paint.heading("## Correctness Checks"))?;
     write_errors(text, report, "", !output_shown, paint)?;
-    if report.is_good() {
+    if report.passed_without_violation() {
         writeln!(text, "All correct.")?;
     }
     match &report.linearizability {
@@ -106,7 +106,7 @@ fn write_report(
         }
     }
     writeln!(text, "\n{}", paint.heading("## Performance Tests"))?;
-    if report.is_disproved() {
+    if report.violates_linearizability() {
         writeln!(text, "Worth nothing, for the history is not linearizable.")?;
     } else if report.passed() {
         write_tiers(text, report, paint)?;
@@ -136,7 +136,7 @@ fn write_tiers(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Re
         if metric == Metric::Failures {
             write_doomed(text, report)?;
         }
-        if metric == Metric::MedianLatency && report.lateness.is_estimated {
+        if metric == Metric::MedianLatency && report.host_delays.is_estimated {
             writeln!(text, "  {ESTIMATED}")?;
         }
         reasons::write_costs(text, report, metric)?;
@@ -147,17 +147,17 @@ fn write_tiers(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Re
 /// Writes the `PASSED` or `FAILED` line. For a failure, adds the cause and any linearizability violation.
 fn write_verdict(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Result {
     let name = &report.config.name;
-    let good = report.is_good();
+    let good = report.passed_without_violation();
     let verdict = match good {
         true => paint.good(&format!("PASSED {name}")),
         false => paint.bad(&format!("FAILED {name}")),
     };
-    let why = report.why().filter(|_| !good);
+    let why = report.main_cause().filter(|_| !good);
     let why = why.map_or(String::new(), |cause| {
         format!(": {}", reasons::sentence(cause))
     });
     writeln!(text, "\n{verdict} (seed {}){why}", report.seed)?;
-    if report.passed() && report.is_disproved() {
+    if report.passed() && report.violates_linearizability() {
         writeln!(
             text,
             "The course's program, which does not look at histories, would pass it."
@@ -242,7 +242,7 @@ fn write_statistics(text: &mut String, report: &Report, paint: Paint) -> std::fm
     row("Messages by type:", &by_type(report))?;
     row("Outages after kills of a leader:", &outages(report))?;
     row("Turns by requests fired together:", &bursts(counters))?;
-    if let Some(late) = late(&report.lateness) {
+    if let Some(late) = late(&report.host_delays) {
         row("Simulator late:", &late)?;
     }
     row("Seed:", &report.seed)
@@ -263,9 +263,9 @@ pub fn outages(report: &Report) -> String {
         false => {
             // Outages from which the cluster never recovered come last in the list.
             let ended = outages.len() - report.observed.unended_outages.len().min(outages.len());
-            let texts = outages.iter().enumerate().map(|(place, time)| {
+            let texts = outages.iter().enumerate().map(|(position, time)| {
                 let time = milliseconds(Some(*time));
-                match place < ended {
+                match position < ended {
                     true => time,
                     false => format!("no end ({time} to the end of the run)"),
                 }
@@ -287,25 +287,28 @@ fn bursts(counters: &Counters) -> String {
 }
 
 /// Describes how an overloaded host delayed the run. Returns `None` if it did not.
-fn late(lateness: &Lateness) -> Option<String> {
+fn late(lateness: &HostDelays) -> Option<String> {
     let mut texts = Vec::new();
     let plural = |count: u64, thing: &str| match count {
         1 => format!("1 {thing}"),
         _ => format!("{count} {thing}s"),
     };
-    if lateness.turns > 0 {
-        let by = milliseconds(Some(lateness.by));
-        texts.push(format!("{}, by up to {by}", plural(lateness.turns, "turn")));
+    if lateness.stalls > 0 {
+        let by = milliseconds(Some(lateness.longest_stall));
+        texts.push(format!(
+            "{}, by up to {by}",
+            plural(lateness.stalls, "turn")
+        ));
     }
     for (count, whose) in [
-        (lateness.overflowed_here, "its own socket"),
-        (lateness.overflowed_there, "a replica's socket"),
+        (lateness.simulator_overflows, "its own socket"),
+        (lateness.replica_overflows, "a replica's socket"),
     ] {
         if count > 0 {
             texts.push(format!("{} found {whose} full", plural(count, "datagram")));
         }
     }
-    texts.extend(lateness.waits.iter().map(|(who, time)| {
+    texts.extend(lateness.cpu_waits.iter().map(|(who, time)| {
         let who = match who {
             Waiter::Simulator => "it".to_owned(),
             Waiter::Replica(id) => format!("replica {id}"),
@@ -348,12 +351,17 @@ fn write_errors(
         let texts = report.evidence.incorrect.iter();
         error == "  and more like these" || texts.clone().any(|text| error.trim_start() == text)
     };
-    let told = |error: &&String| {
+    let is_shown = |error: &&String| {
         report.evidence.deaths.contains(error)
             || report.causes.iter().any(|it| it.text == **error)
             || incorrect(error)
     };
-    for error in report.verdict.errors.iter().filter(|error| !told(error)) {
+    for error in report
+        .verdict
+        .errors
+        .iter()
+        .filter(|error| !is_shown(error))
+    {
         let error = error.replace('\n', &format!("\n{indent}"));
         writeln!(text, "{indent}{}", paint.apply(Style::new().red(), &error))?;
     }
@@ -364,19 +372,24 @@ fn write_errors(
 /// follow from it.
 pub fn cause(report: &Report, found: Option<&Violation>) -> String {
     let promise = found.filter(|found| found.kind == "invariant");
-    let said = match (promise, report.why(), found) {
+    let said = match (promise, report.main_cause(), found) {
         (Some(found), _, _) | (None, None, Some(found)) => {
             format!("{}: {}", found.name, found.text)
         }
         (None, Some(cause), _) => reasons::sentence(cause),
         (None, None, None) => "the run was not correct".to_owned(),
     };
-    reasons::shown(said.lines().next().unwrap_or_default().trim())
+    reasons::sanitize(said.lines().next().unwrap_or_default().trim())
 }
 
 /// Explains a failed run in three lines: why it failed, when, and which command creates its HTML page. `found` is the
 /// run's first violation, if any. Returns an empty string if the run has not failed.
-pub fn why(report: &Report, found: Option<&Violation>, command: &str, paint: Paint) -> String {
+pub fn failure_explanation(
+    report: &Report,
+    found: Option<&Violation>,
+    command: &str,
+    paint: Paint,
+) -> String {
     if found.is_none() && (report.passed() || !report.complete) {
         return String::new();
     }
@@ -384,7 +397,7 @@ pub fn why(report: &Report, found: Option<&Violation>, command: &str, paint: Pai
     let said = cause(report, found);
     let time_ns = match promise {
         Some(found) => Some(found.time_ns),
-        None => (report.why().and_then(Cause::time_ns)).or(found.map(|found| found.time_ns)),
+        None => (report.main_cause().and_then(Cause::time_ns)).or(found.map(|found| found.time_ns)),
     };
     let when = match time_ns {
         None => "by the end of the run".to_owned(),
@@ -421,7 +434,7 @@ pub fn why(report: &Report, found: Option<&Violation>, command: &str, paint: Pai
 
 /// Formats the result line for an interrupted run in a series.
 pub fn interrupted_line(report: &Report) -> String {
-    let (name, seed, after) = (&report.config.name, report.seed, report.lasted);
+    let (name, seed, after) = (&report.config.name, report.seed, report.duration);
     let after = after.as_secs_f64();
     format!("  Interrupted after {after:.1} s, not judged: {name} (seed {seed})\n")
 }
@@ -429,14 +442,14 @@ pub fn interrupted_line(report: &Report) -> String {
 /// Formats the result line for a run in a series that the simulator has cut short for the reason `why`.
 pub fn aborted_line(report: &Report, why: &str, paint: Paint) -> String {
     let (mark, name) = (paint.bad("[FAIL]"), &report.config.name);
-    let (seed, after) = (report.seed, report.lasted.as_secs_f64());
+    let (seed, after) = (report.seed, report.duration.as_secs_f64());
     format!("  {mark} {name:<13} Aborted after {after:.1} s, {why} (seed {seed})\n")
 }
 
 /// Formats one run of a series as a `[PASS]` or `[FAIL]` line with the test's `description`. For a failed run, the
 /// cause follows.
 pub fn test_line(description: &str, report: &Report, paint: Paint) -> String {
-    let mark = match report.is_good() {
+    let mark = match report.passed_without_violation() {
         true => paint.good("[PASS]"),
         false => paint.bad("[FAIL]"),
     };
@@ -454,7 +467,7 @@ pub fn test_line(description: &str, report: &Report, paint: Paint) -> String {
         report.seed,
     );
     let _ = write_errors(&mut text, report, "         ", true, paint);
-    if let Some(late) = late(&report.lateness) {
+    if let Some(late) = late(&report.host_delays) {
         let _ = writeln!(text, "         Simulator late: {late}");
     }
     let _ = write_violation(&mut text, report, paint);
@@ -478,7 +491,7 @@ mod tests {
         let mut simulation: Simulation<()> =
             Simulation::new(Arc::new(config(json!({"requests": 0}))), 7, false);
         while simulation.fire(Duration::from_secs(100)) {}
-        Report::of(simulation.into_ended())
+        Report::of(simulation.finish())
     }
 
     #[test]

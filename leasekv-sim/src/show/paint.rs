@@ -41,7 +41,7 @@ impl Paint {
     }
 
     /// Gives a text one of several colours, so that neighbouring items can be distinguished.
-    pub fn one_of(self, which: usize, text: &str) -> String {
+    pub fn palette(self, which: usize, text: &str) -> String {
         const COLOURS: [u8; 6] = [39, 214, 43, 176, 220, 110];
         self.apply(Style::new().color256(COLOURS[which % COLOURS.len()]), text)
     }

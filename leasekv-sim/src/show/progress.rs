@@ -8,7 +8,7 @@ use crate::record::status::Status;
 const DRAWN_PER_SECOND: u8 = 10;
 
 #[derive(Debug)]
-pub(crate) enum Sight {
+pub(crate) enum ProgressState {
     /// The progress of a single run.
     Run(Status),
     /// The progress of a batch of runs.
@@ -35,10 +35,10 @@ impl Progress {
         Progress(ProgressBar::with_draw_target(Some(1), target).with_style(style))
     }
 
-    pub(crate) fn show(&self, sight: &Sight) {
-        let status = match sight {
-            Sight::Run(status) => status,
-            &Sight::Runs {
+    pub(crate) fn show(&self, state: &ProgressState) {
+        let status = match state {
+            ProgressState::Run(status) => status,
+            &ProgressState::Runs {
                 done,
                 total,
                 at_a_time,
@@ -60,7 +60,7 @@ impl Progress {
     }
 
     /// Hides the bar while `print` writes to the terminal.
-    pub(crate) fn aside<R>(&self, print: impl FnOnce() -> R) -> R {
+    pub(crate) fn suspend<R>(&self, print: impl FnOnce() -> R) -> R {
         self.0.suspend(print)
     }
 }
@@ -77,7 +77,7 @@ fn describe(status: &Status) -> String {
         .leader
         .map_or_else(|| "unknown".to_owned(), |leader| leader.to_string());
     let mut text = format!("leader {leader}, ");
-    if status.split {
+    if status.is_partitioned {
         text.push_str("split, ");
     }
     if status.dead > 0 {
@@ -114,7 +114,7 @@ mod tests {
         };
         assert_eq!(describe(&status), "leader unknown, requests 7/10");
         status.leader = Some(Id(3));
-        status.split = true;
+        status.is_partitioned = true;
         status.dead = 2;
         let text = "leader 0003, split, 2 dead, requests 7/10";
         assert_eq!(describe(&status), text);

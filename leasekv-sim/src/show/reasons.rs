@@ -28,11 +28,11 @@ pub(super) fn write_causes(
     quote: bool,
     paint: Paint,
 ) -> std::fmt::Result {
-    for (place, cause) in report.causes.iter().take(MAX_CAUSES).enumerate() {
-        if cause.hint && !leads(report) {
+    for (position, cause) in report.causes.iter().take(MAX_CAUSES).enumerate() {
+        if cause.hint && !cause_is_guess(report) {
             break;
         }
-        let said = match place {
+        let said = match position {
             0 => sentence(cause),
             _ => format!("and {}", sentence(cause)),
         };
@@ -40,7 +40,7 @@ pub(super) fn write_causes(
         write_evidence(text, cause, indent)?;
         if quote {
             for line in &cause.quote {
-                writeln!(text, "{indent}    {}", shown(line))?;
+                writeln!(text, "{indent}    {}", sanitize(line))?;
             }
         }
     }
@@ -54,12 +54,12 @@ pub(super) fn write_hints(
     indent: &str,
     paint: Paint,
 ) -> std::fmt::Result {
-    if leads(report) {
+    if cause_is_guess(report) {
         // `write_causes` has already printed the suspected problems, as the probable causes of the failure.
         return Ok(());
     }
     for cause in report.causes.iter().filter(|cause| cause.hint) {
-        let said = format!("Hint: {}", shown(&cause.text));
+        let said = format!("Hint: {}", sanitize(&cause.text));
         writeln!(
             text,
             "{indent}{}",
@@ -70,13 +70,13 @@ pub(super) fn write_hints(
 }
 
 /// Whether the run failed and the simulator can only guess why.
-fn leads(report: &Report) -> bool {
-    report.why().is_some_and(|cause| cause.hint)
+fn cause_is_guess(report: &Report) -> bool {
+    report.main_cause().is_some_and(|cause| cause.hint)
 }
 
 /// Formats the cause of a failure. A guess gets the prefix "probably:".
 pub(super) fn sentence(cause: &Cause) -> String {
-    let said = shown(&cause.text);
+    let said = sanitize(&cause.text);
     match cause.hint {
         true => format!("probably: {said}"),
         false => said,
@@ -97,7 +97,7 @@ fn write_evidence(text: &mut String, cause: &Cause, indent: &str) -> std::fmt::R
         let at = time_ns.map_or(String::new(), |time| {
             format!("at {:.3} s: ", time as f64 / 1e9)
         });
-        writeln!(text, "{indent}  {at}{}", shown(said))?;
+        writeln!(text, "{indent}  {at}{}", sanitize(said))?;
     }
     let left = cause.evidence.len().saturating_sub(MAX_EVIDENCE) as u64 + cause.left_out;
     if left > 0 {
@@ -108,13 +108,13 @@ fn write_evidence(text: &mut String, cause: &Cause, indent: &str) -> std::fmt::R
 
 /// Explains why the run missed the best grade that was possible for `metric`.
 pub(super) fn write_costs(text: &mut String, report: &Report, metric: Metric) -> std::fmt::Result {
-    for line in costs::lines(report, metric) {
-        writeln!(text, "    {}", shown(&line))?;
+    for line in costs::explain(report, metric) {
+        writeln!(text, "    {}", sanitize(&line))?;
     }
     Ok(())
 }
 
 /// Replaces control characters, which could disturb a terminal, and cuts long texts.
-pub(super) fn shown(text: &str) -> String {
+pub(super) fn sanitize(text: &str) -> String {
     leasekv::text::excerpt(text, MAX_CHARACTERS)
 }

@@ -21,10 +21,10 @@ const MAX_WIDTH: usize = 120;
 const MIN_SLICES: usize = 20;
 /// The chart counts a request as waiting only if it takes at least this long. Without faults, a request takes about a
 /// millisecond.
-const WAITS: Duration = Duration::from_millis(50);
+const MIN_WAIT: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug)]
-pub struct Look {
+pub struct ChartStyle {
     /// The terminal's width; `None` if the output is not a terminal.
     pub columns: Option<u16>,
     /// Whether the chart may use non-ASCII characters.
@@ -33,26 +33,26 @@ pub struct Look {
 }
 
 /// Draws a run as a text chart. Returns an empty string if the run's duration is zero.
-pub fn chart(report: &Report, look: Look) -> String {
-    let total = report.lasted;
+pub fn chart(report: &Report, style: ChartStyle) -> String {
+    let total = report.duration;
     if total.is_zero() {
         return String::new();
     }
-    let width = look.columns.map_or(WIDTH, usize::from).min(MAX_WIDTH);
+    let width = style.columns.map_or(WIDTH, usize::from).min(MAX_WIDTH);
     let slices = width.saturating_sub(NAMES + 1).max(MIN_SLICES);
     let slices = Slices {
         count: slices,
         total,
     };
     let timeline = &report.timeline;
-    let mut legend = vec![digits(report.config.roster().replicas())];
-    let (faults, named) = faults(timeline, &slices, look);
+    let mut legend = vec![leader_legend(report.config.roster().replicas())];
+    let (faults, named) = faults(timeline, &slices, style);
     legend.extend(named);
-    let waiting = waiting(timeline, &slices, look);
-    let mut text = format!("\n{}\n", look.paint.heading("## Over Time"));
+    let waiting = waiting(timeline, &slices, style);
+    let mut text = format!("\n{}\n", style.paint.heading("## Over Time"));
     for (name, row) in [
         ("s", axis(&slices)),
-        ("leader", leaders(report, &slices, look)),
+        ("leader", leaders(report, &slices, style)),
         ("faults", faults),
         ("unanswered", waiting),
     ] {
@@ -69,7 +69,7 @@ pub fn chart(report: &Report, look: Look) -> String {
 }
 
 /// Whether the terminal supports more than ASCII, according to the environment variables.
-pub fn knows_unicode() -> bool {
+pub fn supports_unicode() -> bool {
     let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let locale = set("LC_ALL")
         .or_else(|| set("LC_CTYPE"))
@@ -116,21 +116,21 @@ fn axis(slices: &Slices) -> String {
 }
 
 /// Returns the legend for the chart's leader row, which shows each leader as one character.
-fn digits(replicas: usize) -> String {
+fn leader_legend(replicas: usize) -> String {
     let same = "leader: the last digit of its ID";
     match replicas.checked_sub(17).map(|last| last as u32 + 16) {
         None => same.to_owned(),
-        Some(last) => format!("{same}, G to {} for 0010 to {last:04X}", sign(last)),
+        Some(last) => format!("{same}, G to {} for 0010 to {last:04X}", symbol(last)),
     }
 }
 
 /// Returns a replica's symbol in the chart: its index as a base-36 digit (0 to 9, then A to Z).
-fn sign(replica: u32) -> char {
+fn symbol(replica: u32) -> char {
     let digit = char::from_digit(replica % 36, 36).unwrap_or('?');
     digit.to_ascii_uppercase()
 }
 
-fn leaders(report: &Report, slices: &Slices, look: Look) -> String {
+fn leaders(report: &Report, slices: &Slices, style: ChartStyle) -> String {
     let roster = report.config.roster();
     // `led[slice][i]` is how long replica `i` was the leader during that time slice. The extra element
     // `led[slice][replicas]` is how long there was no leader.
@@ -157,7 +157,7 @@ fn leaders(report: &Report, slices: &Slices, look: Look) -> String {
         from = time;
         leader = next.unwrap_or(replicas);
     }
-    let nobody = if look.unicode { '·' } else { '.' };
+    let nobody = if style.unicode { '·' } else { '.' };
     let row = led.iter().map(|led| {
         let most = led.iter().enumerate().max_by(|a, b| a.1.total_cmp(b.1));
         match most
@@ -165,8 +165,8 @@ fn leaders(report: &Report, slices: &Slices, look: Look) -> String {
             .filter(|leader| *leader < replicas)
         {
             Some(leader) => {
-                let sign = sign(leader as u32);
-                look.paint.one_of(leader, &sign.to_string())
+                let sign = symbol(leader as u32);
+                style.paint.palette(leader, &sign.to_string())
             }
             None => nobody.to_string(),
         }
@@ -174,8 +174,8 @@ fn leaders(report: &Report, slices: &Slices, look: Look) -> String {
     row.collect()
 }
 
-fn faults(timeline: &Timeline, slices: &Slices, look: Look) -> (String, Vec<String>) {
-    let (line, wave) = if look.unicode {
+fn faults(timeline: &Timeline, slices: &Slices, style: ChartStyle) -> (String, Vec<String>) {
+    let (line, wave) = if style.unicode {
         ('─', '┄')
     } else {
         ('=', '-')
@@ -205,8 +205,8 @@ fn faults(timeline: &Timeline, slices: &Slices, look: Look) -> (String, Vec<Stri
             FaultKind::Resume { replica }
             | FaultKind::Kill { replica, .. }
             | FaultKind::Died { replica } => {
-                if let Some(place) = paused.iter().position(|(id, _)| id == replica) {
-                    let (_, from) = paused.swap_remove(place);
+                if let Some(position) = paused.iter().position(|(id, _)| id == replica) {
+                    let (_, from) = paused.swap_remove(position);
                     row[from..at].fill(wave);
                 }
             }
@@ -240,28 +240,28 @@ fn faults(timeline: &Timeline, slices: &Slices, look: Look) -> (String, Vec<Stri
     let row: String = row
         .into_iter()
         .map(|sign| match sign {
-            'X' | '!' => look.paint.bad(&sign.to_string()),
+            'X' | '!' => style.paint.bad(&sign.to_string()),
             _ => sign.to_string(),
         })
         .collect();
     (row, legend)
 }
 
-fn waiting(timeline: &Timeline, slices: &Slices, look: Look) -> String {
+fn waiting(timeline: &Timeline, slices: &Slices, style: ChartStyle) -> String {
     let mut counts = vec![0usize; slices.count];
     for &(made, done) in &timeline.requests {
         let end = done.unwrap_or(slices.total);
-        if end.saturating_sub(made) >= WAITS {
+        if end.saturating_sub(made) >= MIN_WAIT {
             counts[slices.of(made)..=slices.of(end)]
                 .iter_mut()
                 .for_each(|count| *count += 1);
         }
     }
-    let nobody = if look.unicode { '·' } else { '.' };
+    let nobody = if style.unicode { '·' } else { '.' };
     let row = counts.into_iter().map(|count| match count {
         0 => nobody.to_string(),
-        1..10 => look.paint.warning(&count.to_string()),
-        _ => look.paint.warning("+"),
+        1..10 => style.paint.warning(&count.to_string()),
+        _ => style.paint.warning("+"),
     });
     row.collect()
 }
@@ -284,14 +284,14 @@ fn wrapped(items: &[String], width: usize) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fault::{Partition, Stop};
+    use crate::fault::{KillMode, Partition};
     use crate::record::timeline::{Fault, Leader};
     use crate::show::golden;
 
     fn drawn(columns: u16, unicode: bool) -> String {
         let s = Duration::from_secs;
         let mut report = golden::report();
-        report.lasted = s(40);
+        report.duration = s(40);
         let fault = |time, kind| Fault {
             time: s(time),
             kind,
@@ -311,7 +311,7 @@ mod tests {
                     20,
                     FaultKind::Kill {
                         replica: Id(0),
-                        how: Stop::Forever,
+                        how: KillMode::Forever,
                     },
                 ),
             ],
@@ -325,7 +325,7 @@ mod tests {
         };
         chart(
             &report,
-            Look {
+            ChartStyle {
                 columns: Some(columns),
                 unicode,
                 paint: Paint::new(false),
@@ -377,7 +377,7 @@ unanswered: requests that wait for 50 ms or more, + from 10 on
             count: 20,
             total: Duration::from_secs(20),
         };
-        let look = Look {
+        let look = ChartStyle {
             columns: None,
             unicode: false,
             paint: Paint::new(false),
@@ -387,9 +387,9 @@ unanswered: requests that wait for 50 ms or more, + from 10 on
 
     #[test]
     fn beyond_sixteen_replicas_signs_are_explained() {
-        assert_eq!(digits(16), "leader: the last digit of its ID");
+        assert_eq!(leader_legend(16), "leader: the last digit of its ID");
         let said = "leader: the last digit of its ID, G to K for 0010 to 0014";
-        assert_eq!(digits(21), said);
+        assert_eq!(leader_legend(21), said);
     }
 
     #[test]

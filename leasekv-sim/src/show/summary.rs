@@ -20,7 +20,7 @@ pub fn tables(sweeps: &[Sweep]) -> String {
     if sweeps.iter().all(|sweep| sweep.samples.is_empty()) {
         return text;
     }
-    let at_a_time = sweeps.iter().map(|sweep| sweep.way.at_a_time).max();
+    let at_a_time = sweeps.iter().map(|sweep| sweep.run_mode.jobs).max();
     // Parallel runs affect each other's latencies, so the heading says how many ran at a time.
     let shared = match at_a_time {
         Some(several @ 2..) => format!(", {several} runs at a time"),
@@ -206,7 +206,7 @@ pub fn failures(sweep: &Sweep) -> String {
         writeln!(
             text,
             "failed    {}\n  {command} --seed {} --report report.html",
-            sample.why, sample.seed
+            sample.main_cause, sample.seed
         )
         .expect("memory");
     }
@@ -245,8 +245,8 @@ fn spread(values: &[f64], scale: f64) -> [String; 4] {
         return std::array::from_fn(|_| "-".to_owned());
     };
     let p99 = (values.len() * 99).div_ceil(100) - 1;
-    [0, last.div_ceil(2), p99, last].map(|place| {
-        let value = values[place] * scale;
+    [0, last.div_ceil(2), p99, last].map(|position| {
+        let value = values[position] * scale;
         if value.fract() == 0.0 {
             format!("{value:.0}")
         } else {

@@ -31,19 +31,25 @@ pub fn table(reports: &[Report], tests: usize, paint: Paint, columns: Option<u16
         }
         _ => wide,
     };
-    let passed = reports.iter().filter(|report| report.is_good()).count();
+    let passed = reports
+        .iter()
+        .filter(|report| report.passed_without_violation())
+        .count();
     let meaning = match reports.iter().any(|report| report.evidence.doomed > 0) {
         true => format!("{DOOMED}\n"),
         false => String::new(),
     };
-    let shared = match reports.first().map_or(0, |report| report.lateness.others) {
+    let shared = match reports
+        .first()
+        .map_or(0, |report| report.host_delays.concurrent_runs)
+    {
         0 => String::new(),
         others => format!(
             "{SHARED} {} runs at a time: these times are those of a machine that they share\n",
             others + 1
         ),
     };
-    let estimated = match reports.iter().any(|report| report.lateness.is_estimated) {
+    let estimated = match reports.iter().any(|report| report.host_delays.is_estimated) {
         true => format!("{ESTIMATED}\n"),
         false => String::new(),
     };
@@ -73,7 +79,9 @@ fn rows(reports: &[Report], paint: Paint, narrow: Option<u16>) -> Table {
     } else {
         table.force_no_tty();
     }
-    let is_shared = reports.iter().any(|report| report.lateness.others > 0);
+    let is_shared = reports
+        .iter()
+        .any(|report| report.host_delays.concurrent_runs > 0);
     let time = |mut title: String| {
         title.extend(is_shared.then_some(SHARED));
         title
@@ -96,7 +104,7 @@ fn rows(reports: &[Report], paint: Paint, narrow: Option<u16>) -> Table {
     }
     table.set_header(header);
     for report in reports {
-        let (verdict, colour) = match report.is_good() {
+        let (verdict, colour) = match report.passed_without_violation() {
             true => ("PASS", Color::Green),
             false => ("FAIL", Color::Red),
         };
@@ -177,7 +185,10 @@ mod tests {
     #[test]
     fn a_run_whose_history_is_disproved_is_no_pass() {
         let good = golden::report();
-        assert!(good.is_good(), "the golden run is a good one");
+        assert!(
+            good.passed_without_violation(),
+            "the golden run is a good one"
+        );
         let disproved = Report {
             linearizability: Linearizability::Violated("a stale read".to_owned()),
             ..golden::report()

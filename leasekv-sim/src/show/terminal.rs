@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
-use super::progress::{Progress, Sight};
+use super::progress::{Progress, ProgressState};
 use crate::record::status::Status;
 
 /// The capacity of the writer thread's queue, in lines. When it is full, the threads that forward the replicas' output
@@ -18,34 +18,34 @@ const MAX_WAITING: usize = 4096;
 /// because the simulator must not block.
 const MAX_BACKLOG: usize = 100_000;
 
-enum Order {
+enum Command {
     Text(String),
-    Progress(Sight),
+    Progress(ProgressState),
     EndProgress,
     Quit,
 }
 
 /// A handle with which other threads can write lines.
 #[derive(Clone, Debug)]
-pub struct Lines(SyncSender<Order>);
+pub struct LineSender(SyncSender<Command>);
 
-impl Lines {
+impl LineSender {
     /// Writes a line. Blocks if too many lines are waiting.
     pub fn send(&self, line: String) {
-        let _ = self.0.send(Order::Text(line + "\n"));
+        let _ = self.0.send(Command::Text(line + "\n"));
     }
 }
 
 /// The simulator's output: a terminal, or a file or pipe if stdout is redirected.
 #[derive(Debug)]
 pub struct Terminal {
-    orders: SyncSender<Order>,
+    commands: SyncSender<Command>,
     backlog: VecDeque<String>,
     /// The first error that occurred while writing to stdout.
-    broken: Arc<OnceLock<io::Error>>,
+    write_error: Arc<OnceLock<io::Error>>,
     writer: Option<JoinHandle<()>>,
     colour: bool,
-    moving: bool,
+    has_progress_bar: bool,
 }
 
 impl Terminal {
@@ -55,32 +55,32 @@ impl Terminal {
     ///
     /// If the thread cannot be started.
     pub fn open() -> io::Result<Terminal> {
-        let (orders, received) = sync_channel(MAX_WAITING);
-        let broken = Arc::new(OnceLock::new());
-        let error = Arc::clone(&broken);
+        let (commands, received) = sync_channel(MAX_WAITING);
+        let write_error = Arc::new(OnceLock::new());
+        let error = Arc::clone(&write_error);
         let writer = std::thread::Builder::new()
             .name("terminal".to_owned())
             .spawn(move || write(&received, &error))?;
         Ok(Terminal {
-            orders,
+            commands,
             backlog: VecDeque::new(),
-            broken,
+            write_error,
             writer: Some(writer),
             colour: io::stdout().is_terminal() && console::colors_enabled(),
-            moving: io::stderr().is_terminal(),
+            has_progress_bar: io::stderr().is_terminal(),
         })
     }
 
-    /// Returns a handle for another thread. `may_move` tells whether the handle may update the progress bar. Only one
-    /// handle may do this.
-    pub fn for_another_thread(&self, may_move: bool) -> Terminal {
+    /// Returns a handle for another thread. `may_show_progress` tells whether the handle may update the progress bar.
+    /// Only one handle may do this.
+    pub fn for_another_thread(&self, may_show_progress: bool) -> Terminal {
         Terminal {
-            orders: self.orders.clone(),
+            commands: self.commands.clone(),
             backlog: VecDeque::new(),
-            broken: Arc::clone(&self.broken),
+            write_error: Arc::clone(&self.write_error),
             writer: None,
             colour: self.colour,
-            moving: self.moving && may_move,
+            has_progress_bar: self.has_progress_bar && may_show_progress,
         }
     }
 
@@ -97,34 +97,34 @@ impl Terminal {
     }
 
     /// Whether there is a progress bar that must be updated.
-    pub fn moving(&self) -> bool {
-        self.moving
+    pub fn has_progress_bar(&self) -> bool {
+        self.has_progress_bar
     }
 
     /// Whether a write to stdout has failed, for example because the pipe was closed.
     pub fn is_closed(&self) -> bool {
-        self.broken.get().is_some()
+        self.write_error.get().is_some()
     }
 
     /// Writes everything that is still waiting. Returns the error if stdout could not be written. A closed pipe does
     /// not count as an error, because the reader may stop at any time.
     pub fn close(mut self) -> Option<String> {
         self.finish();
-        let error = self.broken.get()?;
+        let error = self.write_error.get()?;
         (error.kind() != io::ErrorKind::BrokenPipe).then(|| error.to_string())
     }
 
     fn finish(&mut self) {
         if let Some(writer) = self.writer.take() {
             self.text(String::new());
-            let _ = self.orders.send(Order::Quit);
+            let _ = self.commands.send(Command::Quit);
             let _ = writer.join();
         }
     }
 
     /// Returns a handle with which other threads can write lines.
-    pub fn lines(&self) -> Lines {
-        Lines(self.orders.clone())
+    pub fn lines(&self) -> LineSender {
+        LineSender(self.commands.clone())
     }
 
     /// Writes a line without ever blocking.
@@ -139,45 +139,45 @@ impl Terminal {
     /// and this text.
     pub fn text(&mut self, text: String) {
         while let Some(line) = self.backlog.pop_front() {
-            let _ = self.orders.send(Order::Text(line));
+            let _ = self.commands.send(Command::Text(line));
         }
-        let _ = self.orders.send(Order::Text(text));
+        let _ = self.commands.send(Command::Text(text));
     }
 
     /// Shows a run's status in the progress bar. Does nothing if there is no bar, or if the terminal cannot keep up.
     pub fn progress(&mut self, status: Status) {
-        self.show(|| Sight::Run(status));
+        self.show(|| ProgressState::Run(status));
     }
 
     /// Updates the progress bar for a batch of runs. `at_a_time` is the number of parallel runs.
     pub fn progress_of_runs(&mut self, done: usize, total: usize, at_a_time: usize) {
-        self.show(|| Sight::Runs {
+        self.show(|| ProgressState::Runs {
             done,
             total,
             at_a_time,
         });
     }
 
-    fn show(&mut self, sight: impl FnOnce() -> Sight) {
+    fn show(&mut self, state: impl FnOnce() -> ProgressState) {
         self.try_writing();
-        if self.moving {
-            let _ = self.orders.try_send(Order::Progress(sight()));
+        if self.has_progress_bar {
+            let _ = self.commands.try_send(Command::Progress(state()));
         }
     }
 
     /// Removes the progress bar.
     pub fn end_progress(&mut self) {
-        if self.moving {
-            let _ = self.orders.send(Order::EndProgress);
+        if self.has_progress_bar {
+            let _ = self.commands.send(Command::EndProgress);
         }
     }
 
     fn try_writing(&mut self) {
         while let Some(line) = self.backlog.pop_front() {
-            match self.orders.try_send(Order::Text(line)) {
+            match self.commands.try_send(Command::Text(line)) {
                 Ok(()) | Err(TrySendError::Disconnected(_)) => {}
                 Err(TrySendError::Full(order)) => {
-                    if let Order::Text(line) = order {
+                    if let Command::Text(line) = order {
                         self.backlog.push_front(line);
                     }
                     return;
@@ -193,11 +193,11 @@ impl Drop for Terminal {
     }
 }
 
-fn write(orders: &Receiver<Order>, broken: &OnceLock<io::Error>) {
+fn write(commands: &Receiver<Command>, write_error: &OnceLock<io::Error>) {
     let mut progress: Option<Progress> = None;
-    while let Ok(order) = orders.recv() {
-        match order {
-            Order::Text(text) => {
+    while let Ok(command) = commands.recv() {
+        match command {
+            Command::Text(text) => {
                 let print = || {
                     let mut stdout = io::stdout().lock();
                     stdout
@@ -205,16 +205,16 @@ fn write(orders: &Receiver<Order>, broken: &OnceLock<io::Error>) {
                         .and_then(|()| stdout.flush())
                 };
                 let printed = match &progress {
-                    Some(progress) => progress.aside(print),
+                    Some(progress) => progress.suspend(print),
                     None => print(),
                 };
                 if let Err(error) = printed {
-                    let _ = broken.set(error);
+                    let _ = write_error.set(error);
                 }
             }
-            Order::Progress(sight) => progress.get_or_insert_with(Progress::new).show(&sight),
-            Order::EndProgress => drop(progress.take()),
-            Order::Quit => return,
+            Command::Progress(sight) => progress.get_or_insert_with(Progress::new).show(&sight),
+            Command::EndProgress => drop(progress.take()),
+            Command::Quit => return,
         }
     }
 }

@@ -16,12 +16,12 @@ use leasekv::linearizability::{self, Kind};
 
 /// How a run was started. The trace records this alongside the config and the seed.
 #[derive(Clone, Debug)]
-pub struct Circumstances {
+pub struct Invocation {
     pub is_virtual: bool,
     /// The replica program's path, or a descriptive name if the replicas run inside the simulator.
     pub program: String,
     /// The replicas' settings, such as timeouts. Known only for replicas that run inside the simulator.
-    pub constants: Value,
+    pub replica_options: Value,
     /// The command that repeats the run.
     pub command: String,
 }
@@ -31,7 +31,7 @@ pub fn compile(
     report: &Report,
     recording: Option<Recording>,
     violations: Vec<Violation>,
-    circumstances: &Circumstances,
+    invocation: &Invocation,
 ) -> Trace {
     let roster = report.config.roster();
     let start = Start {
@@ -44,11 +44,11 @@ pub fn compile(
             .collect(),
         clients: (0..roster.clients()).map(|at| roster.client(at)).collect(),
         options: json!({
-            "virtual": circumstances.is_virtual,
-            "program": circumstances.program,
-            "replica": circumstances.constants,
+            "virtual": invocation.is_virtual,
+            "program": invocation.program,
+            "replica": invocation.replica_options,
         }),
-        command: circumstances.command.clone(),
+        command: invocation.command.clone(),
     };
     let recording = recording.unwrap_or_default();
     // The trace must not end before its last record. If a broken invariant aborted the run, some records can be later
@@ -69,12 +69,12 @@ pub fn compile(
         faults: report.timeline.faults.clone(),
         notes: report.timeline.notes.clone(),
         end: End {
-            time_ns: nanoseconds(report.lasted).max(ended),
+            time_ns: nanoseconds(report.duration).max(ended),
             complete: report.complete,
             passed: report.passed() && violations.is_empty(),
             left_out: recording.left_out,
             output_left_out: recording.output_left_out,
-            results: results::object(report),
+            results: results::to_json(report),
         },
         violations,
     }
@@ -88,18 +88,18 @@ pub fn violations(report: &Report, broken: Option<&violation::Violation>) -> Vec
             time_ns: nanoseconds(broken.time),
             kind: "invariant".to_owned(),
             name: broken.promise.to_owned(),
-            text: broken.what.clone(),
+            text: broken.description.clone(),
             operations: Vec::new(),
         });
     }
     // Run the linearizability check in two cases: to get the details of a known violation, or because a broken
     // invariant aborted the run before its history was checked.
-    let doubtful = match report.linearizability {
+    let needs_check = match report.linearizability {
         Linearizability::Violated(_) => true,
         Linearizability::Unchecked => broken.is_some(),
         Linearizability::Holds | Linearizability::Undecided => false,
     };
-    let history = report.history.as_deref().filter(|_| doubtful);
+    let history = report.history.as_deref().filter(|_| needs_check);
     let operations = history_check::operations(history.unwrap_or_default());
     if let linearizability::Outcome::Violation(violation) = linearizability::check(&operations) {
         let returns = violation.operations.iter().filter_map(|o| o.returned_ns);

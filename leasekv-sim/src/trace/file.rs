@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::record::{FORMAT, Record, Start, Trace, VERSION};
-use super::sound::{self, Logs};
+use super::validate::{self, LogLengths};
 use crate::record::time::nanoseconds;
 use leasekv::text::Lines;
 
@@ -85,7 +85,7 @@ pub fn read(from: impl BufRead) -> Result<Trace, String> {
     let mut trace: Option<Trace> = None;
     let mut ended = false;
     let mut now = 0;
-    let mut logs = Logs::new([]);
+    let mut logs = LogLengths::new([]);
     let mut lines = Lines::new(from);
     while let Some((number, line)) = lines.read().map_err(|error| error.to_string())? {
         let wrong = |what: String| format!("line {number}: {what}");
@@ -107,8 +107,8 @@ pub fn read(from: impl BufRead) -> Result<Trace, String> {
         match (&mut trace, record) {
             (None, Record::Start(start)) => {
                 check_start(&start).map_err(wrong)?;
-                logs = Logs::new(start.replicas.iter().copied());
-                trace = Some(Trace::begin(*start));
+                logs = LogLengths::new(start.replicas.iter().copied());
+                trace = Some(Trace::new(*start));
             }
             (None, _) => return Err(wrong("expected the event `start` first".into())),
             (Some(_), Record::Start(_)) => {
@@ -121,20 +121,20 @@ pub fn read(from: impl BufRead) -> Result<Trace, String> {
                     let what = format!("message number {number}, expected {expected}");
                     return Err(wrong(what));
                 }
-                sound::message(&message).map_err(wrong)?;
+                validate::check_message(&message).map_err(wrong)?;
                 trace.messages.push(*message);
             }
             (Some(trace), Record::State(state)) => {
-                logs.follow(&state).map_err(wrong)?;
+                logs.apply(&state).map_err(wrong)?;
                 trace.states.push(*state);
             }
             (Some(trace), Record::Output(output)) => {
-                sound::output(&output, &trace.start).map_err(wrong)?;
+                validate::check_output(&output, &trace.start).map_err(wrong)?;
                 trace.output.push(output);
             }
             (Some(trace), Record::Leader(leader)) => trace.leaders.push(leader),
             (Some(trace), Record::Fault(fault)) => {
-                sound::fault(&fault, &trace.start).map_err(wrong)?;
+                validate::check_fault(&fault, &trace.start).map_err(wrong)?;
                 trace.faults.push(fault);
             }
             (Some(trace), Record::Note(note)) => trace.notes.push(note),
@@ -180,11 +180,11 @@ fn read_line(line: &[u8]) -> Result<Record, String> {
         serde_json::from_slice(line).map_err(|error| match error.line() {
             // An error without a line number comes from our own validation of a `fault` record, and is clear as it is.
             0 => error.to_string(),
-            _ => format!("`{event}`: {}", plain(&error)),
+            _ => format!("`{event}`: {}", describe_json_error(&error)),
         })
     }
     let tag: Tag = serde_json::from_slice(line)
-        .map_err(|error| format!("no line of a trace: {}", plain(&error)))?;
+        .map_err(|error| format!("no line of a trace: {}", describe_json_error(&error)))?;
     let event = tag.event.as_str();
     Ok(match event {
         "start" => Record::Start(body(line, event)?),
@@ -207,7 +207,7 @@ fn read_line(line: &[u8]) -> Result<Record, String> {
 }
 
 /// Formats a JSON error without its line number. Each line of a trace is parsed separately, so that number is always 1.
-fn plain(error: &serde_json::Error) -> String {
+fn describe_json_error(error: &serde_json::Error) -> String {
     let text = error.to_string();
     match text.rfind(" at line ") {
         Some(at) => format!("{} (column {})", &text[..at], error.column()),

@@ -8,8 +8,8 @@
 //! | [`recording`] | converts a run's messages, state changes and output to trace lines |
 //! | [`compile`] | combines a run's report and recording into a trace |
 //! | [`mod@file`] | writes and reads the lines |
-//! | [`sound`] | checks whether records are consistent |
-//! | [`played`] | reads the output of `--json` |
+//! | [`validate`] | checks whether records are consistent |
+//! | [`run_results`] | reads the output of `--json` |
 //! | [`results`] | the results of a run as one JSON object, for `--json` and for a trace's last line |
 //!
 //! This module must not depend on the replica's code, except for the formats of its messages and state reports
@@ -17,11 +17,11 @@
 
 pub mod compile;
 pub mod file;
-pub mod played;
 pub mod record;
 pub mod recording;
 pub mod results;
-pub mod sound;
+pub mod run_results;
+pub mod validate;
 
 pub use record::{End, Output, Record, Start, State, Trace, Violation};
 pub use recording::Recording;

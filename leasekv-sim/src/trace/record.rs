@@ -38,7 +38,7 @@ pub struct Trace {
 
 impl Trace {
     /// Creates a trace that contains only the first record.
-    pub fn begin(start: Start) -> Trace {
+    pub fn new(start: Start) -> Trace {
         Trace {
             start,
             messages: Vec::new(),
@@ -115,7 +115,7 @@ pub struct State {
 impl State {
     /// Returns the state change that marks a replica's restart in the trace. Until the replica reports its recovered
     /// state, the trace shows it as a follower with its old term and an empty log.
-    pub fn of_new_life(replica: Id, time_ns: u64) -> State {
+    pub fn after_restart(replica: Id, time_ns: u64) -> State {
         State {
             time_ns,
             replica,

@@ -46,17 +46,17 @@ impl Recording {
 }
 
 /// Returns a datagram as a JSON value. A datagram that is not valid JSON is wrapped in a JSON string.
-pub fn raw(bytes: &[u8]) -> Box<RawValue> {
+pub fn to_raw_json(bytes: &[u8]) -> Box<RawValue> {
     let text = String::from_utf8_lossy(bytes);
     // A trace record must fit on one line. So store multi-line JSON as a string, which escapes the line breaks.
     let one_line = !text.contains(['\n', '\r']);
     match serde_json::from_str::<Box<RawValue>>(&text) {
         Ok(value) if one_line => value,
-        _ => written(&text),
+        _ => serialize_raw(&text),
     }
 }
 
-fn written<T: serde::Serialize + ?Sized>(value: &T) -> Box<RawValue> {
+fn serialize_raw<T: serde::Serialize + ?Sized>(value: &T) -> Box<RawValue> {
     serde_json::value::to_raw_value(value).expect("plain values can be written")
 }
 
@@ -68,14 +68,14 @@ fn datagram<P>(
     let (from, to) = (message.from, message.to);
     match &message.data {
         Data::Peer(payload) => peer(from, to, payload),
-        Data::Request(request) => raw(&datagram::write(request, to)),
+        Data::Request(request) => to_raw_json(&datagram::encode(request, to)),
         Data::Answer { leader, value } => {
             let mut datagram = json!({"src": from, "dst": to, "leader": leader,
                 "type": message.kind, "MID": message.mid});
             if let Some(value) = value {
                 datagram["value"] = value.as_str().into();
             }
-            written(&datagram)
+            serialize_raw(&datagram)
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::config::{Config, Metric};
-use crate::record::lateness::{Lateness, Waiter};
+use crate::record::host_delays::{HostDelays, Waiter};
 use crate::record::observed::Phase;
 use crate::record::stats::{mean, percentile};
 use crate::verdict::costs;
@@ -22,13 +22,13 @@ const MAX_LISTED: usize = 200;
 /// milliseconds. Statistics about answers are `null` if there were no answers. The less obvious fields are:
 ///
 /// - `linearizable`: `null` if the history was not checked or the check took too long
-/// - `late`: signs that the host machine was overloaded, such as stalls; `null` if there were none
+/// - `host_delays`: signs that the host machine was overloaded, such as stalls; `null` if there were none
 /// - `reachable`: for each metric, the grade that ideal replicas would have earned, given this run's faults
 /// - `doomed`: the number of request messages whose receiver was killed before it could answer
 /// - `bursts`: a histogram of how many requests the simulator sent in each iteration of its main loop
 /// - `bursts_with_events`: like `bursts`, but events such as faults are counted too
 /// - `jobs`: the number of simulations that ran in parallel
-pub fn object(report: &Report) -> Value {
+pub fn to_json(report: &Report) -> Value {
     let Report {
         config,
         counters,
@@ -50,7 +50,7 @@ pub fn object(report: &Report) -> Value {
             // All metrics except the latency are integers.
             (_, Some(number)) => json!(number as u64),
         }),
-        "linearizable": report.linearizability.known(),
+        "linearizable": report.linearizability.is_linearizable(),
         "thresholds": by_metric(&|index| json!(config.benchmarks[index])),
         "tiers": by_metric(&|index| json!(verdict.tiers[index].number())),
         "reachable": by_metric(&|index| json!(verdict.reachable[index].number())),
@@ -66,8 +66,8 @@ pub fn object(report: &Report) -> Value {
         "doomed": evidence.doomed,
         "bursts": counters.bursts,
         "bursts_with_events": counters.bursts_with_events,
-        "late": late(&report.lateness),
-        "jobs": report.lateness.others + 1,
+        "late": host_delays(&report.host_delays),
+        "jobs": report.host_delays.concurrent_runs + 1,
         "get_failures": counters.get_failures,
         "put_failures": counters.put_failures,
         "generated_get": counters.generated_get,
@@ -82,7 +82,7 @@ pub fn object(report: &Report) -> Value {
         "cut": counters.cut,
         "client_lost": counters.client_lost,
         "leader": report.leader,
-        "duration_s": report.lasted.as_secs_f64(),
+        "duration_s": report.duration.as_secs_f64(),
     });
     object["causes"] = json!(report.causes);
     object["messages_by_phase"] = phases(report);
@@ -93,8 +93,13 @@ pub fn object(report: &Report) -> Value {
 
 /// Returns the line that `--json` writes for a run. `command` is the command line that reproduces the run, and
 /// `violation` describes the first correctness violation, if any.
-pub fn line(report: &Report, is_virtual: bool, command: &str, violation: Option<&str>) -> String {
-    let mut object = object(report);
+pub fn json_line(
+    report: &Report,
+    is_virtual: bool,
+    command: &str,
+    violation: Option<&str>,
+) -> String {
+    let mut object = to_json(report);
     object["virtual"] = json!(is_virtual);
     object["command"] = json!(command);
     object["violation"] = json!(violation);
@@ -103,7 +108,12 @@ pub fn line(report: &Report, is_virtual: bool, command: &str, violation: Option<
 
 /// Returns the `--json` line for a virtual-time run in which a replica panicked. The line has no metrics, because the
 /// run was aborted.
-pub fn line_of_panic(config: &Config, seed: u64, command: &str, violation: Option<&str>) -> String {
+pub fn json_line_of_panic(
+    config: &Config,
+    seed: u64,
+    command: &str,
+    violation: Option<&str>,
+) -> String {
     let object = json!({
         "config": config.name, "seed": seed, "passed": false, "jobs": 1,
         "virtual": true, "command": command, "violation": violation,
@@ -154,11 +164,11 @@ fn unanswered(report: &Report) -> Value {
 }
 
 /// Reports signs of an overloaded host: stalls, waits for a CPU, and full socket buffers. `null` if there were none.
-fn late(lateness: &Lateness) -> Value {
-    if lateness.is_none() {
+fn host_delays(delays: &HostDelays) -> Value {
+    if delays.is_empty() {
         return Value::Null;
     }
-    let waits = lateness.waits.iter().map(|(who, time)| {
+    let waits = delays.cpu_waits.iter().map(|(who, time)| {
         let who = match who {
             Waiter::Simulator => "simulator".to_owned(),
             Waiter::Replica(id) => id.to_string(),
@@ -166,10 +176,10 @@ fn late(lateness: &Lateness) -> Value {
         (who, json!(milliseconds(*time)))
     });
     json!({
-        "turns": lateness.turns,
-        "by_ms": milliseconds(lateness.by),
-        "overflowed_here": lateness.overflowed_here,
-        "overflowed_there": lateness.overflowed_there,
+        "turns": delays.stalls,
+        "by_ms": milliseconds(delays.longest_stall),
+        "overflowed_here": delays.simulator_overflows,
+        "overflowed_there": delays.replica_overflows,
         "waits_ms": waits.collect::<serde_json::Map<_, _>>(),
     })
 }

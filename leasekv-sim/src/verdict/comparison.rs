@@ -1,7 +1,7 @@
 //! Compares runs with earlier runs of the same configs, and finds the metrics that have become better or worse.
 //!
 //! A change is reported only if it passes two tests:
-//! - It is statistically significant. [`CHANCE`] is the significance level for all comparisons together.
+//! - It is statistically significant. [`SIGNIFICANCE_LEVEL`] is the significance level for all comparisons together.
 //! - The mean has moved by a minimum percentage. Otherwise, with enough runs, even tiny changes would be reported.
 //!
 //! This module must not depend on where the runs come from.
@@ -9,21 +9,21 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::noise::{self, Difference};
+use super::noise::{self, TestResult};
 use super::samples::{Sample, Sweep};
 use super::scoring;
 
 /// The overall significance level: the accepted risk of reporting noise as a change. It is divided evenly among all
 /// compared metrics (Bonferroni correction).
-pub const CHANCE: f64 = 0.01;
+pub const SIGNIFICANCE_LEVEL: f64 = 0.01;
 /// A metric's mean must change by at least this fraction to be reported.
-const LEAST_EFFECT: f64 = 0.01;
+const MIN_EFFECT: f64 = 0.01;
 /// A latency measured in real time must change by at least this fraction to be reported. The threshold is high because
 /// such latencies vary with the machine's load.
-const LEAST_EFFECT_OF_REAL_TIMES: f64 = 0.10;
+const MIN_REAL_TIME_EFFECT: f64 = 0.10;
 
 /// The metrics to compare, each as (name, whether it is a time, how to read it from a run). Lower values are better.
-const METRICS: [(&str, bool, Value); 9] = [
+const METRICS: [(&str, bool, MetricFn); 9] = [
     ("failed runs", false, |it| {
         Some(f64::from(u8::from(!it.passed)))
     }),
@@ -44,7 +44,7 @@ const METRICS: [(&str, bool, Value); 9] = [
 ];
 
 /// Extracts a metric's value from a run.
-type Value = fn(&Sample) -> Option<f64>;
+type MetricFn = fn(&Sample) -> Option<f64>;
 
 /// A change in a metric that is both statistically significant and large enough to report.
 #[derive(Clone, Debug, PartialEq)]
@@ -78,12 +78,12 @@ pub struct Comparison {
     /// The number of comparisons that were made. Each compares one metric of one config.
     pub compared: usize,
     /// The configs that have no earlier runs to compare with.
-    pub unknown: Vec<String>,
+    pub without_baseline: Vec<String>,
     /// The configs whose latencies were not compared, because the earlier and the new runs differ in their clock (real
     /// or virtual) or in how many ran in parallel.
-    pub without_times: Vec<String>,
+    pub without_latencies: Vec<String>,
     /// The configs that have too few runs to show a significant change, and how many runs each would need.
-    pub too_few: Option<(Vec<String>, usize)>,
+    pub too_few_runs: Option<(Vec<String>, usize)>,
 }
 
 /// Compares the runs in `now` with those in `before`, config by config. If `before` has all the seeds of `now`, or vice
@@ -91,19 +91,19 @@ pub struct Comparison {
 pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
     let mut result = Comparison::default();
     let mut found: Vec<Change> = Vec::new();
-    let mut most: Vec<(String, usize)> = Vec::new();
+    let mut run_counts: Vec<(String, usize)> = Vec::new();
     for sweep in now {
         let Some(earlier) = before.iter().find(|it| it.config == sweep.config) else {
-            result.unknown.push(sweep.config.clone());
+            result.without_baseline.push(sweep.config.clone());
             continue;
         };
-        let has_times = earlier.way == sweep.way;
+        let has_times = earlier.run_mode == sweep.run_mode;
         if !has_times {
-            result.without_times.push(sweep.config.clone());
+            result.without_latencies.push(sweep.config.clone());
         }
         let pairs = pairs(&earlier.samples, &sweep.samples);
         let fewest = earlier.samples.len().min(sweep.samples.len());
-        most.push((sweep.config.clone(), fewest));
+        run_counts.push((sweep.config.clone(), fewest));
         for (metric, is_time, value) in METRICS {
             if is_time && !has_times {
                 continue;
@@ -113,15 +113,15 @@ pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
                 continue;
             };
             result.compared += 1;
-            let least = match is_time && !sweep.way.is_virtual {
-                true => LEAST_EFFECT_OF_REAL_TIMES,
-                false => LEAST_EFFECT,
+            let least = match is_time && !sweep.run_mode.is_virtual {
+                true => MIN_REAL_TIME_EFFECT,
+                false => MIN_EFFECT,
             };
             let [was, is] = means;
             let is_large = (is - was).abs() >= least * was.abs() && is != was;
             // The significance test uses ranks, so it can find a decrease while a few outliers raise the mean. Report a
             // change only if the test and the mean agree on the direction.
-            if is_large && difference.rose == (is > was) {
+            if is_large && difference.increased == (is > was) {
                 found.push(Change {
                     config: sweep.config.clone(),
                     metric,
@@ -133,16 +133,16 @@ pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
             }
         }
     }
-    let level = CHANCE / result.compared.max(1) as f64;
+    let level = SIGNIFICANCE_LEVEL / result.compared.max(1) as f64;
     found.retain(|change| change.p < level);
     result.changes = found;
     let needed = noise::pairs_needed(level);
     // Warn about configs that have too few runs to show a change reliably, unless a change was found anyway.
     let has_changed = |config: &String| result.changes.iter().any(|it| it.config == *config);
-    most.retain(|(config, runs)| *runs < needed && !has_changed(config));
-    if !most.is_empty() {
-        let configs = most.into_iter().map(|(config, _)| config).collect();
-        result.too_few = Some((configs, needed));
+    run_counts.retain(|(config, runs)| *runs < needed && !has_changed(config));
+    if !run_counts.is_empty() {
+        let configs = run_counts.into_iter().map(|(config, _)| config).collect();
+        result.too_few_runs = Some((configs, needed));
     }
     result
 }
@@ -164,20 +164,20 @@ fn change(
     before: &Sweep,
     now: &Sweep,
     pairs: Option<&[(&Sample, &Sample)]>,
-    value: Value,
-) -> Option<([usize; 2], [f64; 2], Difference)> {
+    value: MetricFn,
+) -> Option<([usize; 2], [f64; 2], TestResult)> {
     let (was, is, difference) = match pairs {
         Some(pairs) => {
             let both = |(was, is): &(&Sample, &Sample)| value(was).zip(value(is));
             let both: Vec<(f64, f64)> = pairs.iter().filter_map(both).collect();
-            let difference = noise::of_pairs(&both);
+            let difference = noise::signed_rank_test(&both);
             let (was, is): (Vec<f64>, Vec<f64>) = both.into_iter().unzip();
             (was, is, difference)
         }
         None => {
             let values = |sweep: &Sweep| sweep.samples.iter().filter_map(value).collect();
             let (was, is): (Vec<f64>, Vec<f64>) = (values(before), values(now));
-            let difference = noise::of_groups(&was, &is);
+            let difference = noise::rank_sum_test(&was, &is);
             (was, is, difference)
         }
     };
@@ -204,22 +204,22 @@ fn ms(time: Duration) -> f64 {
 mod tests {
     use super::*;
     use crate::config::tests::config;
-    use crate::verdict::samples::Way;
+    use crate::verdict::samples::RunMode;
     use serde_json::json;
 
-    /// Creates one fake run per seed. `messages` maps the seed to the run's message count. `slow` is the median latency
-    /// in milliseconds.
-    fn sweep(seeds: std::ops::Range<u64>, messages: impl Fn(u64) -> f64, slow: f64) -> Sweep {
-        let way = Way {
+    /// Creates one fake run per seed. `messages` maps the seed to the run's message count. `latency_ms` is the median
+    /// latency in milliseconds.
+    fn sweep(seeds: std::ops::Range<u64>, messages: impl Fn(u64) -> f64, latency_ms: f64) -> Sweep {
+        let way = RunMode {
             is_virtual: false,
-            at_a_time: 1,
+            jobs: 1,
         };
         let sample = |seed: u64| Sample {
             values: [
                 Some(messages(seed)),
                 Some(0.0),
                 Some(0.0),
-                Some(0.001 * slow),
+                Some(0.001 * latency_ms),
             ],
             passed: true,
             violation: None,
@@ -242,7 +242,7 @@ mod tests {
         assert_eq!(compare(&before, &before).changes, []);
         let others = compare(&before, &[sweep(40..80, spread, 1.0)]);
         assert_eq!(others.changes, []);
-        assert_eq!((others.compared, others.too_few), (6, None));
+        assert_eq!((others.compared, others.too_few_runs), (6, None));
     }
 
     #[test]
@@ -276,21 +276,21 @@ mod tests {
         let found = compare(&before, std::slice::from_ref(&slow));
         assert_eq!(found.changes[0].metric, "median latency (ms)");
         let crowded = Sweep {
-            way: Way {
+            run_mode: RunMode {
                 is_virtual: false,
-                at_a_time: 8,
+                jobs: 8,
             },
             ..slow
         };
         let found = compare(&before, &[crowded]);
-        assert_eq!((found.changes.len(), found.without_times.len()), (0, 1));
+        assert_eq!((found.changes.len(), found.without_latencies.len()), (0, 1));
     }
 
     #[test]
     fn few_runs_that_show_a_change_are_not_called_too_few() {
         let before = [sweep(0..8, spread, 1.0)];
         let found = compare(&before, &[sweep(100..160, |seed| 9.0 * spread(seed), 1.0)]);
-        assert_eq!((found.changes.len(), found.too_few), (1, None));
+        assert_eq!((found.changes.len(), found.too_few_runs), (1, None));
     }
 
     #[test]
@@ -298,9 +298,9 @@ mod tests {
         let before = [sweep(0..5, spread, 1.0)];
         let found = compare(&before, &[sweep(0..5, |seed| 9.0 * spread(seed), 1.0)]);
         assert_eq!(found.changes, []);
-        assert!(found.too_few.is_some_and(|(_, needed)| needed > 5));
+        assert!(found.too_few_runs.is_some_and(|(_, needed)| needed > 5));
         let mut other = sweep(0..5, spread, 1.0);
         other.config = "other".to_owned();
-        assert_eq!(compare(&before, &[other]).unknown, ["other"]);
+        assert_eq!(compare(&before, &[other]).without_baseline, ["other"]);
     }
 }

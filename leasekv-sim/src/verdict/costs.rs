@@ -1,19 +1,19 @@
 //! Explains why a run missed the best possible grade for a metric. Depending on the metric, the explanation lists
 //! message counts, duplicate answers or unanswered requests.
 
-use super::causes::{by_count, list, milliseconds, plural, seconds};
+use super::causes::{by_count, join_with_and, milliseconds, plural, seconds};
 use super::report::Report;
 use super::scoring::lost_tiers;
 use crate::config::Metric;
 use crate::record::journal::Fate;
-use crate::record::observed::{Phase, SeenType, Unanswered};
+use crate::record::observed::{MessageTypeCounts, Phase, Unanswered};
 
 /// The maximum number of items, such as duplicate answers, that an explanation lists.
-const SHOWN: usize = 3;
+const MAX_SHOWN: usize = 3;
 
 /// Explains in a few lines why the run missed the best possible grade for `metric`. Returns no lines if the run got
 /// that grade, or if the metric is the latency.
-pub fn lines(report: &Report, metric: Metric) -> Vec<String> {
+pub fn explain(report: &Report, metric: Metric) -> Vec<String> {
     let index = Metric::ALL.iter().position(|it| *it == metric);
     let index = index.expect("it is one of all");
     let tier = report.verdict.tiers[index];
@@ -30,7 +30,7 @@ pub fn lines(report: &Report, metric: Metric) -> Vec<String> {
 
 fn messages(report: &Report) -> Vec<String> {
     let types = &report.observed.types;
-    let total: u64 = types.iter().map(SeenType::count).sum();
+    let total: u64 = types.iter().map(MessageTypeCounts::count).sum();
     let phases = Phase::ALL.iter().enumerate().map(|(at, phase)| {
         let count: u64 = types.iter().map(|it| it.phases[at]).sum();
         (phase, at, count)
@@ -38,14 +38,18 @@ fn messages(report: &Report) -> Vec<String> {
     let mut phases: Vec<_> = phases.filter(|(_, _, count)| *count > 0).collect();
     phases.sort_by_key(|(_, _, count)| std::cmp::Reverse(*count));
     let lines = phases.into_iter().map(|(phase, at, count)| {
-        let mut of: Vec<&SeenType> = by_count(types);
+        let mut of: Vec<&MessageTypeCounts> = by_count(types);
         of.sort_by_key(|it| std::cmp::Reverse(it.phases[at]));
-        let of = of.iter().filter(|it| it.phases[at] > 0).take(SHOWN);
+        let of = of.iter().filter(|it| it.phases[at] > 0).take(MAX_SHOWN);
         let of: Vec<String> = of
             .map(|it| format!("{} {}", it.kind, it.phases[at]))
             .collect();
         let share = count as f64 / total.max(1) as f64 * 100.0;
-        format!("{}: {count} ({share:.0} %): {}", phase.name(), list(&of))
+        format!(
+            "{}: {count} ({share:.0} %): {}",
+            phase.name(),
+            join_with_and(&of)
+        )
     });
     lines.collect()
 }
@@ -54,7 +58,7 @@ fn duplicates(report: &Report) -> Vec<String> {
     let all = &report.observed.duplicates;
     let mut lines: Vec<String> = all
         .iter()
-        .take(SHOWN)
+        .take(MAX_SHOWN)
         .map(|it| {
             let (first, by) = it.first;
             format!(
@@ -78,7 +82,7 @@ fn failures(report: &Report) -> Vec<String> {
         lines.push(format!("{} said fail", plural(fails, "answer")));
     }
     let all = &report.observed.unanswered;
-    lines.extend(all.iter().take(SHOWN).map(|it| {
+    lines.extend(all.iter().take(MAX_SHOWN).map(|it| {
         format!(
             "#{} ({}) was never answered, {}",
             it.request,
@@ -87,7 +91,7 @@ fn failures(report: &Report) -> Vec<String> {
         )
     }));
     let unanswered = report.evidence.unanswered_get + report.evidence.unanswered_put;
-    lines.extend(more(unanswered, all.len().min(SHOWN)));
+    lines.extend(more(unanswered, all.len().min(MAX_SHOWN)));
     lines
 }
 

@@ -18,11 +18,11 @@ pub fn operations(history: &[HistoryEvent]) -> Vec<Operation> {
     let mut operations: Vec<Operation> = Vec::with_capacity(history.len() / 2 + 1);
     // One flag per operation: whether to include it in the check. Unanswered gets are left out, and so are operations
     // that had no effect.
-    let mut counts: Vec<bool> = Vec::with_capacity(history.len() / 2 + 1);
+    let mut included: Vec<bool> = Vec::with_capacity(history.len() / 2 + 1);
     for event in history {
         if event.event == HistoryKind::Invoke {
             under_way.insert(event.mid, operations.len());
-            counts.push(event.op == Op::Put);
+            included.push(event.op == Op::Put);
             operations.push(Operation {
                 client: event.client,
                 request: event.request,
@@ -36,14 +36,14 @@ pub fn operations(history: &[HistoryEvent]) -> Vec<Operation> {
                 returned_ns: None,
             });
         } else if let Some(index) = under_way.remove(&event.mid) {
-            counts[index] = event.event == HistoryKind::Ok;
+            included[index] = event.event == HistoryKind::Ok;
             operations[index].returned_ns = Some(nanoseconds(event.time));
             if event.op == Op::Get {
                 operations[index].value = event.value.clone().flatten().unwrap_or_default();
             }
         }
     }
-    let mut counts = counts.into_iter();
+    let mut counts = included.into_iter();
     operations.retain(|_| counts.next() == Some(true));
     operations
 }
@@ -75,7 +75,7 @@ impl Linearizability {
     }
 
     /// Whether the history is linearizable, or `None` if that is not known.
-    pub fn known(&self) -> Option<bool> {
+    pub fn is_linearizable(&self) -> Option<bool> {
         match self {
             Linearizability::Unchecked | Linearizability::Undecided => None,
             Linearizability::Holds => Some(true),

@@ -8,16 +8,16 @@ use std::f64::consts::FRAC_1_SQRT_2;
 
 /// The result of a statistical test.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Difference {
+pub struct TestResult {
     /// The p-value: the probability that chance alone produces a difference at least this large.
     pub p: f64,
     /// Whether the new measurements tend to be larger than the old ones.
-    pub rose: bool,
+    pub increased: bool,
 }
 
 /// Wilcoxon's signed-rank test. Each pair is (old value, new value), from two runs with the same seed. Pairs of equal
 /// values are ignored.
-pub fn of_pairs(pairs: &[(f64, f64)]) -> Difference {
+pub fn signed_rank_test(pairs: &[(f64, f64)]) -> TestResult {
     let differences = pairs.iter().map(|(before, now)| now - before);
     let differences: Vec<f64> = differences.filter(|it| *it != 0.0).collect();
     let sizes: Vec<f64> = differences.iter().map(|it| it.abs()).collect();
@@ -31,7 +31,7 @@ pub fn of_pairs(pairs: &[(f64, f64)]) -> Difference {
 }
 
 /// The Mann-Whitney U test (Wilcoxon's rank-sum test) for independent values.
-pub fn of_groups(before: &[f64], now: &[f64]) -> Difference {
+pub fn rank_sum_test(before: &[f64], now: &[f64]) -> TestResult {
     let all: Vec<f64> = before.iter().chain(now).copied().collect();
     let ranks = ranks(&all);
     let (count, drawn) = (all.len() as f64, now.len() as f64);
@@ -47,21 +47,21 @@ pub fn of_groups(before: &[f64], now: &[f64]) -> Difference {
 /// direction.
 pub fn pairs_needed(level: f64) -> usize {
     let mut rising = Vec::new();
-    while rising.len() < 1_000 && of_pairs(&rising).p >= level {
+    while rising.len() < 1_000 && signed_rank_test(&rising).p >= level {
         rising.push((0.0, rising.len() as f64 + 1.0));
     }
     rising.len()
 }
 
-/// Calculates the two-sided p-value of a rank sum. `off` is the rank sum minus its expected value.
-fn difference(off: f64, variance: f64) -> Difference {
-    let rose = off > 0.0;
+/// Calculates the two-sided p-value of a rank sum. `deviation` is the rank sum minus its expected value.
+fn difference(deviation: f64, variance: f64) -> TestResult {
+    let increased = deviation > 0.0;
     if variance <= 0.0 {
-        return Difference { p: 1.0, rose };
+        return TestResult { p: 1.0, increased };
     }
-    let z = (off.abs() - 0.5).max(0.0) / variance.sqrt();
+    let z = (deviation.abs() - 0.5).max(0.0) / variance.sqrt();
     let p = libm::erfc(z * FRAC_1_SQRT_2);
-    Difference { p, rose }
+    TestResult { p, increased }
 }
 
 /// Returns the rank of each value, starting at 1. Equal values share the mean of their ranks.
@@ -73,7 +73,7 @@ fn ranks(values: &[f64]) -> Vec<f64> {
     for group in order.chunk_by(|&a, &b| values[a] == values[b]) {
         let last = first + group.len() - 1;
         let rank = (first + last) as f64 / 2.0 + 1.0;
-        group.iter().for_each(|&place| ranks[place] = rank);
+        group.iter().for_each(|&position| ranks[position] = rank);
         first = last + 1;
     }
     ranks
@@ -93,16 +93,19 @@ mod tests {
     fn the_p_values_are_those_of_the_textbook() {
         // The expected p-value is that of `scipy.stats.wilcoxon(range(1, 21), mode="approx", correction=True)`.
         let pairs: Vec<(f64, f64)> = (1..=20).map(|it| (0.0, f64::from(it))).collect();
-        let found = of_pairs(&pairs);
-        assert!((found.p - 9.569e-5).abs() < 1e-7 && found.rose, "{found:?}");
+        let found = signed_rank_test(&pairs);
+        assert!(
+            (found.p - 9.569e-5).abs() < 1e-7 && found.increased,
+            "{found:?}"
+        );
         let falling: Vec<(f64, f64)> = pairs.iter().map(|&(a, b)| (b, a)).collect();
-        assert!((of_pairs(&falling).p - found.p).abs() < 1e-12);
-        assert!(!of_pairs(&falling).rose);
+        assert!((signed_rank_test(&falling).p - found.p).abs() < 1e-12);
+        assert!(!signed_rank_test(&falling).increased);
         // The expected p-value is that of `scipy.stats.mannwhitneyu([1..10], [11..20], method="asymptotic")`.
         let values: Vec<f64> = (1..=20).map(f64::from).collect();
-        let found = of_groups(&values[..10], &values[10..]);
+        let found = rank_sum_test(&values[..10], &values[10..]);
         assert!(
-            (found.p - 1.8267e-4).abs() < 1e-7 && found.rose,
+            (found.p - 1.8267e-4).abs() < 1e-7 && found.increased,
             "{found:?}"
         );
     }
@@ -110,10 +113,10 @@ mod tests {
     #[test]
     fn nothing_and_no_change_are_noise() {
         for found in [
-            of_pairs(&[]),
-            of_pairs(&[(1.0, 1.0); 50]),
-            of_groups(&[1.0; 50], &[1.0; 50]),
-            of_groups(&[], &[1.0]),
+            signed_rank_test(&[]),
+            signed_rank_test(&[(1.0, 1.0); 50]),
+            rank_sum_test(&[1.0; 50], &[1.0; 50]),
+            rank_sum_test(&[], &[1.0]),
         ] {
             assert_eq!(found.p, 1.0);
         }
@@ -124,16 +127,16 @@ mod tests {
         let wild: Vec<(f64, f64)> = (0..100)
             .map(|it| (100.0, if it < 3 { 1e9 } else { 100.0 }))
             .collect();
-        assert!(of_pairs(&wild).p > 0.05);
+        assert!(signed_rank_test(&wild).p > 0.05);
         let shifted: Vec<(f64, f64)> = (0..30)
             .map(|it| (f64::from(it), f64::from(it) + 1.0))
             .collect();
-        assert!(of_pairs(&shifted).p < 1e-6);
+        assert!(signed_rank_test(&shifted).p < 1e-6);
         let alone = |it: &(f64, f64)| it.0;
         let before: Vec<f64> = shifted.iter().map(alone).collect();
         let now: Vec<f64> = shifted.iter().map(|it| it.1).collect();
         assert!(
-            of_groups(&before, &now).p > 0.05,
+            rank_sum_test(&before, &now).p > 0.05,
             "without pairs it is hidden by the spread"
         );
     }

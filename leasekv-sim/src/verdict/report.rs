@@ -5,14 +5,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::causes::{self, Cause, Seen};
+use super::causes::{self, Cause, RuleInput};
 use super::history_check::Linearizability;
 use super::scoring::{Verdict, judge};
 use crate::config::Config;
-use crate::record::ended::{Ended, Evidence};
 use crate::record::history::HistoryEvent;
-use crate::record::lateness::Lateness;
+use crate::record::host_delays::HostDelays;
 use crate::record::observed::Observed;
+use crate::record::run_data::{Evidence, RunData};
 use crate::record::stats::Counters;
 use crate::record::timeline::Timeline;
 use leasekv::id::Id;
@@ -23,7 +23,7 @@ pub struct Report {
     pub config: Arc<Config>,
     /// The seed of all random numbers.
     pub seed: u64,
-    pub lasted: Duration,
+    pub duration: Duration,
     /// `false` if the run was aborted: by Ctrl-C, a broken invariant, a panic or the limit of steps.
     pub complete: bool,
     /// The replica that the simulator believed to be the leader when the run ended, or [`Id::UNKNOWN`].
@@ -46,62 +46,62 @@ pub struct Report {
     /// The history that the clients saw, if it was kept.
     pub history: Option<Vec<HistoryEvent>>,
     /// Delays caused by an overloaded host. There are none in virtual time.
-    pub lateness: Lateness,
+    pub host_delays: HostDelays,
     /// Leaders, faults and waiting requests over time.
     pub timeline: Timeline,
 }
 
 impl Report {
     /// Evaluates a finished run: computes its verdict, checks linearizability, and diagnoses any failure.
-    pub fn of(ended: Ended) -> Report {
+    pub fn of(run: RunData) -> Report {
         // The history is not checked if the run was interrupted, or if no request was completed.
-        let linearizability = match &ended.history {
-            Some(history) if ended.complete && ended.counters.completed > 0 => {
+        let linearizability = match &run.history {
+            Some(history) if run.complete && run.counters.completed > 0 => {
                 Linearizability::of(history)
             }
             _ => Linearizability::Unchecked,
         };
-        let verdict = judge(&ended.config, &ended.counters, &ended.evidence);
-        let causes = causes::causes(&Seen {
-            config: &ended.config,
-            lasted: ended.lasted,
-            counters: &ended.counters,
-            found: &ended.evidence,
-            observed: &ended.observed,
+        let verdict = judge(&run.config, &run.counters, &run.evidence);
+        let causes = causes::causes(&RuleInput {
+            config: &run.config,
+            duration: run.duration,
+            counters: &run.counters,
+            evidence: &run.evidence,
+            observed: &run.observed,
             verdict: &verdict,
             linearizability: &linearizability,
         });
         Report {
             verdict,
             causes,
-            observed: ended.observed,
-            config: ended.config,
-            seed: ended.seed,
-            lasted: ended.lasted,
-            complete: ended.complete,
-            leader: ended.leader,
-            counters: ended.counters,
-            evidence: ended.evidence,
-            warnings: ended.warnings,
+            observed: run.observed,
+            config: run.config,
+            seed: run.seed,
+            duration: run.duration,
+            complete: run.complete,
+            leader: run.leader,
+            counters: run.counters,
+            evidence: run.evidence,
+            warnings: run.warnings,
             linearizability,
-            history: ended.history,
-            lateness: ended.lateness,
-            timeline: ended.timeline,
+            history: run.history,
+            host_delays: run.host_delays,
+            timeline: run.timeline,
         }
     }
 
-    pub fn is_disproved(&self) -> bool {
-        self.linearizability.known() == Some(false)
+    pub fn violates_linearizability(&self) -> bool {
+        self.linearizability.is_linearizable() == Some(false)
     }
 
     /// Whether the run passed and no linearizability violation was found.
-    pub fn is_good(&self) -> bool {
-        self.passed() && !self.is_disproved()
+    pub fn passed_without_violation(&self) -> bool {
+        self.passed() && !self.violates_linearizability()
     }
 
     /// The main reason why the run failed. `None` if it did not fail, or was interrupted.
-    pub fn why(&self) -> Option<&Cause> {
-        let failed = self.complete && !self.is_good();
+    pub fn main_cause(&self) -> Option<&Cause> {
+        let failed = self.complete && !self.passed_without_violation();
         self.causes.first().filter(|_| failed)
     }
 

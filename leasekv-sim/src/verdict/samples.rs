@@ -24,7 +24,7 @@ pub struct Sample {
     /// Whether the run passed under the university course's rules and broke no consensus invariant.
     pub passed: bool,
     /// The main problem found in the run, or empty if there was none. For a failed run, this says why it failed.
-    pub why: String,
+    pub main_cause: String,
     /// The first broken invariant, wrong answer or non-linearizable history in the run, if any.
     pub violation: Option<String>,
     /// The number of client messages that got no answer because the receiver was killed before it had time to respond.
@@ -41,10 +41,10 @@ pub struct Sample {
 
 /// How a series of runs was executed. The latencies of two series are comparable only if these settings match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Way {
+pub struct RunMode {
     pub is_virtual: bool,
     /// The number of runs executed in parallel. Parallel runs compete for the machine, which can affect latencies.
-    pub at_a_time: usize,
+    pub jobs: usize,
 }
 
 /// Many runs of one config.
@@ -56,7 +56,7 @@ pub struct Sweep {
     pub benchmarks: [[f64; 3]; 4],
     /// The shell command for repeating one of the runs. A seed option must still be appended.
     pub command: String,
-    pub way: Way,
+    pub run_mode: RunMode,
     pub samples: Vec<Sample>,
 }
 
@@ -71,7 +71,7 @@ impl Sample {
             tiers: report.verdict.tiers,
             reachable: report.verdict.reachable,
             passed: report.passed() && broken.is_none(),
-            why: report
+            main_cause: report
                 .causes
                 .first()
                 .map_or_else(String::new, |cause| cause.text.clone()),
@@ -87,16 +87,16 @@ impl Sample {
         }
     }
 
-    /// The result of a run in which a replica panicked. `said` is the panic message.
-    pub fn of_panic(seed: u64, said: String) -> Sample {
+    /// The result of a run in which a replica panicked. `message` is the panic message.
+    pub fn of_panic(seed: u64, message: String) -> Sample {
         Sample {
             seed,
             values: [None; 4],
             tiers: [Tier::None; 4],
             reachable: [Tier::Bonus; 4],
             passed: false,
-            why: String::new(),
-            violation: Some(format!("a core stopped: {}", said.replace('\n', " "))),
+            main_cause: String::new(),
+            violation: Some(format!("a core stopped: {}", message.replace('\n', " "))),
             doomed: 0,
             request_latency: None,
             outages: Vec::new(),
@@ -108,12 +108,12 @@ impl Sample {
 
 impl Sweep {
     /// Starts an empty series of runs for `config`.
-    pub fn new(config: &Config, command: String, way: Way) -> Sweep {
+    pub fn new(config: &Config, command: String, run_mode: RunMode) -> Sweep {
         Sweep {
             config: config.name.clone(),
             benchmarks: config.benchmarks,
             command,
-            way,
+            run_mode,
             samples: Vec::new(),
         }
     }

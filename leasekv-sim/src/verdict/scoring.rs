@@ -3,7 +3,7 @@
 //! The verdict must depend only on the config and on the run's `Counters` and `Evidence`.
 
 use crate::config::Config;
-use crate::record::ended::Evidence;
+use crate::record::run_data::Evidence;
 use crate::record::stats::Counters;
 
 /// The grade that a run earns for one metric, such as latency.
@@ -123,7 +123,7 @@ pub fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdi
 /// Ideal replicas never answer twice, cause no avoidable failures, and send only the minimum number of messages that a
 /// run needs to pass.
 fn reachable(config: &Config, counters: &Counters, evidence: &Evidence) -> [Tier; 4] {
-    let least = least_msgs(config).ceil();
+    let least = min_messages(config).ceil();
     let best = Counters {
         total_msgs: least as u64,
         generated_get: counters.generated_get,
@@ -132,8 +132,8 @@ fn reachable(config: &Config, counters: &Counters, evidence: &Evidence) -> [Tier
         ..Counters::default()
     };
     let stored = Evidence {
-        stored: true,
-        somebody_leads: true,
+        any_put_acknowledged: true,
+        has_leader: true,
         ..Evidence::default()
     };
     if !errors(config, &best, &stored).is_empty() {
@@ -145,7 +145,7 @@ fn reachable(config: &Config, counters: &Counters, evidence: &Evidence) -> [Tier
 
 /// The minimum number of messages that the replicas must exchange for the run to pass: one for each replica and each
 /// expected put, less the share that batching is allowed to save.
-pub(super) fn least_msgs(config: &Config) -> f64 {
+pub(super) fn min_messages(config: &Config) -> f64 {
     f64::from(config.requests)
         * config.replicas as f64
         * (1.0 - config.mix)
@@ -165,17 +165,17 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         }
     }
     if config.requests == 0 {
-        if !evidence.somebody_leads {
+        if !evidence.has_leader {
             errors.push("nobody leads: no replica named a leader in its messages".to_owned());
         }
-    } else if !evidence.stored {
+    } else if !evidence.any_put_acknowledged {
         errors.push("no state was stored: no put was answered with ok".to_owned());
     }
     // If a replica has died, that explains why the run ended early, and no other error is needed.
-    if evidence.not_made > 0 && evidence.deaths.is_empty() {
+    if evidence.unsent > 0 && evidence.deaths.is_empty() {
         errors.push(format!(
             "the run was cut off: {} of the {} requests were never made",
-            evidence.not_made, config.requests
+            evidence.unsent, config.requests
         ));
     }
     let mut at_most = |what: &str, number: u64, of: u64, fraction: f64, made: &str| {
@@ -205,7 +205,7 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
     // have answered.
     let unanswered = evidence.unanswered_get + evidence.unanswered_put;
     let all_answered = evidence.unanswered_put == 0 || unanswered <= evidence.doomed;
-    let without_key = match evidence.stored && !all_answered {
+    let without_key = match evidence.any_put_acknowledged && !all_answered {
         true => counters.failed_to_generate_get,
         false => 0,
     };
@@ -216,13 +216,13 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         config.maximum_get_generation_fail_fraction,
         "gets drawn",
     );
-    let least_msgs = least_msgs(config);
-    if evidence.stored && (counters.total_msgs as f64) < least_msgs {
+    let min_messages = min_messages(config);
+    if evidence.any_put_acknowledged && (counters.total_msgs as f64) < min_messages {
         errors.push(format!(
             "{} messages between replicas: replication takes at least {}",
             counters.total_msgs,
             // Round up, because the number of messages is an integer.
-            least_msgs.ceil()
+            min_messages.ceil()
         ));
     }
     errors
@@ -254,7 +254,7 @@ mod tests {
             ..Counters::default()
         };
         let evidence = Evidence {
-            stored: true,
+            any_put_acknowledged: true,
             ..Evidence::default()
         };
         (config, counters, evidence)
@@ -263,9 +263,9 @@ mod tests {
     #[test]
     fn without_requests_it_is_enough_that_somebody_leads() {
         let config = config(json!({"requests": 0}));
-        let errors = |somebody_leads| {
+        let errors = |has_leader| {
             let evidence = Evidence {
-                somebody_leads,
+                has_leader,
                 ..Evidence::default()
             };
             judge(&config, &Counters::default(), &evidence).errors
@@ -323,7 +323,7 @@ mod tests {
     fn each_rule_of_correctness_fails_just_beyond_its_limit() {
         assert!(error_of(|counters, _| counters.incorrect = 1).contains("1 incorrect"));
         assert!(error_of(|_, evidence| evidence.deaths = vec!["died".into()]).contains("died"));
-        assert!(error_of(|_, evidence| evidence.stored = false).contains("no state"));
+        assert!(error_of(|_, evidence| evidence.any_put_acknowledged = false).contains("no state"));
         // With 5 gets and 5 puts, the limits are:
         // - at most 1 unanswered get (0.2 × 5)
         // - at most 2 unanswered puts (0.4 × 5)

@@ -15,13 +15,17 @@ pub struct Violation {
     /// The time of the violation, measured from the start of the run.
     pub time: Duration,
     /// A description of the violation, including the replicas and log positions involved.
-    pub what: String,
+    pub description: String,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.time.as_secs_f64();
-        write!(f, "{} at {seconds:.6} s: {}", self.promise, self.what)
+        write!(
+            f,
+            "{} at {seconds:.6} s: {}",
+            self.promise, self.description
+        )
     }
 }
 

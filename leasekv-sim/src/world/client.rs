@@ -71,7 +71,7 @@ pub struct WrongGet {
     /// The source of the wrong value, such as a refused put or a put to another key.
     pub origin: Origin,
     /// The request number of the put that wrote the expected value.
-    pub current: u32,
+    pub expected_put: u32,
 }
 
 /// The settings for the simulated clients.
@@ -128,9 +128,9 @@ struct Request {
     op: Op,
     key: Arc<str>,
     value: Option<Arc<str>>,
-    made: Duration,
+    started: Duration,
     /// The time at which the request was answered with `ok`.
-    done: Option<Duration>,
+    completed: Option<Duration>,
     /// Whether a replica has ever answered this request with `redirect` or `fail`.
     refused: bool,
 }
@@ -139,7 +139,7 @@ struct Request {
 struct Attempt {
     request: u32,
     client: usize,
-    made: Duration,
+    sent: Duration,
     state: AttemptState,
     /// Whether the replica had no chance to answer: the simulator delivered the request and killed the replica in the
     /// same round of its main loop.
@@ -157,7 +157,7 @@ pub struct Unanswered {
 
 /// The random choices that make up one get or put. They depend only on the run's seed and the request's number, not on
 /// earlier answers.
-struct Draft {
+struct RandomChoices {
     client: usize,
     wants_get: bool,
     wants_new_key: bool,
@@ -198,15 +198,15 @@ impl Clients {
 
     /// Counts the gets that the workload plans for the request numbers `0..requests`. Fewer may actually be sent: a
     /// client with no key to read yet sends a put instead.
-    pub fn gets_drawn(&self, requests: u32) -> u32 {
-        let gets = (0..requests).filter(|&number| self.draft(number).wants_get);
+    pub fn planned_gets(&self, requests: u32) -> u32 {
+        let gets = (0..requests).filter(|&number| self.random_choices(number).wants_get);
         u32::try_from(gets.count()).expect("no more than there are requests")
     }
 
-    fn draft(&self, number: u32) -> Draft {
+    fn random_choices(&self, number: u32) -> RandomChoices {
         // Draw every random value, needed or not, so that no choice depends on the outcome of another.
         let mut rng = Stream::Workload(number).rng(self.seed);
-        Draft {
+        RandomChoices {
             client: rng.random_range(0..self.clients.len()),
             wants_get: rng.random_bool(self.workload.mix),
             wants_new_key: rng.random_bool(0.5),
@@ -223,13 +223,13 @@ impl Clients {
         counters: &mut Counters,
     ) -> Dispatch {
         let number = u32::try_from(self.requests.len()).unwrap_or(u32::MAX);
-        let Draft {
+        let RandomChoices {
             client: chosen,
             wants_get,
             wants_new_key,
             which_key,
             mut rng,
-        } = self.draft(number);
+        } = self.random_choices(number);
         let client = &self.clients[chosen];
         let pick = |keys: usize| ((which_key * keys as f64) as usize).min(keys - 1);
         let own_key =
@@ -263,16 +263,16 @@ impl Clients {
             op,
             key,
             value,
-            made: now,
-            done: None,
+            started: now,
+            completed: None,
             refused: false,
         });
-        self.attempt(number, now, alive)
+        self.start_attempt(number, now, alive)
     }
 
     /// Handles a replica's answer to a client. `leader` is the replica that the answer names as the leader. `alive[i]`
     /// is whether replica `i` is alive.
-    pub fn hear(
+    pub fn receive(
         &mut self,
         answer: &Answer<'_>,
         leader: Id,
@@ -281,7 +281,7 @@ impl Clients {
         counters: &mut Counters,
     ) -> Reaction {
         let known =
-            Mid::read(&answer.mid).and_then(|mid| Some((mid, self.attempts.get_mut(&mid)?)));
+            Mid::parse(&answer.mid).and_then(|mid| Some((mid, self.attempts.get_mut(&mid)?)));
         let Some((mid, attempt)) = known else {
             let mid = quoted(&answer.mid);
             return Reaction::Unexpected(format!("answer to an unknown MID {mid}"));
@@ -311,7 +311,7 @@ impl Clients {
         let number = attempt.request;
         counters
             .answer_latencies
-            .push(now.saturating_sub(attempt.made));
+            .push(now.saturating_sub(attempt.sent));
         self.clients[answer.client].leader = leader;
         self.record(
             now,
@@ -327,15 +327,15 @@ impl Clients {
             (AnswerKind::Ok, _) => self.complete(number, answer.value.as_deref(), now, counters),
             (AnswerKind::Redirect, _) => {
                 counters.redirects += 1;
-                Reaction::Retry(self.attempt(number, now, alive))
+                Reaction::Retry(self.start_attempt(number, now, alive))
             }
             (AnswerKind::Fail, Op::Get) => {
                 counters.get_failures += 1;
-                Reaction::Retry(self.attempt(number, now, alive))
+                Reaction::Retry(self.start_attempt(number, now, alive))
             }
             (AnswerKind::Fail, Op::Put) => {
                 counters.put_failures += 1;
-                Reaction::Retry(self.attempt(number, now, alive))
+                Reaction::Retry(self.start_attempt(number, now, alive))
             }
         }
     }
@@ -376,23 +376,23 @@ impl Clients {
         unanswered
     }
 
-    pub fn have_stored(&self) -> bool {
+    pub fn any_put_acknowledged(&self) -> bool {
         self.clients.iter().any(|client| !client.keys.is_empty())
     }
 
     /// The number of gets and puts made so far, not counting retries.
-    pub fn made(&self) -> u64 {
+    pub fn request_count(&self) -> u64 {
         self.requests.len() as u64
     }
 
     /// Returns each request's start time and completion time (`None` if it is unfinished).
-    pub fn times(&self) -> Vec<(Duration, Option<Duration>)> {
-        let times = |request: &Request| (request.made, request.done);
+    pub fn request_times(&self) -> Vec<(Duration, Option<Duration>)> {
+        let times = |request: &Request| (request.started, request.completed);
         self.requests.iter().map(times).collect()
     }
 
     /// The number of requests sent, including retries.
-    pub fn attempts(&self) -> usize {
+    pub fn attempt_count(&self) -> usize {
         self.attempts.len()
     }
 
@@ -401,7 +401,7 @@ impl Clients {
         self.history
     }
 
-    fn attempt(&mut self, number: u32, now: Duration, alive: &[bool]) -> Dispatch {
+    fn start_attempt(&mut self, number: u32, now: Duration, alive: &[bool]) -> Dispatch {
         let request = &self.requests[number as usize];
         let known = self.clients[request.client].leader;
         let living = |replica: &usize| alive.get(*replica) == Some(&true);
@@ -431,7 +431,7 @@ impl Clients {
             Attempt {
                 request: number,
                 client,
-                made: now,
+                sent: now,
                 state: AttemptState::Open,
                 doomed: false,
             },
@@ -452,11 +452,11 @@ impl Clients {
         counters: &mut Counters,
     ) -> Reaction {
         let request = &mut self.requests[number as usize];
-        request.done = Some(now);
+        request.completed = Some(now);
         counters.completed += 1;
         counters
             .request_latencies
-            .push(now.saturating_sub(request.made));
+            .push(now.saturating_sub(request.started));
         let client = &mut self.clients[request.client];
         if let Some(value) = &request.value {
             let key = Arc::clone(&request.key);
@@ -501,20 +501,20 @@ impl Clients {
         let puts = self.requests.iter().zip(0..);
         let puts = puts.filter(|(it, _)| it.op == Op::Put && it.client == get.client);
         let to_key = puts.clone().filter(|(it, _)| it.key == get.key);
-        let (_, current) = to_key.clone().max_by_key(|(it, _)| it.done)?;
+        let (_, expected_put) = to_key.clone().max_by_key(|(it, _)| it.completed)?;
         let same = |(it, _): &(&Request, u32)| it.value.as_deref() == Some(value);
         let origin = match (to_key.filter(same).last(), puts.clone().find(same)) {
-            _ if value.is_empty() => Origin::Nothing,
-            (Some((put, at)), _) if put.done.is_some() => Origin::Replaced(at),
+            _ if value.is_empty() => Origin::Empty,
+            (Some((put, at)), _) if put.completed.is_some() => Origin::Overwritten(at),
             (Some((put, at)), _) if put.refused => Origin::Refused(at),
-            (Some((_, at)), _) => Origin::Open(at),
+            (Some((_, at)), _) => Origin::Pending(at),
             (None, Some((_, at))) => Origin::OtherKey(at),
             (None, None) => Origin::Unknown,
         };
         Some(WrongGet {
             request: number,
             origin,
-            current,
+            expected_put,
         })
     }
 

@@ -6,30 +6,30 @@
 //! | file | contents | must never |
 //! | --- | --- | --- |
 //! | [`simulation`] | the whole simulation: it passes messages on, makes requests and executes events | judge a run |
-//! | [`border`] | the interface to a driver: inputs and actions | |
+//! | [`interface`] | the interface to a driver: inputs and actions | |
 //! | `output` | the actions for the driver, and the records of a run | influence a run |
 //! | [`turn`] | the state of a turn, which is a round of the simulator's main loop | route or fire anything |
-//! | [`standing`] | which replicas are alive, paused or ignored | depend on the reasons |
+//! | [`replica_states`] | which replicas are alive, paused or ignored | depend on the reasons |
 //! | [`client`] | the clients' requests, and their reactions to answers | send anything |
 //! | [`network`] | which messages are lost or blocked | deliver anything |
-//! | [`transit`] | which messages are delayed or duplicated | deliver anything |
+//! | [`message_faults`] | which messages are delayed or duplicated | deliver anything |
 //! | [`schedule`] | the times of requests and events | depend on what they do |
-//! | [`informed`] | detects puts acknowledged before a quorum could have confirmed them | influence anything |
+//! | [`put_tracker`] | detects puts acknowledged before a quorum could have confirmed them | influence anything |
 //! | [`observer`] | collects observations that help to explain the result | influence anything |
 //! | [`random`] | one stream of random numbers for each purpose, all from one seed | share a stream |
 //!
 //! This module must never use sockets, clocks, threads, files or JSON, nor depend on how replicas agree. A message
 //! between replicas is an opaque payload that is passed on unread.
 
-pub mod border;
 pub mod client;
-pub mod informed;
+pub mod interface;
+pub mod message_faults;
 pub mod network;
 pub mod observer;
 mod output;
+pub mod put_tracker;
 pub mod random;
+pub mod replica_states;
 pub mod schedule;
 pub mod simulation;
-pub mod standing;
-pub mod transit;
 pub mod turn;

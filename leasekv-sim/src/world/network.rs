@@ -18,7 +18,7 @@ use leasekv::id::Id;
 #[derive(Clone, Debug)]
 pub struct Network {
     roster: Roster,
-    drops: f64,
+    drop_rate: f64,
     rng: StreamRng,
     partition: Option<Partition>,
     /// The links that are blocked in one direction, as (sender, receiver).
@@ -41,24 +41,24 @@ impl Partition {
 }
 
 impl Network {
-    /// Creates a network without partitions that loses messages with the probability `drops`.
-    pub fn new(roster: Roster, drops: f64, seed: u64) -> Self {
+    /// Creates a network without partitions that loses messages with the probability `drop_rate`.
+    pub fn new(roster: Roster, drop_rate: f64, seed: u64) -> Self {
         Network {
             roster,
-            drops,
+            drop_rate,
             rng: Stream::Drops.rng(seed),
             partition: None,
             cuts: BTreeSet::new(),
         }
     }
 
-    /// Splits the replicas at random into a bare majority and a minority. `with` names a replica that must be in the
-    /// majority.
-    pub fn split(&mut self, with: Option<usize>, rng: &mut StreamRng) {
+    /// Splits the replicas at random into a bare majority and a minority. `in_majority` names a replica that must be in
+    /// the majority.
+    pub fn split(&mut self, in_majority: Option<usize>, rng: &mut StreamRng) {
         let replicas = self.roster.replicas();
         let mut order: Vec<usize> = (0..replicas).collect();
         order.shuffle(rng);
-        if let Some(chosen) = with {
+        if let Some(chosen) = in_majority {
             order.sort_by_key(|&replica| replica != chosen);
         }
         order.truncate(replicas / 2 + 1);
@@ -123,13 +123,13 @@ impl Network {
         let mut numbers: Vec<usize> = Vec::new();
         let mut sides: Vec<Vec<Id>> = Vec::new();
         for (replica, number) in partition.sides.iter().enumerate() {
-            let place = numbers.iter().position(|known| known == number);
-            let place = place.unwrap_or_else(|| {
+            let position = numbers.iter().position(|known| known == number);
+            let position = position.unwrap_or_else(|| {
                 numbers.push(*number);
                 sides.push(Vec::new());
                 sides.len() - 1
             });
-            sides[place].push(self.roster.replica(replica));
+            sides[position].push(self.roster.replica(replica));
         }
         let majority = partition
             .majority
@@ -148,16 +148,16 @@ impl Network {
 
     /// Decides whether a message from `src` to replica `to` gets through, is lost at random, or is blocked.
     pub fn fate(&mut self, src: Id, to: usize) -> Fate {
-        if self.stands_between(src, to) {
+        if self.is_blocked(src, to) {
             return Fate::Cut;
         }
-        if self.drops > 0.0 && self.rng.random_bool(self.drops) {
+        if self.drop_rate > 0.0 && self.rng.random_bool(self.drop_rate) {
             return Fate::Lost;
         }
         Fate::UnderWay
     }
 
-    fn stands_between(&self, src: Id, to: usize) -> bool {
+    fn is_blocked(&self, src: Id, to: usize) -> bool {
         let Some(from) = self.roster.replica_index(src) else {
             // The message has a bogus sender ID. During a partition, treat the sender as cut off from the majority.
             return self

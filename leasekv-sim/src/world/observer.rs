@@ -8,26 +8,27 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 
 use super::client::WrongGet;
-use super::informed::Puts;
+use super::put_tracker::PutTracker;
 use crate::protocol::message::{AnswerKind, Mid, Op};
 use crate::protocol::roster::Roster;
 use crate::record::journal::Fate;
 use crate::record::observed::{
-    BUSY, Death, Deposed, Duplicate, EarlyAnswer, KNOWN_DEAD, MAX_EXAMPLES, MAX_HOPS, Misdirected,
-    Observed, Phase, Redirected, SeenReplica, SeenType, TwoLeaders, Unanswered, WrongValue, push,
+    BUSY_PERIOD, DEATH_GRACE_PERIOD, Death, Deposed, Duplicate, EarlyAnswer, MAX_EXAMPLES,
+    MAX_HOPS, MessageTypeCounts, Misdirected, Observed, ObservedReplica, Phase, Redirected,
+    TwoLeaders, Unanswered, WrongValue, push_example,
 };
 use leasekv::id::Id;
 
-/// The largest number of message types that are counted separately. All others are counted as [`OTHER`].
+/// The largest number of message types that are counted separately. All others are counted as [`OTHER_TYPES`].
 const MAX_TYPES: usize = 50;
-/// The longest name of a message type, in bytes. Longer ones are counted as [`OTHER`].
+/// The longest name of a message type, in bytes. Longer ones are counted as [`OTHER_TYPES`].
 const MAX_TYPE_BYTES: usize = 160;
 /// The label in the message statistics for all message types that are not counted separately.
-const OTHER: &str = "(other)";
+const OTHER_TYPES: &str = "(other)";
 /// The grace period after a fault. Leader changes are normal during this time, and are not reported.
-const SETTLING: Duration = Duration::from_secs(2);
+const FAULT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// The observer reports two simultaneous leaders if their claims to lead alternate (A, B, A) within this time.
-const IN_TURNS: Duration = Duration::from_secs(1);
+const TWO_LEADERS_WINDOW: Duration = Duration::from_secs(1);
 /// The messages-per-second histogram covers this many seconds. All later messages share one extra bucket.
 const MAX_SECONDS: usize = 10_000;
 
@@ -35,24 +36,24 @@ const MAX_SECONDS: usize = 10_000;
 #[derive(Debug)]
 pub struct Observer {
     roster: Roster,
-    seen: Observed,
+    observed: Observed,
     /// The requests that clients have sent, by message ID. A request stays here after its `ok`, so that a duplicate
     /// answer can be matched to it.
-    asked: FxHashMap<Mid, Asked>,
+    attempts: FxHashMap<Mid, Attempt>,
     /// For each request, how often it was redirected, and its latest redirects.
     redirected: Vec<Redirected>,
     /// For each unacknowledged put, the replicas that it may have reached so far.
-    puts: Puts,
+    puts: PutTracker,
     /// The replica that claimed the leadership most recently.
-    leads: Option<usize>,
-    disturbed: Duration,
-    still: Vec<bool>,
-    busy: Option<Duration>,
+    last_claimant: Option<usize>,
+    last_fault: Duration,
+    paused: Vec<bool>,
+    last_client_activity: Option<Duration>,
 }
 
 /// One transmission of a client's request, and what became of it.
 #[derive(Debug)]
-struct Asked {
+struct Attempt {
     time: Duration,
     request: u32,
     op: Op,
@@ -63,11 +64,11 @@ struct Asked {
 
 /// The state of the cluster at the moment when a message is sent.
 #[derive(Clone, Copy, Debug)]
-pub struct Circumstance {
+pub struct ClusterState {
     /// Whether the network is partitioned, or a link is cut.
-    pub split: bool,
+    pub is_partitioned: bool,
     /// Whether the simulator knows of a leader, and that leader is alive.
-    pub led: bool,
+    pub has_leader: bool,
 }
 
 impl Observer {
@@ -75,44 +76,44 @@ impl Observer {
         let replicas = roster.replicas();
         let ids = (0..replicas).map(|at| roster.replica(at));
         Observer {
-            seen: Observed {
-                replicas: ids.map(SeenReplica::new).collect(),
+            observed: Observed {
+                replicas: ids.map(ObservedReplica::new).collect(),
                 ..Observed::default()
             },
             roster,
-            asked: FxHashMap::default(),
+            attempts: FxHashMap::default(),
             redirected: Vec::new(),
-            puts: Puts::default(),
-            leads: None,
-            disturbed: Duration::ZERO,
-            still: vec![false; replicas],
-            busy: None,
+            puts: PutTracker::default(),
+            last_claimant: None,
+            last_fault: Duration::ZERO,
+            paused: vec![false; replicas],
+            last_client_activity: None,
         }
     }
 
-    pub fn disturb(&mut self, now: Duration) {
-        self.disturbed = now;
+    pub fn note_fault(&mut self, now: Duration) {
+        self.last_fault = now;
     }
 
-    pub fn stands_still(&mut self, replica: usize, still: bool) {
-        self.still[replica] = still;
+    pub fn set_paused(&mut self, replica: usize, paused: bool) {
+        self.paused[replica] = paused;
     }
 
-    pub fn greet(&mut self, replica: usize, now: Duration) {
-        self.seen.replicas[replica].hello.get_or_insert(now);
+    pub fn note_hello(&mut self, replica: usize, now: Duration) {
+        self.observed.replicas[replica].hello.get_or_insert(now);
     }
 
     /// Records that a replica sends a message before it has sent its `hello`. `why` describes the message.
-    pub fn no_greeting(&mut self, replica: usize, why: String) {
-        let seen = &mut self.seen.replicas[replica];
-        seen.no_greeting.get_or_insert(why);
+    pub fn note_missing_hello(&mut self, replica: usize, why: String) {
+        let seen = &mut self.observed.replicas[replica];
+        seen.instead_of_hello.get_or_insert(why);
     }
 
     /// Handles a message that a replica addressed to itself. Records it only if it is an answer such as `ok`, because
     /// that was probably meant for a client.
-    pub fn speaks_to_itself(&mut self, replica: usize, kind: &str, now: Duration) {
+    pub fn note_self_addressed(&mut self, replica: usize, kind: &str, now: Duration) {
         if AnswerKind::ALL.iter().any(|it| it.name() == kind) {
-            self.seen.misdirected.get_or_insert(Misdirected {
+            self.observed.misdirected.get_or_insert(Misdirected {
                 time: now,
                 by: self.roster.replica(replica),
                 kind: kind.to_owned(),
@@ -121,89 +122,105 @@ impl Observer {
     }
 
     /// Records that `by` sent a message to `replica` before that replica had announced itself with `hello`.
-    pub fn too_early(&mut self, replica: usize, by: Id, now: Duration) {
-        let first = &mut self.seen.replicas[replica].too_early;
+    pub fn note_contact_before_hello(&mut self, replica: usize, by: Id, now: Duration) {
+        let first = &mut self.observed.replicas[replica].contacted_before_hello;
         first.get_or_insert((now, by));
     }
 
     /// Records that a planned event killed a replica.
-    pub fn killed(&mut self, replica: usize, now: Duration) {
-        self.seen.replicas[replica].killed.get_or_insert(now);
+    pub fn note_kill(&mut self, replica: usize, now: Duration) {
+        self.observed.replicas[replica].killed.get_or_insert(now);
     }
 
     /// Records that a replica restarts after a planned kill. The replica must send `hello` again.
-    pub fn started(&mut self, replica: usize, now: Duration) {
-        let seen = &mut self.seen.replicas[replica];
+    pub fn note_restart(&mut self, replica: usize, now: Duration) {
+        let seen = &mut self.observed.replicas[replica];
         (seen.started, seen.hello, seen.killed) = (now, None, None);
     }
 
     /// Records that a replica had to be killed because it did not exit when asked to.
-    pub fn had_to_be_killed(&mut self, replica: usize, now: Duration) {
-        let stubborn = &mut self.seen.replicas[replica].stubborn;
+    pub fn note_ignored_sigterm(&mut self, replica: usize, now: Duration) {
+        let stubborn = &mut self.observed.replicas[replica].ignored_sigterm;
         stubborn.get_or_insert(now);
     }
 
-    /// Records the unplanned death of a replica. `closed` is `true` if the simulator killed it for sending an
+    /// Records the unplanned death of a replica. `sent_unreadable` is `true` if the simulator killed it for sending an
     /// unreadable datagram, and `false` if it died by itself.
-    pub fn died(&mut self, replica: usize, how: &str, closed: bool, now: Duration) {
-        self.seen.replicas[replica].death.get_or_insert(Death {
+    pub fn note_death(
+        &mut self,
+        replica: usize,
+        reason: &str,
+        sent_unreadable: bool,
+        now: Duration,
+    ) {
+        self.observed.replicas[replica].death.get_or_insert(Death {
             time: now,
-            how: how.to_owned(),
-            closed,
-            last_words: Vec::new(),
+            reason: reason.to_owned(),
+            sent_unreadable,
+            stderr_tail: Vec::new(),
         });
     }
 
     /// Records the last lines of a dead replica's stderr.
-    pub fn last_words(&mut self, replica: usize, words: &[String]) {
-        if let Some(death) = &mut self.seen.replicas[replica].death {
-            death.last_words = words.to_vec();
+    pub fn note_stderr_tail(&mut self, replica: usize, lines: &[String]) {
+        if let Some(death) = &mut self.observed.replicas[replica].death {
+            death.stderr_tail = lines.to_vec();
         }
     }
 
     /// Records that replica `from` sends `count` messages of type `kind` to other replicas. `leader` is the replica
     /// that these messages name as the leader.
-    pub fn sent(
+    pub fn note_sent(
         &mut self,
         (from, leader): (usize, Id),
         kind: &str,
         count: u64,
         now: Duration,
-        circumstance: Circumstance,
+        cluster: ClusterState,
     ) {
-        let busy = self.busy.is_some_and(|last| now <= last + BUSY);
-        let phase = match circumstance {
-            Circumstance { split: true, .. } => Phase::Partition,
-            Circumstance { led: false, .. } => Phase::Election,
+        let busy = self
+            .last_client_activity
+            .is_some_and(|last| now <= last + BUSY_PERIOD);
+        let phase = match cluster {
+            ClusterState {
+                is_partitioned: true,
+                ..
+            } => Phase::Partition,
+            ClusterState {
+                has_leader: false, ..
+            } => Phase::Election,
             _ if busy => Phase::Steady,
             _ => Phase::Idle,
         };
-        let seen = self.type_of(kind);
+        let seen = self.counts_for(kind);
         seen.phases[phase as usize] += count;
         seen.senders[from] += count;
         let second = (now.as_secs() as usize).min(MAX_SECONDS);
-        if self.seen.per_second.len() <= second {
-            self.seen.per_second.resize(second + 1, 0);
+        if self.observed.per_second.len() <= second {
+            self.observed.per_second.resize(second + 1, 0);
         }
-        self.seen.per_second[second] += count;
-        self.note_leader(from, leader, now, circumstance.split);
-        self.seen.replicas[from].last_message = Some(now);
+        self.observed.per_second[second] += count;
+        self.note_leader(from, leader, now, cluster.is_partitioned);
+        self.observed.replicas[from].last_message = Some(now);
     }
 
-    fn type_of(&mut self, kind: &str) -> &mut SeenType {
-        let types = &mut self.seen.types;
-        let place = |types: &[SeenType], kind: &str| types.iter().position(|it| it.kind == kind);
-        let known = place(types, kind);
+    fn counts_for(&mut self, kind: &str) -> &mut MessageTypeCounts {
+        let types = &mut self.observed.types;
+        let position =
+            |types: &[MessageTypeCounts], kind: &str| types.iter().position(|it| it.kind == kind);
+        let known = position(types, kind);
         let kind = match known {
-            None if types.len() >= MAX_TYPES || kind.len() > MAX_TYPE_BYTES => OTHER,
+            None if types.len() >= MAX_TYPES || kind.len() > MAX_TYPE_BYTES => OTHER_TYPES,
             _ => kind,
         };
-        let at = known.or_else(|| place(types, kind)).unwrap_or(types.len());
+        let at = known
+            .or_else(|| position(types, kind))
+            .unwrap_or(types.len());
         if at == types.len() {
-            types.push(SeenType {
+            types.push(MessageTypeCounts {
                 kind: kind.to_owned(),
                 senders: vec![0; self.roster.replicas()],
-                ..SeenType::default()
+                ..MessageTypeCounts::default()
             });
         }
         &mut types[at]
@@ -216,25 +233,29 @@ impl Observer {
         if leader != own {
             return;
         }
-        let settled = !split && now >= self.disturbed + SETTLING;
-        if let Some(before) = self.leads.filter(|&before| before != from)
-            && settled
+        let undisturbed = !split && now >= self.last_fault + FAULT_GRACE_PERIOD;
+        if let Some(before) = self.last_claimant.filter(|&before| before != from)
+            && undisturbed
         {
             let id = self.roster.replica(before);
-            let seen = &self.seen.replicas[before];
-            let alive = seen.death.is_none() && seen.killed.is_none() && !self.still[before];
-            let silence = now.saturating_sub(seen.last_led.unwrap_or_default());
+            let seen = &self.observed.replicas[before];
+            let alive = seen.death.is_none() && seen.killed.is_none() && !self.paused[before];
+            let silence = now.saturating_sub(seen.last_leader_claim.unwrap_or_default());
             // The sender is taking over from another leader. If both had already claimed to lead a moment ago, their
             // claims alternate, so report two simultaneous leaders.
-            let recent = |time: Option<Duration>| time.is_some_and(|at| now < at + IN_TURNS);
-            if alive && recent(self.seen.replicas[from].last_led) && recent(seen.last_led) {
-                self.seen.two_leaders.add(TwoLeaders {
+            let recent =
+                |time: Option<Duration>| time.is_some_and(|at| now < at + TWO_LEADERS_WINDOW);
+            if alive
+                && recent(self.observed.replicas[from].last_leader_claim)
+                && recent(seen.last_leader_claim)
+            {
+                self.observed.two_leaders.add(TwoLeaders {
                     time: now,
                     one: own,
                     other: id,
                 });
             } else if alive {
-                self.seen.deposed.add(Deposed {
+                self.observed.deposed.add(Deposed {
                     time: now,
                     from: id,
                     to: own,
@@ -242,31 +263,31 @@ impl Observer {
                 });
             }
         }
-        self.leads = Some(from);
-        self.seen.replicas[from].last_led = Some(now);
+        self.last_claimant = Some(from);
+        self.observed.replicas[from].last_leader_claim = Some(now);
     }
 
     /// Records that the network lets a message from one replica through to another. It may arrive later.
-    pub fn passed_on(&mut self, from: usize, to: usize) {
-        self.puts.pass_on(from, to);
+    pub fn note_forwarded(&mut self, from: usize, to: usize) {
+        self.puts.note_message(from, to);
     }
 
     /// Records that a client sends or resends a request. `fate` says what became of the message.
-    pub fn asks(
+    pub fn note_request(
         &mut self,
         (mid, request, op): (Mid, u32, Op),
         to: Option<usize>,
         fate: Fate,
         now: Duration,
     ) {
-        self.busy = Some(now);
+        self.last_client_activity = Some(now);
         if let Some(to) = to.filter(|_| fate == Fate::UnderWay) {
-            self.seen.replicas[to].requests += 1;
+            self.observed.replicas[to].requests += 1;
             if op == Op::Put {
-                self.puts.ask(request, to, self.roster.replicas());
+                self.puts.note_request(request, to, self.roster.replicas());
             }
         }
-        let asked = Asked {
+        let attempt = Attempt {
             time: now,
             request,
             op,
@@ -274,91 +295,94 @@ impl Observer {
             fate,
             answered: None,
         };
-        self.asked.insert(mid, asked);
+        self.attempts.insert(mid, attempt);
     }
 
     /// Records that a replica answers with `ok`.
-    pub fn completes(&mut self, by: usize, mid: &str, now: Duration) {
-        self.answers(by, now);
+    pub fn note_ok(&mut self, by: usize, mid: &str, now: Duration) {
+        self.note_answer(by, now);
         let id = self.roster.replica(by);
-        let Some(asked) = Mid::read(mid).and_then(|mid| self.asked.get_mut(&mid)) else {
+        let Some(attempt) = Mid::parse(mid).and_then(|mid| self.attempts.get_mut(&mid)) else {
             return;
         };
-        asked.answered = Some((now, id));
-        if asked.op != Op::Put {
+        attempt.answered = Some((now, id));
+        if attempt.op != Op::Put {
             return;
         }
-        self.seen.last_put = Some(now);
-        let request = asked.request;
+        self.observed.last_put = Some(now);
+        let request = attempt.request;
         let Some(had) = self.puts.acknowledge(request, by) else {
             return;
         };
         let replicas = self.roster.replicas();
         if (had.count_ones() as usize) <= replicas / 2 {
             let had = (0..replicas).filter(|at| had >> at & 1 == 1);
-            self.seen.early.add(EarlyAnswer {
+            self.observed.early_answers.add(EarlyAnswer {
                 time: now,
                 by: id,
                 request,
-                had: had.map(|at| self.roster.replica(at)).collect(),
+                holders: had.map(|at| self.roster.replica(at)).collect(),
             });
         }
     }
 
-    /// Records that replica `by` answered a get with a wrong value, and gave `named` as its leader. `is_first` says
-    /// whether this is the run's first incorrect message or value.
-    pub fn wrong_value(
+    /// Records that replica `by` answered a get with a wrong value, and gave `named_leader` as its leader. `is_first`
+    /// says whether this is the run's first incorrect message or value.
+    pub fn note_wrong_value(
         &mut self,
-        (by, named): (usize, Id),
+        (by, named_leader): (usize, Id),
         wrong: WrongGet,
         now: Duration,
         is_first: bool,
     ) {
-        if self.seen.wrong_value.is_some() {
+        if self.observed.wrong_value.is_some() {
             return;
         }
         let WrongGet {
             request,
             origin,
-            current,
+            expected_put,
         } = wrong;
-        let mut attempts = self.asked.values().filter(|it| it.request == current);
-        self.seen.wrong_value = Some(WrongValue {
+        let mut attempts = self
+            .attempts
+            .values()
+            .filter(|it| it.request == expected_put);
+        self.observed.wrong_value = Some(WrongValue {
             time: now,
             by: self.roster.replica(by),
             request,
             origin,
-            current,
+            expected_put,
             acknowledged: attempts.find_map(|it| it.answered),
-            named,
-            leader: self.leads.map(|at| self.roster.replica(at)),
+            named_leader,
+            leader: self.last_claimant.map(|at| self.roster.replica(at)),
             is_first,
         });
     }
 
-    pub fn duplicates(&mut self, by: usize, mid: &str, now: Duration) {
-        self.answers(by, now);
-        let known = Mid::read(mid).and_then(|mid| Some((mid, self.asked.get(&mid)?)));
-        if let Some((mid, asked)) = known
-            && let Some(first) = asked.answered
+    pub fn note_duplicate(&mut self, by: usize, mid: &str, now: Duration) {
+        self.note_answer(by, now);
+        let known = Mid::parse(mid).and_then(|mid| Some((mid, self.attempts.get(&mid)?)));
+        if let Some((mid, attempt)) = known
+            && let Some(first) = attempt.answered
         {
             let duplicate = Duplicate {
                 time: now,
                 by: self.roster.replica(by),
                 first,
-                request: asked.request,
+                request: attempt.request,
                 mid,
-                op: asked.op,
+                op: attempt.op,
             };
-            push(&mut self.seen.duplicates, duplicate);
+            push_example(&mut self.observed.duplicates, duplicate);
         }
     }
 
     /// Records that a replica answers a client with `redirect` or `fail`. `to` is the target of a redirect.
-    pub fn sends_away(&mut self, by: usize, mid: &str, to: Option<Id>, now: Duration) {
-        self.answers(by, now);
-        let asked = Mid::read(mid).and_then(|mid| self.asked.remove(&mid));
-        let (Some(asked), Some(to)) = (asked, to) else {
+    pub fn note_refusal(&mut self, by: usize, mid: &str, to: Option<Id>, now: Duration) {
+        self.note_answer(by, now);
+        let attempt = Mid::parse(mid).and_then(|mid| self.attempts.remove(&mid));
+        let (Some(attempt), Some(to)) = (attempt, to) else {
             return;
         };
         let by = self.roster.replica(by);
@@ -366,26 +390,27 @@ impl Observer {
         // If the redirect does not point to a replica, record its target as unknown.
         let to = target.map_or(Id::UNKNOWN, |at| self.roster.replica(at));
         let dead = target.and_then(|at| {
-            let seen = &self.seen.replicas[at];
+            let seen = &self.observed.replicas[at];
             seen.killed.or(seen.death.as_ref().map(|death| death.time))
         });
-        let redirects = self.seen.redirects.entry((by, to)).or_default();
+        let redirects = self.observed.redirects.entry((by, to)).or_default();
         redirects.count += 1;
-        if dead.is_some_and(|since| now >= since + KNOWN_DEAD) {
-            redirects.to_the_dead += 1;
+        if dead.is_some_and(|since| now >= since + DEATH_GRACE_PERIOD) {
+            redirects.to_dead += 1;
             redirects
-                .first_to_the_dead
-                .get_or_insert((now, asked.request));
+                .first_to_dead
+                .get_or_insert((now, attempt.request));
         }
-        let place = asked.request as usize;
-        if self.redirected.len() <= place {
-            self.redirected.resize_with(place + 1, Redirected::default);
+        let position = attempt.request as usize;
+        if self.redirected.len() <= position {
+            self.redirected
+                .resize_with(position + 1, Redirected::default);
         }
-        let all = &mut self.redirected[place];
-        if all.times == 0 {
-            (all.request, all.first) = (asked.request, now);
+        let all = &mut self.redirected[position];
+        if all.count == 0 {
+            (all.request, all.first) = (attempt.request, now);
         }
-        all.times += 1;
+        all.count += 1;
         all.last = now;
         if all.hops.len() == MAX_HOPS {
             all.hops.remove(0);
@@ -393,22 +418,22 @@ impl Observer {
         all.hops.push((by, to));
     }
 
-    fn answers(&mut self, by: usize, now: Duration) {
-        self.busy = Some(now);
-        let seen = &mut self.seen.replicas[by];
+    fn note_answer(&mut self, by: usize, now: Duration) {
+        self.last_client_activity = Some(now);
+        let seen = &mut self.observed.replicas[by];
         seen.answers += 1;
         seen.last_answer = Some(now);
     }
 
     /// Records that a replica is cut off from the majority at the end of the run.
-    pub fn ends_cut_off(&mut self, replica: usize) {
-        self.seen.replicas[replica].cut_off = true;
+    pub fn note_cut_off(&mut self, replica: usize) {
+        self.observed.replicas[replica].cut_off = true;
     }
 
     /// Returns all observations. `unended` lists the leader kills from which the cluster never recovered, as
     /// `(time, killed leader)`.
     pub fn into_observed(mut self, unended: Vec<(Duration, Id)>) -> Observed {
-        let open = self.asked.iter().filter(|(_, it)| it.answered.is_none());
+        let open = self.attempts.iter().filter(|(_, it)| it.answered.is_none());
         let mut open: Vec<Unanswered> = open
             .map(|(mid, asked)| Unanswered {
                 time: asked.time,
@@ -421,10 +446,10 @@ impl Observer {
             .collect();
         open.sort_unstable_by_key(|it| (it.time, it.request));
         open.truncate(MAX_EXAMPLES);
-        self.seen.unanswered = open;
-        self.seen.unended_outages = unended;
-        let worst = self.redirected.into_iter().max_by_key(|it| it.times);
-        self.seen.most_redirected = worst.filter(|it| it.times > 0);
-        self.seen
+        self.observed.unanswered = open;
+        self.observed.unended_outages = unended;
+        let worst = self.redirected.into_iter().max_by_key(|it| it.count);
+        self.observed.most_redirected = worst.filter(|it| it.count > 0);
+        self.observed
     }
 }

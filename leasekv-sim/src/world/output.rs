@@ -6,13 +6,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::border::Action;
 use super::client::Dispatch;
+use super::interface::Action;
 use super::observer::Observer;
 use crate::fault::FaultKind;
 use crate::protocol::message::Answer;
 use crate::protocol::roster::Roster;
-use crate::record::journal::{Data, Fate, Journal, Message, Number};
+use crate::record::journal::{Data, Fate, Journal, Message, MessageNumber};
 use crate::record::stats::Counters;
 use crate::record::time::nanoseconds;
 use crate::record::timeline::{Fault, Timeline};
@@ -36,7 +36,7 @@ pub(super) struct Output<P> {
     /// Error descriptions for the first few incorrect messages or values that replicas sent.
     pub(super) incorrect: Vec<String>,
     /// The queued actions, such as delivering a message. Each delivery is paired with the message's ID in the trace.
-    actions: VecDeque<(Action<P>, Number)>,
+    actions: VecDeque<(Action<P>, MessageNumber)>,
 }
 
 impl<P: Clone> Output<P> {
@@ -54,17 +54,17 @@ impl<P: Clone> Output<P> {
     }
 
     /// Queues an action for the driver, which is the code that runs the replicas.
-    pub(super) fn act(&mut self, action: Action<P>) {
-        self.deliver(action, 0);
+    pub(super) fn push_action(&mut self, action: Action<P>) {
+        self.push_delivery(action, 0);
     }
 
     /// Queues the delivery of a message. `number` identifies the message in the trace, and is 0 if tracing is off.
-    pub(super) fn deliver(&mut self, action: Action<P>, number: Number) {
+    pub(super) fn push_delivery(&mut self, action: Action<P>, number: MessageNumber) {
         self.actions.push_back((action, number));
     }
 
-    /// Pops the next action to perform. For a message delivery, `Number` identifies the message in the trace.
-    pub(super) fn next_action(&mut self) -> Option<(Action<P>, Number)> {
+    /// Pops the next action to perform. For a message delivery, `MessageNumber` identifies the message in the trace.
+    pub(super) fn next_action(&mut self) -> Option<(Action<P>, MessageNumber)> {
         self.actions.pop_front()
     }
 
@@ -72,22 +72,28 @@ impl<P: Clone> Output<P> {
     pub(super) fn note(&mut self, text: impl Into<String>) {
         let text = text.into();
         self.timeline.note(self.now, &text);
-        self.act(Action::Note(text));
+        self.push_action(Action::Note(text));
     }
 
     /// Adds a fault, such as a partition, to the run's timeline. Shows `text` to the user.
-    pub(super) fn fault(&mut self, kind: FaultKind, text: String) {
-        self.record(kind, false, text);
+    pub(super) fn note_fault(&mut self, kind: FaultKind, text: String) {
+        self.record_fault(kind, false, text);
     }
 
     /// Records a fault, and tells the driver to apply it to `replica`. `leader` is true if the fault kills the leader.
-    pub(super) fn inject(&mut self, replica: usize, kind: FaultKind, leader: bool, text: String) {
-        self.record(kind.clone(), leader, text);
-        self.act(Action::Fault(replica, kind));
+    pub(super) fn inject_fault(
+        &mut self,
+        replica: usize,
+        kind: FaultKind,
+        leader: bool,
+        text: String,
+    ) {
+        self.record_fault(kind.clone(), leader, text);
+        self.push_action(Action::Fault(replica, kind));
     }
 
-    fn record(&mut self, kind: FaultKind, leader: bool, text: String) {
-        self.observer.disturb(self.now);
+    fn record_fault(&mut self, kind: FaultKind, leader: bool, text: String) {
+        self.observer.note_fault(self.now);
         self.timeline.faults.push(Fault {
             time: self.now,
             leader,
@@ -98,7 +104,7 @@ impl<P: Clone> Output<P> {
     }
 
     /// Records that a replica sent an incorrect message or value. Only the first few cases are shown to the user.
-    pub(super) fn incorrect(&mut self, text: String) {
+    pub(super) fn note_incorrect(&mut self, text: String) {
         self.counters.incorrect += 1;
         if self.incorrect.len() < MAX_INCORRECT_TEXTS {
             self.note(format!("INCORRECT: {text}"));
@@ -114,17 +120,17 @@ impl<P: Clone> Output<P> {
     }
 
     /// Records a message between replicas for the trace. Returns the record's ID, or 0 if recording is off.
-    pub(super) fn peer_message(
+    pub(super) fn record_peer_message(
         &mut self,
         (ends, kind, fate): ((Id, Id), &str, Fate),
         payload: &P,
-        copy_of: Option<Number>,
-    ) -> Number {
+        copy_of: Option<MessageNumber>,
+    ) -> MessageNumber {
         let Some(journal) = &mut self.journal else {
             return 0;
         };
         let data = Data::Peer(payload.clone());
-        journal.note(Message {
+        journal.push(Message {
             copy_of,
             ..Message::new(self.now, ends, kind, fate, data)
         })
@@ -132,14 +138,19 @@ impl<P: Clone> Output<P> {
 
     /// Records a client's request or retry for the trace. `to` is the receiving replica, or [`Id::UNKNOWN`] if there is
     /// none.
-    pub(super) fn request(&mut self, dispatch: &Dispatch, to: Id, fate: Fate) -> Number {
+    pub(super) fn record_request(
+        &mut self,
+        dispatch: &Dispatch,
+        to: Id,
+        fate: Fate,
+    ) -> MessageNumber {
         let Some(journal) = &mut self.journal else {
             return 0;
         };
         let request = &dispatch.request;
         let data = Data::Request(request.clone());
         let (ends, kind) = ((request.client, to), request.op.name());
-        journal.note(Message {
+        journal.push(Message {
             sent_ns: Some(nanoseconds(self.now)),
             mid: Some(request.mid.to_string()),
             request: Some(dispatch.number),
@@ -148,19 +159,19 @@ impl<P: Clone> Output<P> {
     }
 
     /// Records an answer to a client. It arrives immediately unless it is lost.
-    pub(super) fn answer(
+    pub(super) fn record_answer(
         &mut self,
         ends: (Id, Id),
         leader: Id,
         answer: &Answer<'_>,
         fate: Fate,
-    ) -> Number {
+    ) -> MessageNumber {
         let Some(journal) = &mut self.journal else {
             return 0;
         };
         let value = answer.value.as_deref().map(str::to_owned);
         let data = Data::Answer { leader, value };
-        journal.note(Message {
+        journal.push(Message {
             arrived_ns: (fate == Fate::Delivered).then_some(nanoseconds(self.now)),
             mid: Some(answer.mid.to_string()),
             ..Message::new(self.now, ends, answer.kind.name(), fate, data)

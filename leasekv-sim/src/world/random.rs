@@ -29,7 +29,7 @@ pub enum Stream {
     /// their seeds from it. Python replicas get their simulated execution times from it.
     Clocks,
     /// The random stream for each datagram's simulated loopback latency (a few dozen microseconds).
-    Hops,
+    LoopbackLatency,
     /// The random stream for the message delays that the config's `latency` setting adds.
     Latency,
     /// The random stream for reordering: which messages are held back, and for how long.
@@ -41,7 +41,7 @@ pub enum Stream {
     /// The random stream for clock drift: how fast each replica's simulated clock runs.
     ClockRates,
     /// The random stream for timer jitter: in virtual time, the simulator wakes a little late, as on a real machine.
-    Waits,
+    TimerJitter,
     /// The random stream for simulated disks: how long each sync takes, and which data survives a crash.
     Disks,
 }
@@ -56,13 +56,13 @@ impl Stream {
             Stream::Drops => (4, 0),
             Stream::Fault(event) => (5, event as u64),
             Stream::Clocks => (6, 0),
-            Stream::Hops => (7, 0),
+            Stream::LoopbackLatency => (7, 0),
             Stream::Latency => (8, 0),
             Stream::Reorder => (9, 0),
             Stream::Duplicates => (10, 0),
             Stream::ClientDrops => (11, 0),
             Stream::ClockRates => (12, 0),
-            Stream::Waits => (13, 0),
+            Stream::TimerJitter => (13, 0),
             Stream::Disks => (14, 0),
         };
         StreamRng::seed_from_u64(scramble(scramble(scramble(seed) ^ purpose) ^ index))

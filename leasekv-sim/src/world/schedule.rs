@@ -14,7 +14,7 @@ use crate::config::Config;
 
 /// A made-up Unix time for the start of every run, in seconds. It makes our `f64` times round like real Unix times. Any
 /// date from 2004 to 2038 (2^30 to 2^31 seconds) would give the same rounding.
-const START: f64 = 1.8e9;
+const START_UNIX_TIME: f64 = 1.8e9;
 
 /// An item of the schedule: a request, an event, or the end of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,10 +30,10 @@ pub enum Due {
 /// The requests and events that are still to come. All times count from the start of the run.
 #[derive(Clone, Debug)]
 pub struct Schedule {
-    times: Times,
+    timing: RequestTiming,
     requests: u32,
     next_request: u32,
-    /// The cached result of [`Schedule::next`]. It is read often, and changes rarely.
+    /// The cached result of [`Schedule::peek`]. It is read often, and changes rarely.
     next: (Duration, Due),
     events: Vec<Duration>,
     next_event: usize,
@@ -42,10 +42,10 @@ pub struct Schedule {
 
 /// The method by which the times of requests are calculated.
 #[derive(Clone, Debug)]
-enum Times {
+enum RequestTiming {
     /// Each request's time is the previous request's time plus `step`. Rounding errors accumulate on purpose, to match
     /// the Python simulator on which this one is modelled.
-    Added {
+    Accumulated {
         /// The time of the next request.
         next: f64,
         /// The time between two requests.
@@ -60,20 +60,20 @@ enum Times {
 
 impl Schedule {
     pub fn new(config: &Config) -> Self {
-        let base = START + config.start_wait.as_secs_f64();
-        let times = match config.punctual {
-            true => Times::Punctual {
+        let base = START_UNIX_TIME + config.start_wait.as_secs_f64();
+        let timing = match config.punctual {
+            true => RequestTiming::Punctual {
                 start_wait: config.start_wait,
                 lifetime: config.lifetime,
             },
-            false => Times::Added {
+            false => RequestTiming::Accumulated {
                 next: base,
                 step: config.lifetime.as_secs_f64() / f64::from(config.requests),
             },
         };
-        let event_time = |time: Duration| match times {
-            Times::Punctual { start_wait, .. } => start_wait + time,
-            Times::Added { .. } => since_start(base + time.as_secs_f64()),
+        let event_time = |time: Duration| match timing {
+            RequestTiming::Punctual { start_wait, .. } => start_wait + time,
+            RequestTiming::Accumulated { .. } => since_start(base + time.as_secs_f64()),
         };
         let mut schedule = Schedule {
             requests: config.requests,
@@ -84,23 +84,23 @@ impl Schedule {
                 .collect(),
             next_event: 0,
             end: config.total(),
-            times,
+            timing,
         };
         schedule.next = schedule.find_next();
         schedule
     }
 
     /// Returns the next scheduled item and its time. In a tie, requests and events come before the end of the run.
-    pub fn next(&self) -> (Duration, Due) {
+    pub fn peek(&self) -> (Duration, Due) {
         self.next
     }
 
     fn find_next(&self) -> (Duration, Due) {
         let mut next = (self.end, Due::End);
         if self.next_request < self.requests {
-            let time = match self.times {
-                Times::Added { next, .. } => since_start(next),
-                Times::Punctual {
+            let time = match self.timing {
+                RequestTiming::Accumulated { next, .. } => since_start(next),
+                RequestTiming::Punctual {
                     start_wait,
                     lifetime,
                 } => {
@@ -113,8 +113,8 @@ impl Schedule {
             }
         }
         if let Some(&time) = self.events.get(self.next_event) {
-            let comes_first = match (&self.times, next.1) {
-                (Times::Added { .. }, Due::Request(_)) => time < next.0,
+            let comes_first = match (&self.timing, next.1) {
+                (RequestTiming::Accumulated { .. }, Due::Request(_)) => time < next.0,
                 _ => time <= next.0,
             };
             if comes_first {
@@ -133,7 +133,7 @@ impl Schedule {
         match due {
             Due::Request(_) => {
                 self.next_request += 1;
-                if let Times::Added { next, step } = &mut self.times {
+                if let RequestTiming::Accumulated { next, step } = &mut self.timing {
                     *next += *step;
                 }
             }
@@ -148,7 +148,7 @@ impl Schedule {
 /// Converts a Unix time to the time since the start of the run. Distinct times stay distinct, because a `Duration` has
 /// a finer resolution than an `f64` of this size.
 fn since_start(time: f64) -> Duration {
-    Duration::from_secs_f64((time - START).max(0.0))
+    Duration::from_secs_f64((time - START_UNIX_TIME).max(0.0))
 }
 
 #[cfg(test)]
@@ -161,7 +161,7 @@ mod tests {
         let mut schedule = Schedule::new(config);
         let mut seen = Vec::new();
         loop {
-            let (time, due) = schedule.next();
+            let (time, due) = schedule.peek();
             assert_eq!(schedule.take_due(time - Duration::from_nanos(1)), None);
             assert_eq!(schedule.take_due(time), Some(due));
             seen.push((time, due));
@@ -235,12 +235,12 @@ mod tests {
             );
             let config = Config::load(std::path::Path::new(&file)).unwrap();
             let seen = whole(&config);
-            for (place, &(time, due)) in seen.iter().enumerate() {
+            for (position, &(time, due)) in seen.iter().enumerate() {
                 let Due::Event(event) = due else { continue };
-                let before = seen[..place].iter().rev();
+                let before = seen[..position].iter().rev();
                 let mut before = before.filter(|(_, due)| matches!(due, Due::Request(_)));
                 let request = before.next().unwrap().0;
-                let after = seen[place..].iter();
+                let after = seen[position..].iter();
                 let mut after = after.filter(|(_, due)| matches!(due, Due::Request(_)));
                 let next = after.next().unwrap().0;
                 assert!(next - time > Duration::from_millis(19), "{}", test.name);

@@ -8,23 +8,23 @@ use std::time::Duration;
 
 use rand::seq::SliceRandom;
 
-use super::border::{Action, Input};
 use super::client::{Clients, Dispatch, Reaction, Workload};
+use super::interface::{Action, Input};
+use super::message_faults::MessageFaults;
 use super::network::Network;
-use super::observer::Circumstance;
+use super::observer::ClusterState;
 use super::output::Output;
 use super::random::{Stream, StreamRng};
+use super::replica_states::ReplicaStates;
 use super::schedule::{Due, Schedule};
-use super::standing::Standings;
-use super::transit::Transit;
 use super::turn::Turn;
 use crate::config::{Config, PlannedEvent};
-use crate::fault::{FaultKind, Sides, Stop, Who};
+use crate::fault::{FaultKind, KillMode, Sides, Who};
 use crate::protocol::message::{Answer, AnswerKind, Body, Envelope, Op};
 use crate::protocol::roster::Roster;
-use crate::record::ended::{Ended, Evidence};
-use crate::record::journal::{Fate, Journal, Number};
-use crate::record::lateness::Lateness;
+use crate::record::host_delays::HostDelays;
+use crate::record::journal::{Fate, Journal, MessageNumber};
+use crate::record::run_data::{Evidence, RunData};
 use crate::record::stats::Counters;
 use crate::record::status::Status;
 use leasekv::id::Id;
@@ -47,8 +47,8 @@ pub struct Simulation<P> {
     turn: Turn,
     clients: Clients,
     network: Network,
-    transit: Transit,
-    standings: Standings,
+    message_faults: MessageFaults,
+    states: ReplicaStates,
     /// The current leader according to the replicas' messages, or [`Id::UNKNOWN`].
     leader: Id,
     /// The reasons why the run ended early.
@@ -62,7 +62,7 @@ impl<P: Clone> Simulation<P> {
     pub fn new(config: Arc<Config>, seed: u64, keep_history: bool) -> Self {
         let roster = config.roster();
         let clients = Clients::new(roster, Workload::of(&config), seed, keep_history);
-        let gets = clients.gets_drawn(config.requests);
+        let gets = clients.planned_gets(config.requests);
         let counters = Counters {
             generated_get: u64::from(gets),
             generated_put: u64::from(config.requests - gets),
@@ -75,8 +75,8 @@ impl<P: Clone> Simulation<P> {
             turn: Turn::default(),
             clients,
             network: Network::new(roster, config.drops, seed),
-            transit: Transit::new(config.faults.clone(), seed),
-            standings: Standings::new(config.replicas),
+            message_faults: MessageFaults::new(config.faults.clone(), seed),
+            states: ReplicaStates::new(config.replicas),
             leader: Id::UNKNOWN,
             warnings: Vec::new(),
             finished: false,
@@ -86,7 +86,7 @@ impl<P: Clone> Simulation<P> {
     }
 
     /// Records all messages from now on, for [`Simulation::take_journal`].
-    pub fn keep_journal(&mut self) {
+    pub fn enable_journal(&mut self) {
         self.output.journal = Some(Journal::default());
     }
 
@@ -107,12 +107,14 @@ impl<P: Clone> Simulation<P> {
         self.output.now = self.output.now.max(now);
         match input {
             Input::Died(replica, how) => self.note_exit(replica, &how),
-            Input::LastWords(replica, words) => self.output.observer.last_words(replica, &words),
+            Input::StderrTail(replica, words) => {
+                self.output.observer.note_stderr_tail(replica, &words)
+            }
             _ if self.finished => return,
-            Input::HadToBeKilled(replica) => self.note_stubborn(replica),
-            Input::Message(from, envelope) => self.hear(from, envelope),
-            Input::Malformed(from, why) => self.hear_nonsense(from, &why),
-            Input::Unreadable(from, why) => self.close(from, &why),
+            Input::HadToBeKilled(replica) => self.note_ignored_sigterm(replica),
+            Input::Message(from, envelope) => self.receive(from, envelope),
+            Input::Malformed(from, why) => self.receive_malformed(from, &why),
+            Input::Unreadable(from, why) => self.kill_for_unreadable(from, &why),
         }
         if self.finished {
             return;
@@ -123,7 +125,7 @@ impl<P: Clone> Simulation<P> {
                 "packet storm: {limit} messages reached, the run ends early"
             ));
         }
-        if self.clients.attempts() >= self.config.requests as usize + MAX_RETRIES {
+        if self.clients.attempt_count() >= self.config.requests as usize + MAX_RETRIES {
             self.end_early(format!(
                 "request storm: {MAX_RETRIES} retries, the run ends early"
             ));
@@ -140,8 +142,8 @@ impl<P: Clone> Simulation<P> {
         if self.finished {
             return false;
         }
-        self.resume_in_time();
-        self.start_in_time();
+        self.resume_due();
+        self.restart_due();
         let now = self.output.now;
         if !(self.config.punctual || self.turn.may_fire(now)) {
             return false;
@@ -156,12 +158,12 @@ impl<P: Clone> Simulation<P> {
                 self.finished = true;
             }
             Some(Due::Event(index)) => {
-                self.turn.fire_event();
-                self.strike(index);
+                self.turn.count_event();
+                self.execute_event(index);
             }
             Some(Due::Request(_)) => {
-                self.turn.fire_request();
-                let alive = self.standings.alive();
+                self.turn.count_request();
+                let alive = self.states.alive();
                 let counters = &mut self.output.counters;
                 let made = self.clients.make_request(now, alive, counters);
                 self.dispatch(made);
@@ -170,27 +172,27 @@ impl<P: Clone> Simulation<P> {
         true
     }
 
-    /// Returns the next action that the caller must carry out. For a message delivery, `Number` is the message's
+    /// Returns the next action that the caller must carry out. For a message delivery, `MessageNumber` is the message's
     /// sequence number. After `step` or `fire`, call this until it returns `None`.
-    pub fn next_action(&mut self) -> Option<(Action<P>, Number)> {
+    pub fn next_action(&mut self) -> Option<(Action<P>, MessageNumber)> {
         self.output.next_action()
     }
 
     /// Whether another request, an event or the end of the run is due at `now`.
-    pub fn is_more_past(&self, now: Duration) -> bool {
-        !self.finished && self.schedule.next().0 <= now
+    pub fn has_more_due(&self, now: Duration) -> bool {
+        !self.finished && self.schedule.peek().0 <= now
     }
 
     /// When to call [`Simulation::fire`] next, unless a datagram arrives first. The deadline is relative to the start
     /// of the run, and may have passed already.
     pub fn next_deadline(&self) -> Duration {
         let fires = match self.config.punctual {
-            true => self.schedule.next().0,
-            false => self.turn.longest_wait(),
+            true => self.schedule.peek().0,
+            false => self.turn.wait_deadline(),
         };
         fires
-            .min(self.standings.next_resumption())
-            .min(self.standings.next_start())
+            .min(self.states.next_resumption())
+            .min(self.states.next_restart())
     }
 
     pub fn is_finished(&self) -> bool {
@@ -211,20 +213,20 @@ impl<P: Clone> Simulation<P> {
             completed: self.output.counters.completed,
             requests: self.config.requests,
             leader: Some(self.leader).filter(|leader| !leader.is_unknown()),
-            split: self.network.is_split(),
-            dead: self.config.replicas - self.standings.count_alive(),
+            is_partitioned: self.network.is_split(),
+            dead: self.config.replicas - self.states.count_alive(),
         }
     }
 
     /// Ends the run and returns its results, such as the counters and the timeline.
-    pub fn into_ended(mut self) -> Ended {
+    pub fn finish(mut self) -> RunData {
         self.end_turn();
         for replica in 0..self.config.replicas {
             if !self
                 .network
                 .is_on_majority_side(self.roster.replica(replica))
             {
-                self.output.observer.ends_cut_off(replica);
+                self.output.observer.note_cut_off(replica);
             }
         }
         let Output {
@@ -240,24 +242,26 @@ impl<P: Clone> Simulation<P> {
         let lasted = outages.iter().map(|(since, _)| now - *since);
         counters.outages.extend(lasted);
         let unanswered = self.clients.unanswered();
-        timeline.requests = self.clients.times();
+        timeline.requests = self.clients.request_times();
         let evidence = Evidence {
             unanswered_get: unanswered.gets,
             unanswered_put: unanswered.puts,
             doomed: unanswered.doomed,
-            not_made: match self.finished {
-                true => u64::from(self.config.requests).saturating_sub(self.clients.made()),
+            unsent: match self.finished {
+                true => {
+                    u64::from(self.config.requests).saturating_sub(self.clients.request_count())
+                }
                 false => 0,
             },
-            stored: self.clients.have_stored(),
-            somebody_leads: !self.leader.is_unknown(),
-            deaths: self.standings.into_deaths(self.roster),
+            any_put_acknowledged: self.clients.any_put_acknowledged(),
+            has_leader: !self.leader.is_unknown(),
+            deaths: self.states.into_deaths(self.roster),
             incorrect,
         };
-        Ended {
+        RunData {
             config: self.config,
             seed: self.seed,
-            lasted: now,
+            duration: now,
             complete: self.finished,
             leader: self.leader,
             counters,
@@ -265,7 +269,7 @@ impl<P: Clone> Simulation<P> {
             observed: observer.into_observed(outages),
             warnings: self.warnings,
             history: self.clients.into_history(),
-            lateness: Lateness::default(),
+            host_delays: HostDelays::default(),
             timeline,
         }
     }
@@ -291,26 +295,26 @@ impl<P: Clone> Simulation<P> {
         }
     }
 
-    fn believe_in(&mut self, leader: Id) {
+    fn set_leader(&mut self, leader: Id) {
         if self.leader != leader {
             self.leader = leader;
-            self.output.timeline.lead(self.output.now, leader);
+            self.output.timeline.note_leader(self.output.now, leader);
         }
     }
 
     fn forget_leader(&mut self) {
-        self.believe_in(Id::UNKNOWN);
+        self.set_leader(Id::UNKNOWN);
         self.clients.forget_leader();
     }
 
     // The next functions process messages of replicas.
 
     /// Processes a replica's message. The message is ignored if the replica was killed or stopped.
-    fn hear(&mut self, from: usize, envelope: Envelope<'_, P>) {
-        if self.standings.is_silenced(from) {
+    fn receive(&mut self, from: usize, envelope: Envelope<'_, P>) {
+        if self.states.is_silenced(from) {
             return;
         }
-        self.turn.begin();
+        self.turn.note_input();
         let Envelope {
             src,
             leader,
@@ -318,18 +322,18 @@ impl<P: Clone> Simulation<P> {
             body,
         } = envelope;
         if matches!(body, Body::Hello) {
-            self.standings.greet(from);
-            self.output.observer.greet(from, self.output.now);
+            self.states.note_hello(from);
+            self.output.observer.note_hello(from, self.output.now);
             return;
         }
         // Each message says which replica its sender regards as the leader. Adopt that view unless the sender is cut
         // off from the majority. This applies even if the message is invalid or names no leader.
         if self.network.is_on_majority_side(src) {
-            self.believe_in(leader);
+            self.set_leader(leader);
         }
-        if !self.standings.is_ready(from) {
+        if !self.states.is_ready(from) {
             let what = format!("a `{kind}`, not a `hello`");
-            self.output.observer.no_greeting(from, what);
+            self.output.observer.note_missing_hello(from, what);
         }
         match body {
             Body::Hello => {}
@@ -337,92 +341,96 @@ impl<P: Clone> Simulation<P> {
                 if to == from {
                     self.output
                         .observer
-                        .speaks_to_itself(from, &kind, self.output.now);
+                        .note_self_addressed(from, &kind, self.output.now);
                 }
-                self.count((from, leader), &kind, 1);
-                self.pass_on((from, src), &kind, to, payload);
+                self.count_messages((from, leader), &kind, 1);
+                self.forward((from, src), &kind, to, payload);
             }
             Body::Broadcast(payload) => {
-                self.count((from, leader), &kind, self.config.replicas as u64 - 1);
+                self.count_messages((from, leader), &kind, self.config.replicas as u64 - 1);
                 let own = self.roster.replica_index(src).unwrap_or(from);
                 for to in (0..self.config.replicas).filter(|&to| to != own) {
-                    self.pass_on((from, src), &kind, to, payload.clone());
+                    self.forward((from, src), &kind, to, payload.clone());
                 }
             }
-            Body::Answer(answer) => self.tell_client((from, src), leader, &answer),
-            Body::Wrong(why) => self.note_malformed(from, &why),
+            Body::Answer(answer) => self.deliver_answer((from, src), leader, &answer),
+            Body::Invalid(why) => self.note_malformed(from, &why),
         }
     }
 
-    fn hear_nonsense(&mut self, from: usize, why: &str) {
-        if !self.standings.is_silenced(from) {
-            self.turn.begin();
+    fn receive_malformed(&mut self, from: usize, why: &str) {
+        if !self.states.is_silenced(from) {
+            self.turn.note_input();
             self.note_malformed(from, why);
         }
     }
 
     fn note_malformed(&mut self, from: usize, why: &str) {
-        if !self.standings.is_ready(from) {
+        if !self.states.is_ready(from) {
             self.output
                 .observer
-                .no_greeting(from, format!("malformed: {why}"));
+                .note_missing_hello(from, format!("malformed: {why}"));
         }
         let from = self.roster.replica(from);
         self.output
-            .incorrect(format!("malformed message from {from}: {why}"));
+            .note_incorrect(format!("malformed message from {from}: {why}"));
     }
 
     /// Adds `count` replica-to-replica messages to the statistics. `who` holds the sender's index and the ID of the
     /// replica that the sender regards as the leader.
-    fn count(&mut self, who: (usize, Id), kind: &str, count: u64) {
+    fn count_messages(&mut self, who: (usize, Id), kind: &str, count: u64) {
         let leader = self.roster.replica_index(self.leader);
-        let circumstance = Circumstance {
-            split: self.network.is_split(),
-            led: leader.is_some_and(|leader| !self.standings.is_dead(leader)),
+        let cluster = ClusterState {
+            is_partitioned: self.network.is_split(),
+            has_leader: leader.is_some_and(|leader| !self.states.is_dead(leader)),
         };
         let output = &mut self.output;
         output.counters.count_messages(kind, count);
         let now = output.now;
-        output.observer.sent(who, kind, count, now, circumstance);
+        output.observer.note_sent(who, kind, count, now, cluster);
     }
 
     /// Passes a message on to another replica, unless the message is lost or blocked.
-    fn pass_on(&mut self, (from, src): (usize, Id), kind: &str, to: usize, payload: P) {
+    fn forward(&mut self, (from, src): (usize, Id), kind: &str, to: usize, payload: P) {
         let fate = match self.network.fate(src, to) {
-            Fate::UnderWay if self.standings.is_dead(to) => Fate::Dead,
-            Fate::UnderWay if !self.standings.is_ready(to) => Fate::NotReady,
+            Fate::UnderWay if self.states.is_dead(to) => Fate::Dead,
+            Fate::UnderWay if !self.states.is_ready(to) => Fate::NotReady,
             fate => fate,
         };
         match fate {
             Fate::Cut => self.output.counters.cut += 1,
             Fate::Lost => self.output.counters.lost += 1,
-            Fate::NotReady => self.take_for_dead(to, src),
-            Fate::UnderWay => self.output.observer.passed_on(from, to),
+            Fate::NotReady => self.presume_dead(to, src),
+            Fate::UnderWay => self.output.observer.note_forwarded(from, to),
             _ => {}
         }
         let message = ((src, self.roster.replica(to)), kind, fate);
-        let number = self.output.peer_message(message, &payload, None);
+        let number = self.output.record_peer_message(message, &payload, None);
         if fate != Fate::UnderWay {
             return;
         }
-        let arrival = self.transit.arrival();
-        let copy = arrival.copy_after.map(|after| (payload.clone(), after));
-        let after = arrival.after;
-        let deliver = Action::Deliver { to, payload, after };
-        self.output.deliver(deliver, number);
-        if let Some((payload, after)) = copy {
-            let number = self.output.peer_message(message, &payload, Some(number));
-            let deliver = Action::Deliver { to, payload, after };
-            self.output.deliver(deliver, number);
+        let delays = self.message_faults.next_delays();
+        let copy = delays.duplicate_delay.map(|after| (payload.clone(), after));
+        let delay = delays.delay;
+        let deliver = Action::Deliver { to, payload, delay };
+        self.output.push_delivery(deliver, number);
+        if let Some((payload, delay)) = copy {
+            let number = self
+                .output
+                .record_peer_message(message, &payload, Some(number));
+            let deliver = Action::Deliver { to, payload, delay };
+            self.output.push_delivery(deliver, number);
         }
     }
 
     /// Marks a replica as dead because it started too slowly: `by` sent it a message before it had announced itself
     /// with `hello`. Clients and randomly aimed faults no longer choose it, but it can still talk to other replicas.
-    fn take_for_dead(&mut self, replica: usize, by: Id) {
+    fn presume_dead(&mut self, replica: usize, by: Id) {
         let output = &mut self.output;
-        output.observer.too_early(replica, by, output.now);
-        if self.standings.take_for_dead(replica) {
+        output
+            .observer
+            .note_contact_before_hello(replica, by, output.now);
+        if self.states.presume_dead(replica) {
             let id = self.roster.replica(replica);
             output.note(format!(
                 "takes replica {id} for dead from now on: it was sent something before its hello"
@@ -433,72 +441,74 @@ impl<P: Clone> Simulation<P> {
     // The next functions process clients' requests and their answers.
 
     /// Delivers a replica's answer to the client, unless the simulated network drops the answer.
-    fn tell_client(&mut self, (from, src): (usize, Id), leader: Id, answer: &Answer<'_>) {
-        let fate = match self.transit.loses_for_client() {
+    fn deliver_answer(&mut self, (from, src): (usize, Id), leader: Id, answer: &Answer<'_>) {
+        let fate = match self.message_faults.drops_client_message() {
             true => Fate::Lost,
             false => Fate::Delivered,
         };
         let output = &mut self.output;
         let ends = (src, self.roster.client(answer.client));
-        let number = output.answer(ends, leader, answer, fate);
+        let number = output.record_answer(ends, leader, answer, fate);
         if fate == Fate::Lost {
             output.counters.client_lost += 1;
             return;
         }
-        let (now, alive) = (output.now, self.standings.alive());
+        let (now, alive) = (output.now, self.states.alive());
         let counters = &mut output.counters;
-        let reaction = self.clients.hear(answer, leader, now, alive, counters);
+        let reaction = self.clients.receive(answer, leader, now, alive, counters);
         if let Some(journal) = &mut output.journal {
             journal.note_effect(number, reaction.effect());
         }
         match reaction {
             Reaction::Completed(op) => {
-                output.observer.completes(from, &answer.mid, now);
+                output.observer.note_ok(from, &answer.mid, now);
                 if op == Op::Put {
                     output.end_outages();
                 }
             }
             Reaction::Wrong(why, details) => {
-                output.observer.completes(from, &answer.mid, now);
+                output.observer.note_ok(from, &answer.mid, now);
                 if let Some(wrong) = details {
                     let is_first = output.counters.incorrect == 0;
                     let observer = &mut output.observer;
-                    observer.wrong_value((from, leader), wrong, now, is_first);
+                    observer.note_wrong_value((from, leader), wrong, now, is_first);
                 }
-                output.incorrect(format!("answer of {src}: {why}"));
+                output.note_incorrect(format!("answer of {src}: {why}"));
             }
-            Reaction::Duplicate => output.observer.duplicates(from, &answer.mid, now),
+            Reaction::Duplicate => output.observer.note_duplicate(from, &answer.mid, now),
             Reaction::Retry(dispatch) => {
                 let to = (answer.kind == AnswerKind::Redirect).then_some(leader);
-                output.observer.sends_away(from, &answer.mid, to, now);
+                output.observer.note_refusal(from, &answer.mid, to, now);
                 self.dispatch(dispatch);
             }
-            Reaction::Unexpected(why) => output.incorrect(format!("answer of {src}: {why}")),
+            Reaction::Unexpected(why) => output.note_incorrect(format!("answer of {src}: {why}")),
         }
     }
 
     /// Sends or resends a client's request to the replica that the client has chosen.
     fn dispatch(&mut self, dispatch: Dispatch) {
-        let ready = dispatch.to.filter(|&to| self.standings.is_ready(to));
+        let ready = dispatch.to.filter(|&to| self.states.is_ready(to));
         let fate = match ready {
-            _ if self.transit.loses_for_client() => Fate::Lost,
+            _ if self.message_faults.drops_client_message() => Fate::Lost,
             None => Fate::NotReady,
             Some(_) => Fate::UnderWay,
         };
         let to = dispatch.to.map(|to| self.roster.replica(to));
         let output = &mut self.output;
-        let number = output.request(&dispatch, to.unwrap_or(Id::UNKNOWN), fate);
+        let number = output.record_request(&dispatch, to.unwrap_or(Id::UNKNOWN), fate);
         let request = dispatch.request;
         let what = (request.mid, dispatch.number, request.op);
-        output.observer.asks(what, dispatch.to, fate, output.now);
+        output
+            .observer
+            .note_request(what, dispatch.to, fate, output.now);
         match (fate, dispatch.to) {
             (Fate::Lost, _) => output.counters.client_lost += 1,
             (Fate::UnderWay, Some(to)) => {
-                self.turn.hand_over(to, request.mid);
-                output.deliver(Action::Request { to, request }, number);
+                self.turn.note_request_sent(to, request.mid);
+                output.push_delivery(Action::Request { to, request }, number);
             }
             // The replica is still starting. A replica that is not ready for its first request counts as dead.
-            (_, Some(to)) => self.take_for_dead(to, request.client),
+            (_, Some(to)) => self.presume_dead(to, request.client),
             (_, None) => {}
         }
     }
@@ -506,15 +516,15 @@ impl<P: Clone> Simulation<P> {
     // The next functions execute the config's events.
 
     /// Executes the event with this index in the config's list.
-    fn strike(&mut self, index: usize) {
-        let PlannedEvent { kind, lasts, .. } = self.config.events[index].clone();
+    fn execute_event(&mut self, index: usize) {
+        let PlannedEvent { kind, duration, .. } = self.config.events[index].clone();
         let rng = &mut Stream::Fault(index).rng(self.seed);
         match kind {
-            FaultKind::Kill { replica, how } => match lasts {
-                Some(down) => self.kill_for(replica, how, down, rng),
+            FaultKind::Kill { replica, how } => match duration {
+                Some(down) => self.kill_temporarily(replica, how, down, rng),
                 None => self.kill_forever(replica, rng),
             },
-            FaultKind::Pause { replica } => self.pause(replica, lasts, rng),
+            FaultKind::Pause { replica } => self.pause(replica, duration, rng),
             FaultKind::Resume {
                 replica: Who::Replica(replica),
             } => self.resume(replica),
@@ -524,7 +534,7 @@ impl<P: Clone> Simulation<P> {
             FaultKind::Heal => {
                 self.network.heal();
                 let text = "heals the partition".to_owned();
-                self.output.fault(FaultKind::Heal, text);
+                self.output.note_fault(FaultKind::Heal, text);
             }
             FaultKind::Died { .. } | FaultKind::Start { .. } => unreachable!("not in configs"),
         }
@@ -533,31 +543,31 @@ impl<P: Clone> Simulation<P> {
     fn kill_forever(&mut self, who: Who, rng: &mut StreamRng) {
         if who == Who::Leader {
             let leader = self.roster.replica_index(self.leader);
-            match leader.filter(|&leader| !self.standings.is_dead(leader)) {
+            match leader.filter(|&leader| !self.states.is_dead(leader)) {
                 Some(leader) => {
                     let text = format!("kills the leader, replica {}", self.leader);
-                    self.kill(leader, text, Stop::Forever);
+                    self.kill(leader, text, KillMode::Forever);
                 }
                 None => self.output.note("kills no leader: none is known to live"),
             }
             self.forget_leader();
-        } else if let Some(victim) = self.find(who, None, rng) {
+        } else if let Some(victim) = self.pick_target(who, None, rng) {
             let text = format!("kills replica {}", self.roster.replica(victim));
-            self.kill(victim, text, Stop::Forever);
+            self.kill(victim, text, KillMode::Forever);
         } else {
             self.output.note("kills no replica: only one lives");
         }
     }
 
-    fn kill_for(&mut self, who: Who, how: Stop, down: Duration, rng: &mut StreamRng) {
+    fn kill_temporarily(&mut self, who: Who, how: KillMode, down: Duration, rng: &mut StreamRng) {
         if who == Who::All {
             self.output.note("the power fails");
             for replica in 0..self.config.replicas {
-                if self.standings.runs(replica) {
+                if self.states.is_running(replica) {
                     self.stop(replica, how, down);
                 }
             }
-        } else if let Some(replica) = self.find(who, None, rng) {
+        } else if let Some(replica) = self.pick_target(who, None, rng) {
             self.stop(replica, how, down);
         } else {
             let text = "stops nobody: no such replica is known to live";
@@ -579,7 +589,7 @@ impl<P: Clone> Simulation<P> {
             (Sides::LeaderAlone, Some(leader)) => {
                 self.network.isolate(leader);
                 let text = format!("isolates the leader, replica {}", self.leader);
-                self.output.fault(self.network.partition(), text);
+                self.output.note_fault(self.network.partition(), text);
                 self.forget_leader();
             }
             (Sides::LeaderAlone, None) => self.output.note("isolates no leader: none is known"),
@@ -596,18 +606,19 @@ impl<P: Clone> Simulation<P> {
     fn cut(&mut self, from: Who, to: Who, rng: &mut StreamRng) {
         // If one end of the link is random, pick it last, so that it can avoid the replica at the other end.
         let (from, to) = if from == Who::Random {
-            let to = self.find(to, None, rng);
-            (self.find(from, to, rng), to)
+            let to = self.pick_target(to, None, rng);
+            (self.pick_target(from, to, rng), to)
         } else {
-            let from = self.find(from, None, rng);
-            (from, self.find(to, from, rng))
+            let from = self.pick_target(from, None, rng);
+            (from, self.pick_target(to, from, rng))
         };
         match (from, to) {
             (Some(from), Some(to)) if from != to => {
                 self.network.cut(from, to);
                 let (from, to) = (self.roster.replica(from), self.roster.replica(to));
                 let text = format!("cuts messages from {from} to {to}");
-                self.output.fault(FaultKind::Cut { cut: (from, to) }, text);
+                self.output
+                    .note_fault(FaultKind::Cut { cut: (from, to) }, text);
             }
             (Some(_), Some(_)) => self.output.note("cuts nothing: both ends are the leader"),
             _ => {
@@ -618,48 +629,48 @@ impl<P: Clone> Simulation<P> {
     }
 
     fn pause(&mut self, who: Who, duration: Option<Duration>, rng: &mut StreamRng) {
-        let Some(replica) = self.find(who, None, rng) else {
+        let Some(replica) = self.pick_target(who, None, rng) else {
             let text = "pauses nobody: no such replica is known to live";
             return self.output.note(text);
         };
         let output = &mut self.output;
         let end = duration.map_or(Duration::MAX, |duration| output.now + duration);
         let id = self.roster.replica(replica);
-        if self.standings.pause(replica, end) {
+        if self.states.pause(replica, end) {
             output.note(format!("pauses replica {id}, which stands still already"));
         } else {
-            output.observer.stands_still(replica, true);
+            output.observer.set_paused(replica, true);
             let text = format!("pauses replica {id}");
-            output.inject(replica, FaultKind::Pause { replica: id }, false, text);
+            output.inject_fault(replica, FaultKind::Pause { replica: id }, false, text);
         }
     }
 
     fn resume(&mut self, replica: usize) {
-        self.output.observer.stands_still(replica, false);
-        if self.standings.resume(replica) && !self.standings.is_dead(replica) {
+        self.output.observer.set_paused(replica, false);
+        if self.states.resume(replica) && !self.states.is_dead(replica) {
             let id = self.roster.replica(replica);
             let text = format!("resumes replica {id}");
             self.output
-                .inject(replica, FaultKind::Resume { replica: id }, false, text);
+                .inject_fault(replica, FaultKind::Resume { replica: id }, false, text);
         }
     }
 
     /// Resumes the replicas whose pause is over.
-    fn resume_in_time(&mut self) {
+    fn resume_due(&mut self) {
         for replica in 0..self.config.replicas {
-            if self.standings.is_pause_over(replica, self.output.now) {
+            if self.states.is_pause_over(replica, self.output.now) {
                 self.resume(replica);
             }
         }
     }
 
     /// Stops a replica, and restarts it after `down`.
-    fn stop(&mut self, replica: usize, how: Stop, down: Duration) {
+    fn stop(&mut self, replica: usize, how: KillMode, down: Duration) {
         let id = self.roster.replica(replica);
         let does = match how {
-            Stop::Forever | Stop::Crash => "kills",
-            Stop::Restart => "ends",
-            Stop::Wipe => "kills, and empties the directory of,",
+            KillMode::Forever | KillMode::Crash => "kills",
+            KillMode::Restart => "ends",
+            KillMode::Wipe => "kills, and empties the directory of,",
         };
         let what = match self.leader == id {
             true => "the leader, replica",
@@ -668,13 +679,14 @@ impl<P: Clone> Simulation<P> {
         let seconds = down.as_secs_f64();
         self.kill(replica, format!("{does} {what} {id}, for {seconds} s"), how);
         let start = self.output.now + down;
-        self.standings.starts_at(replica, start, how == Stop::Wipe);
+        self.states
+            .schedule_restart(replica, start, how == KillMode::Wipe);
     }
 
-    fn start_in_time(&mut self) {
+    fn restart_due(&mut self) {
         for replica in 0..self.config.replicas {
             let now = self.output.now;
-            let Some(wiped) = self.standings.start_in_time(replica, now) else {
+            let Some(wiped) = self.states.restart_if_due(replica, now) else {
                 continue;
             };
             let id = self.roster.replica(replica);
@@ -684,19 +696,19 @@ impl<P: Clone> Simulation<P> {
             };
             let text = format!("starts replica {id} {with}");
             let start = FaultKind::Start { replica: id, wiped };
-            self.output.inject(replica, start, false, text);
-            self.output.observer.started(replica, now);
+            self.output.inject_fault(replica, start, false, text);
+            self.output.observer.note_restart(replica, now);
         }
     }
 
     /// Takes a replica down. If it is the leader, starts timing the outage, which ends with the next acknowledged put.
-    fn kill(&mut self, replica: usize, text: String, how: Stop) {
+    fn kill(&mut self, replica: usize, text: String, how: KillMode) {
         let id = self.roster.replica(replica);
         let leader = self.leader == id;
         let now = self.output.now;
         let fault = FaultKind::Kill { replica: id, how };
-        self.output.inject(replica, fault, leader, text);
-        self.output.observer.killed(replica, now);
+        self.output.inject_fault(replica, fault, leader, text);
+        self.output.observer.note_kill(replica, now);
         self.silence(replica);
         if leader {
             self.output.outages.push((now, id));
@@ -707,26 +719,28 @@ impl<P: Clone> Simulation<P> {
     /// Ignores all further messages from a replica that is being killed. The replica had no time to answer the requests
     /// that reached it in this iteration of the main loop, so they are marked as doomed.
     fn silence(&mut self, replica: usize) {
-        for attempt in self.turn.handed_to(replica) {
+        for attempt in self.turn.requests_sent_to(replica) {
             self.clients.doom(attempt);
         }
-        self.standings.kill(replica);
+        self.states.kill(replica);
     }
 
-    /// Picks the live replica that a fault should hit. If the choice is random, the replica given in `not` is excluded.
-    fn find(&self, who: Who, not: Option<usize>, rng: &mut StreamRng) -> Option<usize> {
-        let lives = |replica: &usize| self.standings.is_alive(*replica);
+    /// Picks the live replica that a fault should hit. If the choice is random, the replica given in `except` is
+    /// excluded.
+    fn pick_target(&self, who: Who, except: Option<usize>, rng: &mut StreamRng) -> Option<usize> {
+        let lives = |replica: &usize| self.states.is_alive(*replica);
         match who {
             Who::Leader => self.roster.replica_index(self.leader).filter(lives),
             Who::Replica(replica) => Some(replica).filter(lives),
             Who::NonLeader => {
-                let other = self.find(Who::Random, self.roster.replica_index(self.leader), rng);
-                other.filter(|_| self.standings.count_alive() > 1)
+                let other =
+                    self.pick_target(Who::Random, self.roster.replica_index(self.leader), rng);
+                other.filter(|_| self.states.count_alive() > 1)
             }
             Who::All => unreachable!("not a single replica"),
             Who::Random => {
                 let mut order = self.random_order(rng).into_iter();
-                order.find(|replica| lives(replica) && Some(*replica) != not)
+                order.find(|replica| lives(replica) && Some(*replica) != except)
             }
         }
     }
@@ -747,23 +761,23 @@ impl<P: Clone> Simulation<P> {
             false => names.join(" "),
         };
         let text = format!("splits the network, majority {names}");
-        self.output.fault(self.network.partition(), text);
+        self.output.note_fault(self.network.partition(), text);
     }
 
     // The next functions handle replicas that die unexpectedly.
 
     /// Handles a replica whose process has ended by itself.
     fn note_exit(&mut self, replica: usize, how: &str) {
-        if self.standings.has_died(replica) {
+        if self.states.has_died(replica) {
             return;
         }
         let id = self.roster.replica(replica);
-        let started = self.standings.is_ready(replica);
+        let started = self.states.is_ready(replica);
         let when = match started {
             true => "on its own",
             false => "before its hello",
         };
-        self.standings.note_exit(replica);
+        self.states.note_exit(replica);
         self.note_death(
             replica,
             how,
@@ -776,34 +790,36 @@ impl<P: Clone> Simulation<P> {
     }
 
     /// Kills a replica for sending a datagram that is empty or not UTF-8. The datagram counts as an incorrect message.
-    fn close(&mut self, replica: usize, why: &str) {
-        if self.standings.is_silenced(replica) {
+    fn kill_for_unreadable(&mut self, replica: usize, why: &str) {
+        if self.states.is_silenced(replica) {
             return;
         }
-        self.turn.begin();
+        self.turn.note_input();
         let id = self.roster.replica(replica);
         self.output
-            .incorrect(format!("unreadable datagram from {id}: {why}"));
+            .note_incorrect(format!("unreadable datagram from {id}: {why}"));
         let text = format!("replica {id} is closed and counts as died, for its datagram is {why}");
         self.note_death(replica, why, true, text);
         self.silence(replica);
-        let how = Stop::Forever;
+        let how = KillMode::Forever;
         let kill = FaultKind::Kill { replica: id, how };
-        self.output.act(Action::Fault(replica, kill));
+        self.output.push_action(Action::Fault(replica, kill));
     }
 
-    fn note_death(&mut self, replica: usize, how: &str, closed: bool, text: String) {
+    fn note_death(&mut self, replica: usize, how: &str, sent_unreadable: bool, text: String) {
         let id = self.roster.replica(replica);
         let now = self.output.now;
         self.output
-            .fault(FaultKind::Died { replica: id }, text.clone());
-        self.output.observer.died(replica, how, closed, now);
-        self.standings.note_death(replica, text);
+            .note_fault(FaultKind::Died { replica: id }, text.clone());
+        self.output
+            .observer
+            .note_death(replica, how, sent_unreadable, now);
+        self.states.note_death(replica, text);
     }
 
     /// Records that a replica did not exit when it was stopped for a restart, and had to be killed.
-    fn note_stubborn(&mut self, replica: usize) {
-        if !self.standings.comes_back(replica) {
+    fn note_ignored_sigterm(&mut self, replica: usize) {
+        if !self.states.is_restarting(replica) {
             return;
         }
         let id = self.roster.replica(replica);
@@ -811,7 +827,7 @@ impl<P: Clone> Simulation<P> {
             "replica {id} did not end when asked to, and was killed"
         ));
         let now = self.output.now;
-        self.output.observer.had_to_be_killed(replica, now);
+        self.output.observer.note_ignored_sigterm(replica, now);
     }
 }
 

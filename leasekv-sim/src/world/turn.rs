@@ -20,12 +20,12 @@ pub const LONGEST_WAIT: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, Default)]
 pub struct Turn {
     /// Whether a datagram has arrived in this loop iteration.
-    begun: bool,
+    has_input: bool,
     /// The time at which the previous loop iteration ended.
-    over_at: Duration,
+    previous_end: Duration,
     fired: Fired,
     /// The client requests sent in this loop iteration, as `(receiving replica, message ID)`.
-    handed: Vec<(usize, Mid)>,
+    sent_requests: Vec<(usize, Mid)>,
 }
 
 /// How many client requests and planned events (such as kills) one iteration of the main loop has triggered.
@@ -38,51 +38,54 @@ pub struct Fired {
 
 impl Turn {
     /// Records that a datagram has arrived in this loop iteration.
-    pub fn begin(&mut self) {
-        self.begun = true;
+    pub fn note_input(&mut self) {
+        self.has_input = true;
     }
 
     /// Whether the main loop is done waiting for a datagram, either because one has arrived or because the wait has
     /// timed out. Only then may it send client requests and trigger planned events.
     pub fn may_fire(&self, now: Duration) -> bool {
-        self.begun || now >= self.longest_wait()
+        self.has_input || now >= self.wait_deadline()
     }
 
     /// Returns the time at which the main loop stops waiting for a datagram, or zero if a datagram has already arrived.
-    pub fn longest_wait(&self) -> Duration {
-        match self.begun {
+    pub fn wait_deadline(&self) -> Duration {
+        match self.has_input {
             true => Duration::ZERO,
-            false => self.over_at + LONGEST_WAIT,
+            false => self.previous_end + LONGEST_WAIT,
         }
     }
 
     /// Counts a new client request in this iteration of the main loop.
-    pub fn fire_request(&mut self) {
+    pub fn count_request(&mut self) {
         self.fired.requests += 1;
         self.fired.all += 1;
     }
 
     /// Counts a planned event, such as a kill, in this iteration of the main loop.
-    pub fn fire_event(&mut self) {
+    pub fn count_event(&mut self) {
         self.fired.all += 1;
     }
 
     /// Records that a client request was sent to `replica`. `attempt` is the request's message ID.
-    pub fn hand_over(&mut self, replica: usize, attempt: Mid) {
-        self.handed.push((replica, attempt));
+    pub fn note_request_sent(&mut self, replica: usize, attempt: Mid) {
+        self.sent_requests.push((replica, attempt));
     }
 
     /// Returns the message IDs of the client requests that a replica received in this loop iteration.
-    pub fn handed_to(&self, replica: usize) -> impl Iterator<Item = Mid> {
-        let of = self.handed.iter().filter(move |(to, _)| *to == replica);
+    pub fn requests_sent_to(&self, replica: usize) -> impl Iterator<Item = Mid> {
+        let of = self
+            .sent_requests
+            .iter()
+            .filter(move |(to, _)| *to == replica);
         of.map(|&(_, attempt)| attempt)
     }
 
     /// Ends this iteration of the main loop. Returns how many client requests and planned events it triggered.
     pub fn end(&mut self, now: Duration) -> Fired {
-        self.begun = false;
-        self.over_at = now;
-        self.handed.clear();
+        self.has_input = false;
+        self.previous_end = now;
+        self.sent_requests.clear();
         std::mem::take(&mut self.fired)
     }
 }

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::traces::Played;
+use crate::traces::FinishedRun;
 use crate::webdriver::Browser;
 
 /// The page must draw a message whatever its `type` is. The test tries about a hundred type names, including HTML
@@ -12,7 +12,7 @@ use crate::webdriver::Browser;
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn any_type_of_message_is_drawn() {
     let browser = Browser::start();
-    let played = Played::new("configs/crash-3.json", 3);
+    let played = FinishedRun::new("configs/crash-3.json", 3);
     let mut lines = played.lines.clone();
     let names = [
         "constructor",
@@ -25,20 +25,20 @@ fn any_type_of_message_is_drawn() {
     let peers = lines
         .iter_mut()
         .filter(|line| line["event"] == "message" && line["MID"].is_null());
-    for (place, line) in peers.enumerate() {
-        line["type"] = match names.get(place % 12) {
+    for (position, line) in peers.enumerate() {
+        line["type"] = match names.get(position % 12) {
             Some(name) => json!(name),
-            None => json!(format!("t{}", place % 97)),
+            None => json!(format!("t{}", position % 97)),
         };
     }
-    browser.open(&played.redrawn(&lines));
+    browser.open(&played.render(&lines));
     assert_eq!(browser.text("#verdict"), "✓ PASSED");
     let shown = browser.number("leasekv.diagram.shown()");
-    assert_eq!(shown, played.of("message").count() as f64);
+    assert_eq!(shown, played.events("message").count() as f64);
     let chips = browser.number("document.querySelectorAll('.kinds .chip').length");
     assert!(chips <= 25.0, "rare types share a chip: {chips}");
     assert_eq!(browser.run("return {}.polluted"), Value::Null);
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }
 
 /// If two replicas are killed at the same moment, the page must list two outages, each linking to the right replica.
@@ -46,23 +46,23 @@ fn any_type_of_message_is_drawn() {
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn two_kills_at_the_same_moment_are_told_apart() {
     let browser = Browser::start();
-    let played = Played::new("configs/crash-3.json", 3);
+    let played = FinishedRun::new("configs/crash-3.json", 3);
     let mut lines = played.lines.clone();
-    let place = lines.iter().position(|line| line["kind"] == "kill");
-    let place = place.expect("crash-3 kills the leader");
-    let mut second = lines[place].clone();
+    let position = lines.iter().position(|line| line["kind"] == "kill");
+    let position = position.expect("crash-3 kills the leader");
+    let mut second = lines[position].clone();
     let first = second["replica"].as_str().unwrap().to_owned();
     let other = if first == "0000" { "0001" } else { "0000" };
     second["replica"] = json!(other);
     second["text"] = json!(format!("kills the leader, replica {other}"));
-    lines.insert(place + 1, second);
-    browser.open(&played.redrawn(&lines));
+    lines.insert(position + 1, second);
+    browser.open(&played.render(&lines));
     for (row, replica) in [(1, first.as_str()), (2, other)] {
         browser.click(&format!(".outages tbody tr:nth-child({row}) .link"));
         let panel = browser.text("#panel");
         assert!(panel.starts_with(replica), "{replica}: {panel}");
     }
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }
 
 /// The protocol allows any replica to answer a request. Here a follower answers a put that was sent to the leader. The
@@ -71,10 +71,12 @@ fn two_kills_at_the_same_moment_are_told_apart() {
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn an_answer_of_a_follower_belongs_to_its_request() {
     let browser = Browser::start();
-    let played = Played::new("configs/simple-2.json", 2);
+    let played = FinishedRun::new("configs/simple-2.json", 2);
     let mut lines = played.lines.clone();
-    let asked = played.of("message").filter(|line| line["type"] == "put");
-    let mids: Vec<&str> = asked.filter_map(|line| line["MID"].as_str()).collect();
+    let puts = played
+        .events("message")
+        .filter(|line| line["type"] == "put");
+    let mids: Vec<&str> = puts.filter_map(|line| line["MID"].as_str()).collect();
     let is_ok = |line: &&mut Value| {
         line["type"] == "ok" && line["MID"].as_str().is_some_and(|mid| mids.contains(&mid))
     };
@@ -87,7 +89,7 @@ fn an_answer_of_a_follower_belongs_to_its_request() {
     answer["from"] = json!(follower);
     answer["data"]["src"] = json!(follower);
     let (number, mid) = (answer["number"].clone(), answer["MID"].clone());
-    browser.open(&played.redrawn(&lines));
+    browser.open(&played.render(&lines));
     // Select the answer, then press `f` to follow its request step by step.
     browser.run(&format!("leasekv.showMessage({number}, true)"));
     browser.type_into("#diagram", "f");
@@ -110,7 +112,7 @@ fn an_answer_of_a_follower_belongs_to_its_request() {
         let panel = browser.text("#panel");
         assert!(panel.starts_with(replica), "{replica}: {panel}");
     }
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }
 
 /// For third-party replicas, the HTML page has to infer terms and leaders from the messages. The page must:
@@ -120,8 +122,8 @@ fn an_answer_of_a_follower_belongs_to_its_request() {
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn terms_and_deaths_of_strangers_are_seen() {
     let browser = Browser::start();
-    let played = Played::new("configs/crash-3.json", 3);
-    let kill = played.of("fault").find(|line| line["kind"] == "kill");
+    let played = FinishedRun::new("configs/crash-3.json", 3);
+    let kill = played.events("fault").find(|line| line["kind"] == "kill");
     let kill = kill.expect("crash-3 kills the leader").clone();
     let time = kill["time_ns"].as_u64().unwrap();
     let mut lines: Vec<Value> = (played.lines.iter())
@@ -135,7 +137,7 @@ fn terms_and_deaths_of_strangers_are_seen() {
             line["data"]["epoch"] = json!(41);
         }
     }
-    let page = played.redrawn_with(&lines, &["--term-key", "epoch"]);
+    let page = played.render_with(&lines, &["--term-key", "epoch"]);
     browser.open(&page);
     let reigns = browser.run("return leasekv.model.reigns.map((it) => [it.term, it.to])");
     let reigns = reigns.as_array().unwrap();
@@ -144,7 +146,7 @@ fn terms_and_deaths_of_strangers_are_seen() {
         assert_eq!(reign[0], 41);
         assert!(reign[1].as_u64() <= Some(time), "it is dead: {reign}");
     }
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }
 
 /// The trace mixes message types that the page knows with ten unknown ones. Each type must get its own style.
@@ -152,22 +154,22 @@ fn terms_and_deaths_of_strangers_are_seen() {
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn strange_types_look_different() {
     let browser = Browser::start();
-    let played = Played::new("configs/simple-1.json", 3);
+    let played = FinishedRun::new("configs/simple-1.json", 3);
     let mut lines = played.lines.clone();
     let peers = lines
         .iter_mut()
         .filter(|line| line["event"] == "message" && line["MID"].is_null());
-    for (place, line) in peers.enumerate() {
-        line["type"] = match place % 12 {
+    for (position, line) in peers.enumerate() {
+        line["type"] = match position % 12 {
             0 => json!("append"),
             1 => json!("pre_vote"),
             other => json!(format!("kind-{other}")),
         };
     }
-    browser.open(&played.redrawn(&lines));
+    browser.open(&played.render(&lines));
     let looks = browser
         .number("new Set(leasekv.data.kinds.map((it) => JSON.stringify(leasekv.style(it)))).size");
     let kinds = browser.number("leasekv.data.kinds.length");
     assert_eq!(looks, kinds);
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::traces::Played;
+use crate::traces::FinishedRun;
 use crate::webdriver::Browser;
 
 /// The page shows the causes of a failure in full. Even a long text gets no scrollbar of its own.
@@ -10,7 +10,7 @@ use crate::webdriver::Browser;
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn the_causes_of_a_failure_stand_in_whole() {
     let browser = Browser::start();
-    let played = Played::new("configs/simple-1.json", 1);
+    let played = FinishedRun::new("configs/simple-1.json", 1);
     let mut lines = played.lines.clone();
     let end = lines.last_mut().unwrap();
     let evidence: Vec<Value> = (0..5)
@@ -19,13 +19,13 @@ fn the_causes_of_a_failure_stand_in_whole() {
     let cause = json!({"text": "a cause ".repeat(60), "evidence": evidence});
     end["passed"] = json!(false);
     end["results"]["causes"] = json!([cause, cause, cause]);
-    browser.open(&played.redrawn(&lines));
+    browser.open(&played.render(&lines));
     assert_eq!(browser.text("#verdict"), "✗ FAILED");
     assert!(browser.text("#story").contains("evidence 4"));
     let boxes = "[document.getElementById('story'), ...document.querySelectorAll('#story ul')]";
     let hidden = format!("Math.max(...{boxes}.map((it) => it.scrollHeight - it.clientHeight))");
     assert_eq!(browser.number(&hidden), 0.0);
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }
 
 /// If a run ended early but passed, its HTML report must show no sign of failure.
@@ -33,11 +33,11 @@ fn the_causes_of_a_failure_stand_in_whole() {
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn a_passed_run_has_no_cross() {
     let browser = Browser::start();
-    let played = Played::new("configs/simple-1.json", 1);
+    let played = FinishedRun::new("configs/simple-1.json", 1);
     let mut lines = played.lines.clone();
     let end = lines.last_mut().unwrap();
     end["results"]["causes"] = json!([{"text": "message storm"}]);
-    browser.open(&played.redrawn(&lines));
+    browser.open(&played.render(&lines));
     assert_eq!(browser.text("#verdict"), "✓ PASSED");
     assert!(browser.text("#story").starts_with("! message storm"));
 }
@@ -47,10 +47,10 @@ fn a_passed_run_has_no_cross() {
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn the_silence_after_an_open_request_is_shown() {
     let browser = Browser::start();
-    let played = Played::new("configs/simple-1.json", 1);
+    let played = FinishedRun::new("configs/simple-1.json", 1);
     // Create an unanswered request: edit the trace so that the last successful answer is lost.
     let is_answer = |line: &&Value| line["effect"] == "completed";
-    let answer = played.of("message").filter(is_answer).last().unwrap();
+    let answer = played.events("message").filter(is_answer).last().unwrap();
     let mut lines = played.lines.clone();
     for line in lines.iter_mut().filter(|line| *line == answer) {
         line["fate"] = json!("lost");
@@ -58,21 +58,21 @@ fn the_silence_after_an_open_request_is_shown() {
         line.remove("arrived_ns");
         line.remove("effect");
     }
-    browser.open(&played.redrawn(&lines));
+    browser.open(&played.render(&lines));
     browser.click("#story .link");
-    let asked = played
-        .of("message")
+    let request = played
+        .events("message")
         .find(|line| line["MID"] == answer["MID"])
         .unwrap();
-    let asked = asked["time_ns"].as_f64().unwrap();
+    let sent_ns = request["time_ns"].as_f64().unwrap();
     let end = played.lines.last().unwrap()["time_ns"].as_f64().unwrap();
     let to = browser.number("leasekv.diagram.view.to");
-    assert!(to >= end.min(asked + 9e9), "{asked} {to} {end}");
+    assert!(to >= end.min(sent_ns + 9e9), "{sent_ns} {to} {end}");
     let panel = browser.text("#panel");
     assert!(
         panel.contains("not completed when the run ended"),
         "{panel}"
     );
     browser.screenshot("open-request");
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::{Value, json};
 
-use crate::traces::Played;
+use crate::traces::FinishedRun;
 use crate::webdriver::Browser;
 
 const MAX_PAGE_BYTES: u64 = 10_000_000;
@@ -13,7 +13,7 @@ fn count(lines: impl Iterator<Item = impl Sized>) -> f64 {
     lines.count() as f64
 }
 
-fn size(played: &Played) -> u64 {
+fn size(played: &FinishedRun) -> u64 {
     std::fs::metadata(played.page()).expect("a page").len()
 }
 
@@ -21,22 +21,24 @@ fn size(played: &Played) -> u64 {
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn a_clean_run_says_so_at_once_and_shows_every_message() {
     let browser = Browser::start();
-    let played = Played::new("configs/simple-1.json", 1);
+    let played = FinishedRun::new("configs/simple-1.json", 1);
     assert!(size(&played) < MAX_PAGE_BYTES);
     browser.open(&played.page());
     assert_eq!(browser.text("#verdict"), "✓ PASSED");
     assert!(browser.text("#story").contains("Nothing went wrong"));
-    let led = played.of("state").filter(|line| line["role"] == "leader");
+    let led = played
+        .events("state")
+        .filter(|line| line["role"] == "leader");
     let elections = browser.number("document.querySelectorAll('.event.election').length");
     assert_eq!(elections, count(led));
     assert_eq!(browser.number("leasekv.model.lanes"), 6.0);
     assert_eq!(
         browser.number("leasekv.model.count"),
-        count(played.of("message"))
+        count(played.events("message"))
     );
     assert_eq!(
         browser.number("leasekv.diagram.shown()"),
-        count(played.of("message"))
+        count(played.events("message"))
     );
     assert_eq!(browser.number("leasekv.model.requests.size"), 500.0);
     let committed = browser.number("leasekv.model.commits.flat().length");
@@ -44,19 +46,19 @@ fn a_clean_run_says_so_at_once_and_shows_every_message() {
         committed,
         count(
             played
-                .of("state")
+                .events("state")
                 .filter(|line| line["commit"].as_u64() > Some(0))
         )
     );
     let answered = browser.number("leasekv.plots.points.filter((it) => it.kind === 'ok').length");
     assert_eq!(
         answered,
-        count(played.of("message").filter(|line| line["type"] == "ok"))
+        count(played.events("message").filter(|line| line["type"] == "ok"))
     );
     // The page must not be wider than the screen, neither on a large screen nor on a small one.
     for width in [1280, 400] {
         browser.resize(width, 800);
-        browser.drawn();
+        browser.await_drawn();
         let overhang =
             "document.documentElement.scrollWidth - document.documentElement.clientWidth";
         assert_eq!(browser.number(overhang), 0.0, "{width}");
@@ -65,20 +67,20 @@ fn a_clean_run_says_so_at_once_and_shows_every_message() {
     browser.screenshot("report-clean");
     // The page must follow the system's dark mode setting until the user clicks the theme button.
     let theme = "return document.documentElement.dataset.theme";
-    browser.prefer("dark");
+    browser.set_color_scheme("dark");
     assert_eq!(browser.run(theme), "dark");
     browser.click("#theme");
     assert_eq!(browser.run(theme), "light");
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }
 
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn a_partition_can_be_looked_into() {
     let browser = Browser::start();
-    let played = Played::new("configs/advanced-4.json", 7);
+    let played = FinishedRun::new("configs/advanced-4.json", 7);
     browser.open(&played.page());
-    let faults = |kind: &str| count(played.of("fault").filter(|line| line["kind"] == kind));
+    let faults = |kind: &str| count(played.events("fault").filter(|line| line["kind"] == kind));
     assert_eq!(
         browser.number("leasekv.model.splits.length"),
         faults("split")
@@ -86,7 +88,7 @@ fn a_partition_can_be_looked_into() {
     let dead = browser.number("leasekv.model.lives.filter((it) => it.dead < Infinity).length");
     assert_eq!(dead, faults("kill"));
     let buttons = browser.number("document.querySelectorAll('.event.fault').length");
-    assert_eq!(buttons, count(played.of("fault")));
+    assert_eq!(buttons, count(played.events("fault")));
     browser.screenshot("report-partition");
 
     // The mouse wheel zooms, and dragging moves the view.
@@ -117,24 +119,24 @@ fn a_partition_can_be_looked_into() {
     a_request_is_followed(&browser, &played);
     a_lane_tells_its_state(&browser, &played);
     fit_buttons_go_there(&browser, &played);
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }
 
 /// Clicking a message in the diagram must show its contents, its delivery status and the resulting state changes.
-fn a_message_is_shown(browser: &Browser, played: &Played) {
+fn a_message_is_shown(browser: &Browser, played: &FinishedRun) {
     let is_put_in = |line: &&Value| line["causes"] != json!([]) && line["log"]["from"] == 50;
     let state = played
-        .of("state")
+        .events("state")
         .find(is_put_in)
         .expect("entry 50 arrives");
     let number = state["causes"][0].as_u64().expect("a cause");
     let cut = played
-        .of("message")
+        .events("message")
         .find(|line| line["fate"] == "cut")
         .expect("a cut message");
     for number in [number, cut["number"].as_u64().unwrap()] {
         let line = played
-            .of("message")
+            .events("message")
             .find(|line| line["number"] == number)
             .unwrap();
         let at = line["sent_ns"].as_u64().unwrap();
@@ -142,7 +144,7 @@ fn a_message_is_shown(browser: &Browser, played: &Played) {
         browser.run(&format!(
             "leasekv.diagram.setView({at} - 30e3, {at} + 120e3)"
         ));
-        browser.drawn();
+        browser.await_drawn();
         // Choose a point near the middle of the message's line. Avoid the replicas' timelines ("lanes"), because a
         // click there selects the replica.
         let middle = browser.run(&format!(
@@ -183,10 +185,10 @@ fn a_message_is_shown(browser: &Browser, played: &Played) {
     browser.screenshot("report-message");
 }
 
-fn filters_let_through_what_they_say(browser: &Browser, played: &Played) {
+fn filters_let_through_what_they_say(browser: &Browser, played: &FinishedRun) {
     let passing = || browser.number("leasekv.diagram.passing()");
-    let all = count(played.of("message"));
-    let of_type = |kind: &str| count(played.of("message").filter(|line| line["type"] == kind));
+    let all = count(played.events("message"));
+    let of_type = |kind: &str| count(played.events("message").filter(|line| line["type"] == kind));
     browser.click("[data-kind=append]");
     assert_eq!(passing(), all - of_type("append"));
     browser.click("[data-kind=append_response]");
@@ -200,15 +202,15 @@ fn filters_let_through_what_they_say(browser: &Browser, played: &Played) {
     let with = |id: &str| {
         count(
             played
-                .of("message")
+                .events("message")
                 .filter(|line| line["from"] == id || line["to"] == id),
         )
     };
     assert_eq!(passing(), with("0003"));
     browser.click("#reset");
     browser.click("#client option:nth-child(3)");
-    let client = played.one("start")["clients"][1].as_str().unwrap();
-    let of_client = count(played.of("message").filter(|line| {
+    let client = played.first_event("start")["clients"][1].as_str().unwrap();
+    let of_client = count(played.events("message").filter(|line| {
         line["from"] == client
             || line["to"] == client
             || line["data"].to_string().contains(&format!("\"{client}\""))
@@ -216,17 +218,17 @@ fn filters_let_through_what_they_say(browser: &Browser, played: &Played) {
     assert_eq!(passing(), of_client);
     browser.click("#reset");
     let key = played
-        .of("message")
+        .events("message")
         .find_map(|line| line["data"]["key"].as_str())
         .unwrap();
     browser.type_into("#search", key);
     browser.click("#only");
     let mids: HashSet<&str> = played
-        .of("message")
+        .events("message")
         .filter(|line| line["data"]["key"] == key)
         .filter_map(|line| line["MID"].as_str())
         .collect();
-    let of_key = count(played.of("message").filter(|line| {
+    let of_key = count(played.events("message").filter(|line| {
         let text = line["data"].to_string();
         mids.iter().any(|mid| text.contains(mid))
     }));
@@ -236,42 +238,45 @@ fn filters_let_through_what_they_say(browser: &Browser, played: &Played) {
 }
 
 /// Selecting a request must highlight all of its messages, retries included, in chronological order.
-fn a_request_is_followed(browser: &Browser, played: &Played) {
+fn a_request_is_followed(browser: &Browser, played: &FinishedRun) {
     // Choose a request that was redirected, so that it has several attempts.
     let redirected = played
-        .of("message")
+        .events("message")
         .find(|line| line["type"] == "redirect" && line["time_ns"].as_u64() > Some(20_000_000_000))
         .expect("a redirect");
     let mid = redirected["MID"].as_str().unwrap();
-    let asked = played
-        .of("message")
+    let first_attempt = played
+        .events("message")
         .find(|line| line["MID"] == mid)
         .unwrap();
-    let request = &asked["request"];
+    let request = &first_attempt["request"];
     let attempts: HashSet<&str> = played
-        .of("message")
+        .events("message")
         .filter(|line| line["request"] == *request)
         .filter_map(|line| line["MID"].as_str())
         .collect();
     browser.type_into("#search", mid);
     browser.click("#follow");
-    let lit = browser.run(
+    let highlighted = browser.run(
         "return leasekv.state.followed.steps.filter((it) => it.message !== undefined).map((it) => it.message)",
     );
-    let lit: HashSet<u64> = lit
+    let highlighted: HashSet<u64> = highlighted
         .as_array()
         .unwrap()
         .iter()
         .filter_map(Value::as_u64)
         .collect();
-    let naming = played.of("message").filter(|line| {
+    let naming = played.events("message").filter(|line| {
         let text = line["data"].to_string();
         attempts.iter().any(|mid| text.contains(mid))
     });
     let mut named = 0;
     for line in naming {
         named += 1;
-        assert!(lit.contains(&line["number"].as_u64().unwrap()), "{line}");
+        assert!(
+            highlighted.contains(&line["number"].as_u64().unwrap()),
+            "{line}"
+        );
     }
     assert!(
         named >= 2 * attempts.len(),
@@ -281,7 +286,7 @@ fn a_request_is_followed(browser: &Browser, played: &Played) {
     let steps = browser.run("return leasekv.state.followed.steps.map((it) => [it.time, it.kind])");
     let steps = steps.as_array().unwrap();
     assert!(steps.is_sorted_by_key(|step| step[0].as_u64()));
-    if asked["type"] == "put" {
+    if first_attempt["type"] == "put" {
         for kind in ["request", "append", "stored", "ack", "commit", "answer"] {
             assert!(steps.iter().any(|step| step[1] == kind), "{kind}");
         }
@@ -294,9 +299,9 @@ fn a_request_is_followed(browser: &Browser, played: &Played) {
 }
 
 /// Clicking a point on a replica's timeline ("lane") must show the state that the replica had at that point.
-fn a_lane_tells_its_state(browser: &Browser, played: &Played) {
+fn a_lane_tells_its_state(browser: &Browser, played: &FinishedRun) {
     browser.run("leasekv.diagram.setView(27.9e9, 28.0e9)");
-    browser.drawn();
+    browser.await_drawn();
     let y = browser.number("leasekv.diagram.laneY(2)");
     // A click on the replica's timeline may hit a message that crosses it. So try several points.
     let hit = (300..800).step_by(17).any(|x| {
@@ -308,58 +313,58 @@ fn a_lane_tells_its_state(browser: &Browser, played: &Played) {
     assert_eq!(browser.number("leasekv.state.lane.replica"), 1.0);
     let panel = browser.text("#panel");
     for field in ["role", "term", "commit"] {
-        let told = played.told("0001", time, field);
-        let told = told
+        let reported = played.state_at("0001", time, field);
+        let reported = reported
             .as_str()
-            .map_or_else(|| told.to_string(), str::to_owned);
+            .map_or_else(|| reported.to_string(), str::to_owned);
         assert!(
-            panel.contains(&format!("{field} {told}")),
-            "{field} {told}: {panel}"
+            panel.contains(&format!("{field} {reported}")),
+            "{field} {reported}: {panel}"
         );
     }
     // Replay the trace. At every state change of a replica, the page must agree with the trace.
     let mut now: HashMap<&str, [Value; 4]> = HashMap::new();
-    let mut moments: HashMap<(&str, u64), [Value; 4]> = HashMap::new();
-    for line in played.of("state") {
+    let mut states: HashMap<(&str, u64), [Value; 4]> = HashMap::new();
+    for line in played.events("state") {
         let replica = line["replica"].as_str().unwrap();
         let state = now
             .entry(replica)
             .or_insert_with(|| [json!("follower"), json!(0), json!(0), json!(0)]);
-        for (place, field) in ["role", "term", "commit"].into_iter().enumerate() {
+        for (position, field) in ["role", "term", "commit"].into_iter().enumerate() {
             if !line[field].is_null() {
-                state[place] = line[field].clone();
+                state[position] = line[field].clone();
             }
         }
         if let Some(entries) = line["log"]["entries"].as_array() {
             state[3] = json!(line["log"]["from"].as_u64().unwrap() - 1 + entries.len() as u64);
         }
-        moments.insert((replica, line["time_ns"].as_u64().unwrap()), state.clone());
+        states.insert((replica, line["time_ns"].as_u64().unwrap()), state.clone());
     }
-    let moments: Vec<Value> = moments
+    let states: Vec<Value> = states
         .into_iter()
         .map(|((replica, time), state)| json!([replica, time, state]))
         .collect();
-    assert!(moments.len() > 1_000);
+    assert!(states.len() > 1_000);
     let wrong = browser.run(&format!(
         "return {}.filter(([id, time, state]) => {{ \
            const it = leasekv.model.stateAt(leasekv.model.number.get(id), time); \
            const shown = [it.role, it.term, it.commit, it.log.length]; \
            return JSON.stringify(shown) !== JSON.stringify(state); }}).slice(0, 3)",
-        json!(moments)
+        json!(states)
     ));
     assert_eq!(wrong, json!([]));
 }
 
-fn fit_buttons_go_there(browser: &Browser, played: &Played) {
+fn fit_buttons_go_there(browser: &Browser, played: &FinishedRun) {
     let kill = played
-        .of("fault")
+        .events("fault")
         .find(|line| line["kind"] == "kill")
         .expect("a kill");
     let at = kill["time_ns"].as_f64().unwrap();
-    let place = browser.number(
+    let position = browser.number(
         "[...document.querySelectorAll('.event')].findIndex((it) => it.textContent.includes('Kills'))",
     );
-    browser.click(&format!(".event:nth-child({})", place + 1.0));
+    browser.click(&format!(".event:nth-child({})", position + 1.0));
     let (from, to) = (
         browser.number("leasekv.diagram.view.from"),
         browser.number("leasekv.diagram.view.to"),
@@ -378,31 +383,31 @@ fn fit_buttons_go_there(browser: &Browser, played: &Played) {
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn a_foreign_replica_is_drawn_from_outside() {
     let browser = Browser::start();
-    let played = Played::new("configs/crash-3.json", 3);
+    let played = FinishedRun::new("configs/crash-3.json", 3);
     let outside: Vec<Value> = played
         .lines
         .iter()
         .filter(|line| line["event"] != "state")
         .cloned()
         .collect();
-    browser.open(&played.redrawn(&outside));
+    browser.open(&played.render(&outside));
     assert_eq!(browser.text("#verdict"), "✓ PASSED");
     assert_eq!(
         browser.number("leasekv.model.count"),
-        count(played.of("message"))
+        count(played.events("message"))
     );
     assert!(browser.number("leasekv.model.reigns.length") >= 2.0);
     assert!(browser.number("document.querySelectorAll('.event.election').length") >= 2.0);
     // Zoom in on a quiet moment, so that the click hits the replica's timeline and not a message.
     browser.run("leasekv.diagram.setView(2.5e9, 2.501e9)");
-    browser.drawn();
+    browser.await_drawn();
     let y = browser.number("leasekv.diagram.laneY(1)");
     browser.click_at("#diagram", (300.0, y + 1.0));
     let panel = browser.text("#panel");
     assert!(panel.contains("does not tell of its state"), "{panel}");
     browser.run("leasekv.showMessage(leasekv.data.messages.kind.findIndex((it) => leasekv.data.kinds[it] === 'append'))");
     assert!(browser.text("#panel").contains("Not known"));
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }
 
 /// The page must show all 20,000 messages of a large run. Each zoom or pan must cause only one redraw.
@@ -418,8 +423,8 @@ fn twenty_thousand_messages_stay_fluid_and_small() {
         "tests": {"benchmarks": {"total_msgs": [1e5, 2e5, 3e5], "failures": [1, 2, 10],
             "duplicates": [1, 3, 10], "median_latency": [0.05, 0.1, 0.2]}}});
     std::fs::write(&config, text.to_string()).unwrap();
-    let played = Played::new(config.to_str().unwrap(), 1);
-    let messages = count(played.of("message"));
+    let played = FinishedRun::new(config.to_str().unwrap(), 1);
+    let messages = count(played.events("message"));
     assert!(messages >= 20_000.0, "{messages}");
     assert!(size(&played) < MAX_PAGE_BYTES);
     browser.open(&played.page());
@@ -446,5 +451,5 @@ fn twenty_thousand_messages_stay_fluid_and_small() {
     );
     assert!(last - first < messages / 10.0, "{first} {last}");
     browser.screenshot("report-many");
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }

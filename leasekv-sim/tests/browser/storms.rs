@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::traces::Played;
+use crate::traces::FinishedRun;
 use crate::webdriver::Browser;
 
-const STORM: u64 = 300_000;
+const STORM_MESSAGES: u64 = 300_000;
 /// The number of output lines with which a replica floods the trace.
 const LINES: u64 = 100_000;
 
@@ -17,14 +17,14 @@ const LINES: u64 = 100_000;
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn a_storm_is_drawn_as_bands() {
     let browser = Browser::start();
-    let played = Played::new("configs/crash-3.json", 3);
+    let played = FinishedRun::new("configs/crash-3.json", 3);
     let (ids, begin, end) = (["0000", "0001", "0002", "0003", "0004"], 8e9, 30e9);
     let mut lines: Vec<Value> = played.lines.clone();
     let last = lines.pop().expect("an end");
     let at = |n: u64, of: u64| (begin + (end - begin) * n as f64 / of as f64) as u64;
-    for n in 0..STORM {
+    for n in 0..STORM_MESSAGES {
         let (from, to) = (ids[n as usize % 5], ids[(n as usize + 1) % 5]);
-        let time = at(n, STORM);
+        let time = at(n, STORM_MESSAGES);
         let fate = if n == 123_456 { "lost" } else { "delivered" };
         let mut line = json!({"event": "message", "time_ns": time, "from": from, "to": to, "type": "echo",
             "fate": fate, "data": {"src": from, "dst": to, "leader": "FFFF", "type": "echo", "n": n}});
@@ -41,30 +41,32 @@ fn a_storm_is_drawn_as_bands() {
     }
     lines[1..].sort_by_key(|line| line["time_ns"].as_u64());
     let mut number = 0;
-    let mut place_of = std::collections::HashMap::new();
+    let mut new_numbers = std::collections::HashMap::new();
     for line in lines.iter_mut().filter(|line| line["event"] == "message") {
         if let Some(before) = line["number"].as_u64() {
-            place_of.insert(before, number);
+            new_numbers.insert(before, number);
         }
         line["number"] = json!(number);
         number += 1;
     }
     for line in lines.iter_mut().filter(|line| line["event"] == "state") {
         let causes = line["causes"].as_array().cloned().unwrap_or_default();
-        let moved = causes.iter().filter_map(|it| place_of.get(&it.as_u64()?));
+        let moved = causes
+            .iter()
+            .filter_map(|it| new_numbers.get(&it.as_u64()?));
         line["causes"] = json!(moved.collect::<Vec<_>>());
     }
     lines.push(last);
-    let page = played.redrawn(&lines);
+    let page = played.render(&lines);
     let size = std::fs::metadata(&page).expect("a page").len();
     assert!(size <= 10_000_000, "{size} bytes");
     let expected = Duration::from_secs(3);
     let took = browser.time_to_open(&page, expected);
-    println!("a storm of {STORM} messages: {size} bytes, drawn after {took:?}");
+    println!("a storm of {STORM_MESSAGES} messages: {size} bytes, drawn after {took:?}");
     if std::env::var("LEASEKV_BROWSER").is_ok_and(|it| it == "required") {
         assert!(took <= expected, "the page took {took:?}");
     }
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
     // The page must count every message. Exactly one message in this trace was lost, and the page must show that one
     // individually. In the page's data, fate 1 means lost, and effect 0 means that a message completed a request.
     let shown = browser.number("leasekv.diagram.shown()");
@@ -74,7 +76,7 @@ fn a_storm_is_drawn_as_bands() {
     assert_eq!(browser.number(lost), 1.0);
     let completed = "leasekv.data.messages.effect.filter((effect) => effect === 0).length";
     let expected = played
-        .of("message")
+        .events("message")
         .filter(|it| it["effect"] == "completed");
     assert_eq!(browser.number(completed), expected.count() as f64);
     // The page draws many similar messages as one shape, a band. Selecting a band must show its details in the panel.

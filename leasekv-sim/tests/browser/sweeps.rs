@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::traces::{Played, simulator};
+use crate::traces::{FinishedRun, simulator};
 use crate::webdriver::Browser;
 
 #[test]
@@ -55,7 +55,7 @@ fn a_sweep_shows_how_its_metrics_are_spread_and_its_worst_seeds() {
         .sum();
     assert_eq!(outages, expected as f64);
     browser.screenshot("report-sweep");
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }
 
 /// Checks two things:
@@ -72,7 +72,7 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
     assert_eq!(simulator(&all).status.code(), Some(0));
     // Edit the results to pretend that there were four parallel jobs, and that two runs failed.
     let text = std::fs::read_to_string(&results).unwrap();
-    let told = |line: &str| {
+    let edit = |line: &str| {
         let mut run: Value = serde_json::from_str(line).unwrap();
         run["jobs"] = json!(4);
         run["virtual"] = json!(false);
@@ -83,7 +83,7 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
         }
         format!("{run}\n")
     };
-    std::fs::write(&results, text.lines().map(told).collect::<String>()).unwrap();
+    std::fs::write(&results, text.lines().map(edit).collect::<String>()).unwrap();
     let merged = simulator(&["--merge", &results, "--report", &page]);
     assert_eq!(merged.status.code(), Some(1), "{merged:?}");
     browser.open(page.as_ref());
@@ -109,16 +109,16 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
         "{figures}"
     );
 
-    let played = Played::new("configs/simple-1.json", 1);
+    let played = FinishedRun::new("configs/simple-1.json", 1);
     let mut lines = played.lines.clone();
     let shared = "8 runs were made at a time";
-    browser.open(&played.redrawn(&lines));
+    browser.open(&played.render(&lines));
     assert!(!browser.text("body").contains(shared));
     let end = lines.last_mut().unwrap();
     end["results"]["jobs"] = json!(8);
-    browser.open(&played.redrawn(&lines));
+    browser.open(&played.render(&lines));
     assert!(browser.text("body").contains(shared));
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }
 
 /// A metric earns a tier only if it is below the tier's threshold. So the chart must draw the bar of a value that
@@ -146,16 +146,16 @@ fn bars_stand_on_the_right_side_of_thresholds() {
             [...svg.querySelectorAll('.threshold')].map((line) => line.x1.baseVal.value)])",
     );
     for (figure, expected) in [(0, 1), (1, 3)] {
-        let places = |kind: usize| -> Vec<f64> {
+        let positions = |kind: usize| -> Vec<f64> {
             let list = drawn[figure][kind].as_array().unwrap();
             list.iter().map(|it| it.as_f64().unwrap()).collect()
         };
-        let (bars, thresholds) = (places(0), places(1));
+        let (bars, thresholds) = (positions(0), positions(1));
         assert_eq!((bars.len(), thresholds.len()), (expected, expected));
         for (bar, threshold) in bars.iter().zip(thresholds) {
             let beyond = bar - threshold;
             assert!((0.0..2.0).contains(&beyond), "{drawn}");
         }
     }
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }

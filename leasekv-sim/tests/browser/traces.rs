@@ -8,7 +8,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// A finished run, with its trace and its HTML report.
-pub(crate) struct Played {
+pub(crate) struct FinishedRun {
     directory: TempDir,
     /// The lines of the trace.
     pub(crate) lines: Vec<Value>,
@@ -23,9 +23,9 @@ pub(crate) fn simulator(arguments: &[&str]) -> Output {
         .expect("the simulator runs")
 }
 
-impl Played {
+impl FinishedRun {
     /// Runs `config` in virtual time, and keeps the trace and the HTML report.
-    pub(crate) fn new(config: &str, seed: u64) -> Played {
+    pub(crate) fn new(config: &str, seed: u64) -> FinishedRun {
         let directory = tempfile::tempdir().expect("a directory");
         let path = |name: &str| directory.path().join(name).display().to_string();
         let (trace, page) = (path("trace.jsonl"), path("report.html"));
@@ -43,7 +43,7 @@ impl Played {
         let lines = text
             .lines()
             .map(|line| serde_json::from_str(line).expect("JSON"));
-        Played {
+        FinishedRun {
             lines: lines.collect(),
             directory,
         }
@@ -54,13 +54,13 @@ impl Played {
     }
 
     /// Renders an HTML report from `lines`, an edited trace. Returns the report's path.
-    pub(crate) fn redrawn(&self, lines: &[Value]) -> PathBuf {
-        self.redrawn_with(lines, &[])
+    pub(crate) fn render(&self, lines: &[Value]) -> PathBuf {
+        self.render_with(lines, &[])
     }
 
     /// Renders an HTML report from the edited trace `lines`, with the extra simulator options `more`. Returns the
     /// report's path.
-    pub(crate) fn redrawn_with(&self, lines: &[Value], more: &[&str]) -> PathBuf {
+    pub(crate) fn render_with(&self, lines: &[Value], more: &[&str]) -> PathBuf {
         let path = |name: &str| self.directory.path().join(name);
         let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
         fs::write(path("other.jsonl"), text).expect("a trace can be written");
@@ -78,23 +78,26 @@ impl Played {
     }
 
     /// Returns the trace lines whose event type is `event`.
-    pub(crate) fn of(&self, event: &str) -> impl Iterator<Item = &Value> {
+    pub(crate) fn events(&self, event: &str) -> impl Iterator<Item = &Value> {
         self.lines.iter().filter(move |line| line["event"] == event)
     }
 
     /// Returns the first trace line whose event type is `event`.
-    pub(crate) fn one(&self, event: &str) -> &Value {
-        self.of(event).next().expect("the event is in the trace")
+    pub(crate) fn first_event(&self, event: &str) -> &Value {
+        self.events(event)
+            .next()
+            .expect("the event is in the trace")
     }
 
     /// Returns one field of a replica's state at `time_ns`, according to the trace.
-    pub(crate) fn told(&self, replica: &str, time_ns: u64, field: &str) -> Value {
-        let told = self.of("state").filter(|line| {
+    pub(crate) fn state_at(&self, replica: &str, time_ns: u64, field: &str) -> Value {
+        let reports = self.events("state").filter(|line| {
             line["replica"] == replica
                 && line["time_ns"].as_u64() <= Some(time_ns)
                 && !line[field].is_null()
         });
-        told.last()
+        reports
+            .last()
             .map(|line| line[field].clone())
             .unwrap_or_default()
     }

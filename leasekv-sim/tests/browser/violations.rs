@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::traces::{Played, simulator};
+use crate::traces::{FinishedRun, simulator};
 use crate::webdriver::Browser;
 
 /// The number of seeds to try in one call of the simulator.
@@ -40,8 +40,8 @@ fn seed_of_a_violation() -> u64 {
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn a_broken_promise_opens_at_its_moment_with_the_logs_side_by_side() {
     let browser = Browser::start();
-    let played = Played::new("configs/extra/beyond-bound.json", seed_of_a_violation());
-    let violation = played.one("violation");
+    let played = FinishedRun::new("configs/extra/beyond-bound.json", seed_of_a_violation());
+    let violation = played.first_event("violation");
     browser.open(&played.page());
     assert_eq!(browser.text("#verdict"), "✗ VIOLATION");
     let section = browser.text(".violation");
@@ -51,7 +51,7 @@ fn a_broken_promise_opens_at_its_moment_with_the_logs_side_by_side() {
             "{section}"
         );
     }
-    let command = played.one("start")["command"].as_str().unwrap();
+    let command = played.first_event("start")["command"].as_str().unwrap();
     assert!(section.contains(command), "{section}");
     let at = violation["time_ns"].as_f64().unwrap();
     let (from, to) = (
@@ -69,8 +69,8 @@ fn a_broken_promise_opens_at_its_moment_with_the_logs_side_by_side() {
         for replica in 0..5u64 {
             let id = format!("{replica:04X}");
             let commit = browser.number(&format!("leasekv.model.stateAt({replica}, {at}).commit"));
-            let told = played.told(&id, at as u64, "commit");
-            assert_eq!(commit, told.as_f64().unwrap_or(0.0), "{id}");
+            let reported = played.state_at(&id, at as u64, "commit");
+            assert_eq!(commit, reported.as_f64().unwrap_or(0.0), "{id}");
         }
     } else {
         let rows = browser.number("document.querySelectorAll('.operations tbody tr').length");
@@ -84,19 +84,19 @@ fn a_broken_promise_opens_at_its_moment_with_the_logs_side_by_side() {
     if violation["name"] == "lease" {
         let text = violation["text"].as_str().unwrap();
         let named = |line: &&Value| line["MID"].as_str().is_some_and(|mid| text.contains(mid));
-        let asked = played
-            .of("message")
+        let put = played
+            .events("message")
             .find(named)
             .expect("the put is in the trace");
         let attempts = browser.run("return leasekv.state.followed.attempts.length");
         assert!(attempts.as_u64() > Some(0), "{text}");
         let panel = browser.text("#panel");
-        let client = asked["from"].as_str().unwrap();
+        let client = put["from"].as_str().unwrap();
         assert!(panel.contains(client), "{client}: {panel}");
         assert!(browser.text(".violation .named").contains(client));
     }
     browser.screenshot("report-violation");
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }
 
 /// Inserts a made-up stale read into a trace, and checks that the HTML report shows the operations involved.
@@ -104,7 +104,7 @@ fn a_broken_promise_opens_at_its_moment_with_the_logs_side_by_side() {
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
 fn operations_that_no_order_explains_stand_side_by_side() {
     let browser = Browser::start();
-    let played = Played::new("configs/simple-2.json", 2);
+    let played = FinishedRun::new("configs/simple-2.json", 2);
     let operation = |request: u32, op: &str, value: &str, from: u64, to: Value| {
         json!({"client": "0015", "request": request, "op": op, "key": "k<b>", "value": value,
             "invoked_ns": from, "returned_ns": to})
@@ -119,12 +119,12 @@ fn operations_that_no_order_explains_stand_side_by_side() {
     ]});
     let mut lines = played.lines.clone();
     let later = |line: &Value| line["time_ns"].as_u64() > violation["time_ns"].as_u64();
-    let place = lines
+    let position = lines
         .iter()
         .position(later)
         .expect("it lies within the run");
-    lines.insert(place, violation);
-    browser.open(&played.redrawn(&lines));
+    lines.insert(position, violation);
+    browser.open(&played.render(&lines));
     assert_eq!(browser.text("#verdict"), "✗ VIOLATION");
     assert_eq!(
         browser.number("document.querySelectorAll('.operations tbody tr').length"),
@@ -142,11 +142,11 @@ fn operations_that_no_order_explains_stand_side_by_side() {
     let from = browser.number("leasekv.diagram.view.from");
     assert!(from < 9e9 && from > 8.9e9, "{from}");
     browser.click(".operations tbody tr:nth-child(2) .link");
-    let attempts = played.of("message").filter(|line| line["request"] == 2);
+    let attempts = played.events("message").filter(|line| line["request"] == 2);
     assert_eq!(
         browser.number("leasekv.state.followed.attempts.length"),
         attempts.count() as f64
     );
     assert!(browser.text("#panel").starts_with("Request #2"));
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
 }

@@ -126,13 +126,13 @@ impl Browser {
     }
 
     /// Tells the page that the user prefers the colour scheme `scheme`, which is `dark` or `light`.
-    pub(crate) fn prefer(&self, scheme: &str) {
+    pub(crate) fn set_color_scheme(&self, scheme: &str) {
         self.devtools(
             "Emulation.setEmulatedMedia",
             json!({"features": [{"name": "prefers-color-scheme", "value": scheme}]}),
         );
         // The browser applies the new colour scheme to the page only when it prepares the next frame.
-        self.drawn();
+        self.await_drawn();
     }
 
     fn devtools(&self, command: &str, parameters: Value) {
@@ -147,7 +147,7 @@ impl Browser {
         let url = format!("file://{}", file.display());
         self.post("/url", json!({ "url": url }));
         assert_eq!(self.run("return !!window.leasekv"), true, "the page works");
-        self.drawn();
+        self.await_drawn();
     }
 
     /// Measures how long the browser takes to open and draw a file. If the first try is slower than `expected`, returns
@@ -166,7 +166,7 @@ impl Browser {
     }
 
     /// Waits for two animation frames, so that all earlier changes to the page have been drawn.
-    pub(crate) fn drawn(&self) {
+    pub(crate) fn await_drawn(&self) {
         self.run(
             "return new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))",
         );
@@ -209,7 +209,7 @@ impl Browser {
     pub(crate) fn click(&self, selector: &str) {
         let element = self.find(selector);
         self.post(&format!("/element/{element}/click"), json!({}));
-        self.drawn();
+        self.await_drawn();
     }
 
     /// Moves the focus to an element, and types a text into it.
@@ -219,11 +219,11 @@ impl Browser {
             &format!("/element/{element}/value"),
             json!({ "text": text }),
         );
-        self.drawn();
+        self.await_drawn();
     }
 
     /// Scrolls an element into view, and converts an offset from its top left corner to viewport coordinates.
-    fn place(&self, selector: &str, (x, y): (f64, f64)) -> (i64, i64) {
+    fn viewport_point(&self, selector: &str, (x, y): (f64, f64)) -> (i64, i64) {
         let at = self.run(&format!(
             "const e = document.querySelector({selector:?}); e.scrollIntoView({{block: 'center'}}); \
              const box = e.getBoundingClientRect(); return [box.left + {x}, box.top + {y}]"
@@ -234,7 +234,7 @@ impl Browser {
 
     /// Moves the mouse to a point of an element and clicks.
     pub(crate) fn click_at(&self, selector: &str, point: (f64, f64)) {
-        let (x, y) = self.place(selector, point);
+        let (x, y) = self.viewport_point(selector, point);
         self.pointer(json!([
             {"type": "pointerMove", "duration": 0, "x": x, "y": y},
             {"type": "pointerDown", "button": 0},
@@ -244,13 +244,13 @@ impl Browser {
 
     /// Moves the mouse to a point of an element.
     pub(crate) fn hover_at(&self, selector: &str, point: (f64, f64)) {
-        let (x, y) = self.place(selector, point);
+        let (x, y) = self.viewport_point(selector, point);
         self.pointer(json!([{"type": "pointerMove", "duration": 0, "x": x, "y": y}]));
     }
 
     /// Presses the mouse button at `point` within an element, and drags `by` pixels to the right.
     pub(crate) fn drag(&self, selector: &str, point: (f64, f64), by: i64) {
-        let (x, y) = self.place(selector, point);
+        let (x, y) = self.viewport_point(selector, point);
         self.pointer(json!([
             {"type": "pointerMove", "duration": 0, "x": x, "y": y},
             {"type": "pointerDown", "button": 0},
@@ -265,24 +265,24 @@ impl Browser {
             json!({"actions": [{"type": "pointer", "id": "mouse",
                 "parameters": {"pointerType": "mouse"}, "actions": actions}]}),
         );
-        self.drawn();
+        self.await_drawn();
     }
 
     /// Turns the mouse wheel over a point of an element, by a number of pixels. Over a diagram, negative numbers zoom
     /// in.
     pub(crate) fn wheel(&self, selector: &str, point: (f64, f64), by: i64) {
-        let (x, y) = self.place(selector, point);
+        let (x, y) = self.viewport_point(selector, point);
         self.post(
             "/actions",
             json!({"actions": [{"type": "wheel", "id": "wheel", "actions": [
                 {"type": "scroll", "x": x, "y": y, "deltaX": 0, "deltaY": by, "duration": 0}
             ]}]}),
         );
-        self.drawn();
+        self.await_drawn();
     }
 
     /// Returns the errors and warnings that the page has caused in the browser.
-    pub(crate) fn complaints(&self) -> Value {
+    pub(crate) fn console_errors(&self) -> Value {
         self.post("/se/log", json!({"type": "browser"}))
     }
 
@@ -291,7 +291,7 @@ impl Browser {
         let Some(directory) = std::env::var_os("LEASEKV_SCREENSHOTS") else {
             return;
         };
-        self.drawn();
+        self.await_drawn();
         let mut response = self
             .agent
             .get(format!("{}/screenshot", self.base))

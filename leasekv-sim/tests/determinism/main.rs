@@ -10,8 +10,8 @@ use std::process::Command;
 use std::sync::Arc;
 
 use leasekv_sim::config::Config;
-use leasekv_sim::drivers::virtual_time::order::Order;
 use leasekv_sim::drivers::virtual_time::run::run;
+use leasekv_sim::drivers::virtual_time::run_spec::RunSpec;
 use leasekv_sim::world::random::md5hex;
 use rayon::prelude::*;
 
@@ -22,7 +22,7 @@ use rayon::prelude::*;
 const RUNS: [(&str, u64); 3] = [("advanced-4", 7), ("advanced-4", 8), ("extra/chaos", 7)];
 
 /// The prefix of the line on which the test's child process prints the checksums of its simulations.
-const SHOWN: &str = "sums of this process: ";
+const SUMS_PREFIX: &str = "sums of this process: ";
 /// The environment variable that marks the test's child process. The child only prints a checksum of each simulation.
 const SHOW_SUMS: &str = "LEASEKV_TEST_SHOW_SUMS";
 
@@ -31,23 +31,23 @@ fn in_repository(path: &str) -> PathBuf {
 }
 
 /// Simulates a config with a seed, and returns the MD5 sum of the run's full event log.
-fn sum(name: &str, seed: u64) -> String {
+fn trace_md5(name: &str, seed: u64) -> String {
     let file = in_repository("configs").join(format!("{name}.json"));
     let config = Config::load(&file).expect("a config of this repository");
-    let order = Order {
-        keep_trace: true,
-        ..Order::new(Arc::new(config), seed)
+    let order = RunSpec {
+        keep_transcript: true,
+        ..RunSpec::new(Arc::new(config), seed)
     };
-    let trace = run(&order).trace.expect("it was asked for");
+    let trace = run(&order).transcript.expect("it was asked for");
     assert!(trace.lines().count() > 1_000, "most of the run is missing");
     md5hex(&trace)
 }
 
 #[test]
 fn a_run_is_the_same_on_any_number_of_threads_and_in_any_process() {
-    let expected = RUNS.map(|(name, seed)| sum(name, seed));
+    let expected = RUNS.map(|(name, seed)| trace_md5(name, seed));
     if std::env::var_os(SHOW_SUMS).is_some() {
-        println!("{SHOWN}{}", expected.join(" "));
+        println!("{SUMS_PREFIX}{}", expected.join(" "));
         return;
     }
     assert_ne!(expected[0], expected[1], "every seed has a run of its own");
@@ -63,11 +63,14 @@ fn a_run_is_the_same_on_any_number_of_threads_and_in_any_process() {
         let played: Vec<(usize, String)> = pool.install(|| {
             order
                 .par_iter()
-                .map(|&(place, (name, seed))| (place, sum(name, seed)))
+                .map(|&(position, (name, seed))| (position, trace_md5(name, seed)))
                 .collect()
         });
-        for (place, sum) in played {
-            assert_eq!(sum, expected[place], "run {place} of {threads} threads");
+        for (position, sum) in played {
+            assert_eq!(
+                sum, expected[position],
+                "run {position} of {threads} threads"
+            );
         }
     }
 
@@ -77,7 +80,9 @@ fn a_run_is_the_same_on_any_number_of_threads_and_in_any_process() {
         .output()
         .expect("this test can be started");
     let text = String::from_utf8_lossy(&process.stdout);
-    let shown = text.split_once(SHOWN).map(|(_, rest)| rest.lines().next());
+    let shown = text
+        .split_once(SUMS_PREFIX)
+        .map(|(_, rest)| rest.lines().next());
     assert_eq!(shown, Some(Some(&*expected.join(" "))), "{text}");
 }
 
@@ -97,7 +102,7 @@ impl goldenscript::Runner for Traces {
         let name = arguments.next_pos().ok_or("which config?")?;
         let seed = arguments.take_key("seed").ok_or("which seed?")?.parse()?;
         arguments.reject_next()?;
-        Ok(sum(name, seed))
+        Ok(trace_md5(name, seed))
     }
 }
 

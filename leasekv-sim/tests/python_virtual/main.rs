@@ -140,7 +140,7 @@ fn an_endless_computation_is_refused_with_its_line() {
 
 /// A Python script that runs the simulator in a terminal. When the replica stops in the Python debugger, the script
 /// types two debugger commands.
-const TERMINAL: &str = r#"
+const DEBUGGER_SCRIPT: &str = r#"
 import os, pty, sys
 pid, terminal = pty.fork()
 if pid == 0:
@@ -167,7 +167,7 @@ fn a_replica_can_stop_in_the_debugger() {
     let output = Command::new("python3")
         .args([
             "-c",
-            TERMINAL,
+            DEBUGGER_SCRIPT,
             env!("CARGO_BIN_EXE_leasekv-sim"),
             "short.json",
         ])

@@ -80,11 +80,11 @@ fn check_trace(trace: &[Value], result: &Value, history: &[Value]) {
     assert_eq!(ok, count_ok(history));
     for replica in ["0000", "0001", "0002", "0003", "0004"] {
         let of = |line: &&Value| line["event"] == "state" && line["replica"] == replica;
-        let told: Vec<&Value> = trace.iter().filter(of).collect();
+        let reports: Vec<&Value> = trace.iter().filter(of).collect();
         // Require only a few state reports, because the replica may have been killed early.
-        assert!(told.len() > 3, "{replica}: {}", told.len());
-        assert!(told.is_sorted_by_key(|line| line["time_ns"].as_u64()));
-        let commit = told.iter().filter_map(|line| line["commit"].as_u64());
+        assert!(reports.len() > 3, "{replica}: {}", reports.len());
+        assert!(reports.is_sorted_by_key(|line| line["time_ns"].as_u64()));
+        let commit = reports.iter().filter_map(|line| line["commit"].as_u64());
         assert!(commit.is_sorted(), "{replica}");
     }
     let led = count(&|line| line["role"] == "leader");

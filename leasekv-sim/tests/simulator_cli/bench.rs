@@ -12,14 +12,14 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// The timeout for things that usually happen at once. It is generous, because the machine may be busy.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn simulator() -> PathBuf {
     env!("CARGO_BIN_EXE_leasekv-sim").into()
 }
 
 /// Returns the path of `echo_replica`, a minimal replica for tests. Cargo builds it along with the tests.
-pub(crate) fn echo() -> PathBuf {
+pub(crate) fn echo_replica() -> PathBuf {
     let echo = simulator().with_file_name("examples").join("echo_replica");
     assert!(
         echo.is_file(),
@@ -67,7 +67,7 @@ impl Bench {
     /// Creates a shell script to run instead of a replica. In the script, `$ECHO` is the path of a minimal test
     /// replica.
     pub(crate) fn script(&self, name: &str, text: &str) -> PathBuf {
-        let echo = echo();
+        let echo = echo_replica();
         let path = self.write(
             name,
             &format!("#!/bin/sh\nECHO='{}'\n{text}\n", echo.display()),
@@ -121,7 +121,7 @@ pub(crate) fn processes_with(text: &str) -> Vec<u32> {
 pub(crate) fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
     let begin = Instant::now();
     while !done() {
-        assert!(begin.elapsed() < PATIENCE, "waited in vain: {what}");
+        assert!(begin.elapsed() < TIMEOUT, "waited in vain: {what}");
         sleep(Duration::from_millis(20));
     }
 }
@@ -133,7 +133,7 @@ pub(crate) fn send_signal(signal: &str, target: &str) {
 }
 
 /// Whether a process ignores a signal.
-pub(crate) fn ignores(pid: u32, signal: u32) -> bool {
+pub(crate) fn ignores_signal(pid: u32, signal: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = u64::from_str_radix(mask.unwrap_or("0").trim(), 16).unwrap();

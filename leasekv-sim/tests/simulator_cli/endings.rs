@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::bench::{
-    Bench, echo, ignores, processes_with, send_signal, simulator, stdout, wait_until,
+    Bench, echo_replica, ignores_signal, processes_with, send_signal, simulator, stdout, wait_until,
 };
 
 /// A shell script that starts the replica as its child. If only the shell is killed, the replica keeps running.
@@ -28,7 +28,7 @@ fn bench_with_directories() -> Bench {
 }
 
 /// Returns the number of temporary directories that the simulator has created and not removed yet.
-fn temporary(bench: &Bench) -> usize {
+fn temp_dir_count(bench: &Bench) -> usize {
     fs::read_dir(bench.path("temporary")).unwrap().count()
 }
 
@@ -47,7 +47,7 @@ fn start_wrapped(bench: &Bench) -> std::process::Child {
     let name = wrapper.display().to_string();
     // Expect 11 processes: the simulator, five wrapper shells and five replicas.
     wait_until("eleven processes", || processes_with(&name).len() == 11);
-    assert_eq!(temporary(bench), 1);
+    assert_eq!(temp_dir_count(bench), 1);
     child
 }
 
@@ -64,7 +64,7 @@ fn killing_the_simulator_or_its_whole_group_leaves_no_replica() {
         child.wait().unwrap();
         let name = bench.path("wrapper").display().to_string();
         wait_until("nobody is left", || processes_with(&name).is_empty());
-        wait_until("no file is left", || temporary(&bench) == 0);
+        wait_until("no file is left", || temp_dir_count(&bench) == 0);
     }
 }
 
@@ -74,7 +74,7 @@ fn an_interrupted_run_shows_its_statistics_and_leaves_no_replica() {
     for (signal, number, status) in signals {
         // Skip a signal that this process ignores, because the simulator would inherit that. For example, a shell
         // starts background programs with SIGINT ignored.
-        if ignores(std::process::id(), number) {
+        if ignores_signal(std::process::id(), number) {
             continue;
         }
         let bench = bench_with_directories();
@@ -85,7 +85,7 @@ fn an_interrupted_run_shows_its_statistics_and_leaves_no_replica() {
         let text = stdout(&output);
         assert!(text.contains("# Simulation Interrupted"), "{text}");
         assert!(text.contains("Client get requests:"), "{text}");
-        assert_eq!(temporary(&bench), 0);
+        assert_eq!(temp_dir_count(&bench), 0);
         wait_until("nobody is left", || {
             processes_with(&bench.path("wrapper").display().to_string()).is_empty()
         });
@@ -104,13 +104,13 @@ fn an_interrupted_sweep_sums_up_what_it_has_played() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let listens = || {
+    let handles_sigterm = || {
         let status = fs::read_to_string(format!("/proc/{}/status", child.id()));
         let status = status.unwrap_or_default();
         let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
         u64::from_str_radix(mask.unwrap_or("0").trim(), 16).unwrap() >> 14 & 1 == 1
     };
-    wait_until("it listens", listens);
+    wait_until("it listens", handles_sigterm);
     std::thread::sleep(Duration::from_millis(300));
     send_signal("-TERM", &child.id().to_string());
     let output = child.wait_with_output().unwrap();
@@ -261,7 +261,7 @@ fn a_scheduled_kill_reaches_who_left_the_replicas_group() {
 #[test]
 fn the_watchdog_has_another_name_and_is_not_the_only_guard() {
     let bench = Bench::new(json!({"start_wait": 60}));
-    let mut command = bench.command(&echo());
+    let mut command = bench.command(&echo_replica());
     let mut child = command.stdout(Stdio::null()).spawn().unwrap();
     let simulator = child.id();
     // Returns the PID and name of each child process of the simulator.
@@ -302,7 +302,11 @@ fn an_interrupted_suite_shows_what_it_has_of_the_test_under_way() {
     let bench = Bench::new(json!({}));
     let configs = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs");
     let mut all = Command::new(simulator());
-    all.arg("all").arg("-c").arg(configs).arg("-r").arg(echo());
+    all.arg("all")
+        .arg("-c")
+        .arg(configs)
+        .arg("-r")
+        .arg(echo_replica());
     all.args(["--seed", "3", "--json"]).arg(bench.path("out"));
     let child = all.stdout(Stdio::piped()).spawn().unwrap();
     std::thread::sleep(Duration::from_secs(1));

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::bench::{Bench, simulator, stderr, stdout};
 
 /// Makes a short run in virtual time that writes its results, its history and its trace into files.
-fn played() -> Bench {
+fn finished_run() -> Bench {
     let bench = Bench::new(json!({}));
     let written = "short.json --virtual --seed 3 --json r.jsonl --history h.jsonl --trace t.jsonl";
     let output = run(&bench, written);
@@ -30,7 +30,7 @@ fn run(bench: &Bench, line: &str) -> Output {
 }
 
 /// The simulator's standard output, without the parts that vary between runs, such as durations.
-fn said(output: &Output) -> String {
+fn stable_stdout(output: &Output) -> String {
     let text = stdout(output);
     let lines = text.lines().filter(|line| !line.contains(" runs in "));
     let lines = lines.map(|line| line.split(" (0.").next().unwrap_or_default());
@@ -39,7 +39,7 @@ fn said(output: &Output) -> String {
 
 #[test]
 fn files_are_read_as_people_save_them() {
-    let bench = played();
+    let bench = finished_run();
     for (file, command) in [
         ("short.json", "short.json --virtual --seed 3"),
         ("h.jsonl", "--check h.jsonl"),
@@ -57,7 +57,12 @@ fn files_are_read_as_people_save_them() {
         for saved in [windows.as_str(), text.trim_end()] {
             bench.write(file, saved);
             let output = run(&bench, command);
-            assert_eq!(said(&output), said(&expected), "{}", stderr(&output));
+            assert_eq!(
+                stable_stdout(&output),
+                stable_stdout(&expected),
+                "{}",
+                stderr(&output)
+            );
             assert_eq!(output.status, expected.status, "{command}");
         }
         let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes);
@@ -72,7 +77,7 @@ fn files_are_read_as_people_save_them() {
 
 #[test]
 fn a_minus_is_the_standard_output_and_nothing_else_is_printed_there() {
-    let bench = played();
+    let bench = finished_run();
     for (option, file) in [
         ("--json", "r.jsonl"),
         ("--history", "h.jsonl"),
@@ -109,7 +114,7 @@ fn a_minus_is_the_standard_output_and_nothing_else_is_printed_there() {
 
 #[test]
 fn a_minus_is_the_standard_input_of_whatever_reads_a_file() {
-    let bench = played();
+    let bench = finished_run();
     for (file, line) in [
         ("short.json", "FILE --virtual --seed 3 --history -"),
         ("r.jsonl", "--merge FILE --report -"),
@@ -126,7 +131,7 @@ fn a_minus_is_the_standard_input_of_whatever_reads_a_file() {
 
 #[test]
 fn grades_are_written_for_gradescope_and_for_continuous_integration() {
-    let bench = played();
+    let bench = finished_run();
     bench.write("points.json", r#"{"short": 4}"#);
     let grades = |name: &str| -> Value {
         serde_json::from_str(&fs::read_to_string(bench.path(name)).unwrap()).unwrap()

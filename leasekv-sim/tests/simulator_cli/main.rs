@@ -4,10 +4,10 @@
 //! time use the built-in replica.
 
 mod bench;
+mod course_fidelity;
 mod endings;
 mod files;
-mod letter;
 mod many;
+mod messages;
 mod runs;
-mod told;
 mod usage;

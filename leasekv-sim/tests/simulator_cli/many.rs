@@ -8,7 +8,8 @@ use std::process::{Command, Output, Stdio};
 use serde_json::{Value, json};
 
 use crate::bench::{
-    Bench, echo, ignores, processes_with, send_signal, simulator, stderr, stdout, wait_until,
+    Bench, echo_replica, ignores_signal, processes_with, send_signal, simulator, stderr, stdout,
+    wait_until,
 };
 
 /// Runs the simulator on `short.json` in virtual time. `options` configures the replicas, and `arguments` go to the
@@ -75,14 +76,14 @@ exec "$ECHO" "$@""#;
     );
     // For each kind of failure, the simulator saves one trace and prints a command that turns it into a report. Check
     // that this command works.
-    let told: Vec<&str> = text
+    let suggested: Vec<&str> = text
         .lines()
         .filter_map(|line| line.strip_prefix("  ./run --from "))
         .collect();
-    assert_eq!(told.len(), 2, "{text}");
+    assert_eq!(suggested.len(), 2, "{text}");
     let kept = fs::read_dir(bench.path("failed-runs")).unwrap().count();
-    assert_eq!(kept, told.len());
-    for command in told {
+    assert_eq!(kept, suggested.len());
+    for command in suggested {
         let arguments: Vec<&str> = command.split(' ').collect();
         let drawn = Command::new(simulator())
             .current_dir(bench.directory.path())
@@ -124,11 +125,11 @@ fn runs_at_the_same_time_are_told_in_their_order_and_their_times_are_marked() {
         assert!(text.contains(part), "{part:?} in {text}");
     }
     let runs = results(&bench, "out.jsonl");
-    let told: Vec<&str> = runs
+    let written_order: Vec<&str> = runs
         .iter()
         .filter_map(|run| run["config"].as_str())
         .collect();
-    assert_eq!(told, order);
+    assert_eq!(written_order, order);
     assert!(runs.iter().all(|run| run["jobs"] == 8));
 }
 
@@ -152,18 +153,18 @@ fn many_runs_that_are_interrupted_leave_no_process_no_port_and_no_half_file() {
     let wrapped = r#""$ECHO" "$@" "$0"
 exit"#;
     // If a shell runs this test in the background, the test and its children ignore SIGINT. Use SIGTERM in that case.
-    let (request, status) = match ignores(std::process::id(), 2) {
+    let (request, status) = match ignores_signal(std::process::id(), 2) {
         true => ("-TERM", 143),
         false => ("-INT", 130),
     };
-    for (own, signal) in [
+    for (is_built_in, signal) in [
         (true, request),
         (false, request),
         (true, "-KILL"),
         (false, "-KILL"),
     ] {
         let bench = Bench::new(json!({"lifetime": 60}));
-        let replica = match own {
+        let replica = match is_built_in {
             // The simulator's binary acts as a replica when it is named `leasekv`, so copy it to that name. The copy's
             // unique path also lets the test find the replicas' processes.
             true => {
@@ -185,7 +186,7 @@ exit"#;
         let child = command.stdout(Stdio::piped()).spawn().unwrap();
         let name = replica.display().to_string();
         // Expect 1 simulator and 15 replicas (3 runs of 5), plus 15 shells if a wrapper script starts the replicas.
-        let expected = if own { 16 } else { 31 };
+        let expected = if is_built_in { 16 } else { 31 };
         // Wait for the ports too: a newly forked replica shows its port argument only after `exec`.
         wait_until("all run", || {
             processes_with(&name).len() == expected && ports_of(&name).len() == 15
@@ -339,7 +340,7 @@ fn what_is_asked_for_in_vain_is_refused() {
         &["--virtual", "--jobs", "2"],
         &["--merge", "a", "--seed", "1"],
     ] {
-        let output = bench.run(&echo(), arguments);
+        let output = bench.run(&echo_replica(), arguments);
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");
     }
 }

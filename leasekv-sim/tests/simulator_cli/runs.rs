@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::bench::{Bench, echo, processes_with, simulator, stderr, stdout, wait_until};
+use crate::bench::{Bench, echo_replica, processes_with, simulator, stderr, stdout, wait_until};
 
 #[test]
 fn a_replica_that_exits_at_once_ends_the_run_with_its_last_words() {
@@ -71,7 +71,7 @@ fn a_stand_in_without_replication_fails_and_every_file_is_well_formed() {
         "--report",
         "report.html",
     ];
-    let output = bench.run(&echo(), &arguments);
+    let output = bench.run(&echo_replica(), &arguments);
     assert_eq!(output.status.code(), Some(1));
     let text = stdout(&output);
     assert!(!text.contains('\x1b'), "no colour in a pipe");
@@ -154,7 +154,7 @@ fn a_history_that_cannot_be_explained_is_a_finding_beside_the_courses_verdict() 
     }));
     // The stub replicas share no data, and each client sticks to one replica. So two clients can read different values
     // of the same key.
-    let output = bench.run(&echo(), &["--json", "out.jsonl", "--seed", "1"]);
+    let output = bench.run(&echo_replica(), &["--json", "out.jsonl", "--seed", "1"]);
     assert_eq!(output.status.code(), Some(1));
     let text = stdout(&output);
     let mut rest = &text[..];
@@ -282,8 +282,8 @@ fn all_runs_the_seventeen_tests_in_their_groups() {
             .unwrap_or_else(|| panic!("no {part:?} in {rest}"));
         rest = &rest[at + part.len()..];
     }
-    let told = "Wrote 17 files (history): h.simple-1.jsonl to h.advanced-4.jsonl\nWrote out.jsonl (results)\n";
-    assert_eq!(rest, told);
+    let expected = "Wrote 17 files (history): h.simple-1.jsonl to h.advanced-4.jsonl\nWrote out.jsonl (results)\n";
+    assert_eq!(rest, expected);
     assert!(
         !text.contains("Replica 0000]"),
         "the replicas' output is not shown"

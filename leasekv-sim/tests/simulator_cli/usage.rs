@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::bench::{Bench, echo, simulator, stderr, stdout};
+use crate::bench::{Bench, echo_replica, simulator, stderr, stdout};
 
 #[test]
 fn bad_usage_is_said_in_a_few_lines_with_status_2() {
@@ -75,26 +75,26 @@ fn a_bad_option_for_embedded_cores_is_one_line_with_status_2() {
 #[test]
 fn a_bad_config_is_one_line_with_status_2() {
     let bench = Bench::new(json!({"lifetime": 3}));
-    let output = bench.run(&echo(), &[]);
+    let output = bench.run(&echo_replica(), &[]);
     assert_eq!(output.status.code(), Some(2));
     let said = "error: short.json: lifetime = 3: a number from 5 to 86400 seconds\n";
     assert_eq!(stderr(&output), said);
     assert!(output.stdout.is_empty());
 
     bench.write("short.json", "{");
-    let output = bench.run(&echo(), &[]);
+    let output = bench.run(&echo_replica(), &[]);
     assert_eq!(output.status.code(), Some(2));
     assert!(stderr(&output).starts_with("error: short.json: not JSON: "));
     assert_eq!(stderr(&output).lines().count(), 1);
 
     fs::remove_file(bench.path("short.json")).unwrap();
-    let output = bench.run(&echo(), &[]);
+    let output = bench.run(&echo_replica(), &[]);
     assert_eq!(output.status.code(), Some(2));
     assert!(stderr(&output).starts_with("error: short.json: there is no such config\n"));
 
     let mut all = Command::new(simulator());
     all.args(["all", "-c", "nowhere", "-r"])
-        .arg(echo())
+        .arg(echo_replica())
         .current_dir(bench.directory.path());
     let output = all.output().unwrap();
     assert_eq!(output.status.code(), Some(2));
@@ -129,7 +129,7 @@ fn a_replica_that_cannot_be_started_is_one_line_with_status_2() {
 fn a_file_that_cannot_be_written_is_said_before_the_run() {
     let bench = Bench::new(json!({}));
     for option in ["--json", "--history"] {
-        let output = bench.run(&echo(), &[option, "no/where.jsonl"]);
+        let output = bench.run(&echo_replica(), &[option, "no/where.jsonl"]);
         assert_eq!(output.status.code(), Some(2));
         assert!(stderr(&output).starts_with("error: no/where.jsonl cannot be written: "));
         assert!(output.stdout.is_empty(), "before the run");
@@ -161,13 +161,13 @@ fn one_file_for_two_things_is_refused_before_it_is_emptied() {
     let bench = Bench::new(json!({}));
     bench.write("out", "old");
     for history in ["out", "./out"] {
-        let output = bench.run(&echo(), &["--json", "out", "--history", history]);
+        let output = bench.run(&echo_replica(), &["--json", "out", "--history", history]);
         assert_eq!(output.status.code(), Some(2));
         let said = format!("error: {history}: --json and --history need a file each\n");
         assert_eq!(stderr(&output), said);
     }
     let said = "error: out: --history and --report need a file each\n";
-    let output = bench.run(&echo(), &["--history", "out", "--report", "out"]);
+    let output = bench.run(&echo_replica(), &["--history", "out", "--report", "out"]);
     assert_eq!(stderr(&output), said);
     assert_eq!(fs::read_to_string(bench.path("out")).unwrap(), "old");
 }

@@ -24,9 +24,9 @@ use serde_json::{Value, json};
 use webdriver::Browser;
 
 /// The time limit for drawing an HTML page about a run.
-const PAGE_WITHIN: Duration = Duration::from_secs(3);
+const PAGE_TIME_LIMIT: Duration = Duration::from_secs(3);
 /// The largest HTML report that these tests accept, in bytes.
-const PAGE_BYTES: u64 = 10_000_000;
+const MAX_PAGE_BYTES: u64 = 10_000_000;
 
 /// A replica with a known bug, and the diagnosis that the simulator must give.
 struct StandIn {
@@ -36,7 +36,7 @@ struct StandIn {
     /// top-level key.
     cause: &'static str,
     /// Phrases that the simulator's diagnosis must contain, in this order.
-    says: &'static [&'static str],
+    phrases: &'static [&'static str],
     /// The events in the run's config, for example kills of replicas, as JSON.
     events: &'static str,
     /// Whether the run is expected to fail; `None` if the test accepts either result.
@@ -56,12 +56,12 @@ enum Clock {
 const fn stand_in(
     name: &'static str,
     cause: &'static str,
-    says: &'static [&'static str],
+    phrases: &'static [&'static str],
 ) -> StandIn {
     StandIn {
         name,
         cause,
-        says,
+        phrases,
         events: "[]",
         fails: Some(true),
         time: Clock::Virtual,
@@ -198,22 +198,22 @@ fn main() {
             false => stand_in.name.to_owned(),
         };
         Trial::test(name, || {
-            try_out(stand_in);
+            check_stand_in(stand_in);
             Ok::<(), Failed>(())
         })
         .with_ignored_flag(missing)
     };
     let mut trials: Vec<Trial> = ALL.iter().map(trial).collect();
-    for (step, outcome) in STEPS.iter().enumerate() {
+    for (step, outcome) in TUTORIAL_STEPS.iter().enumerate() {
         let name = format!("the_replica_of_the_page_step_{}", step + 1);
         let test = move || {
-            grows(step, outcome);
+            check_tutorial_step(step, outcome);
             Ok::<(), Failed>(())
         };
         trials.push(Trial::test(name, test).with_ignored_flag(missing));
     }
     let test = || {
-        remembers();
+        check_durable_replica();
         Ok::<(), Failed>(())
     };
     trials.push(Trial::test("remembers", test).with_ignored_flag(missing));
@@ -226,7 +226,7 @@ fn main() {
 /// Tests that no data is lost in a power failure if the replicas save each put before they acknowledge it.
 ///
 /// Unanswered requests are not checked, because their number depends on the machine.
-fn remembers() {
+fn check_durable_replica() {
     let directory = tempfile::tempdir().expect("a directory");
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stand_ins/remembers.py");
     let (results, terminal) = play(directory.path(), &program, POWER_LOSS, Clock::Real);
@@ -245,15 +245,19 @@ fn has_browser() -> bool {
 
 /// `docs/protocol.md` builds a replica in three steps. For each step's program, this is the kind of cause with which
 /// its run must fail; `None` if it must pass.
-const STEPS: [Option<&str>; 3] = [Some("no_answers"), Some("early_answer"), None];
+const TUTORIAL_STEPS: [Option<&str>; 3] = [Some("no_answers"), Some("early_answer"), None];
 
 /// Runs a program from `docs/protocol.md`, and checks its result.
-fn grows(step: usize, outcome: &Option<&str>) {
+fn check_tutorial_step(step: usize, outcome: &Option<&str>) {
     let page = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("docs/protocol.md");
     let page = fs::read_to_string(page).expect("the page");
     let programs = page.split("```python\n").skip(1);
     let programs: Vec<&str> = programs.filter_map(|it| it.split("```").next()).collect();
-    assert_eq!(programs.len(), STEPS.len(), "one outcome for each program");
+    assert_eq!(
+        programs.len(),
+        TUTORIAL_STEPS.len(),
+        "one outcome for each program"
+    );
     let lines = programs[step].lines().filter(|line| !line.is_empty());
     assert!(lines.count() <= 33, "it stays short");
     let directory = tempfile::tempdir().expect("a directory");
@@ -299,7 +303,7 @@ fn play(directory: &Path, program: &Path, events: &str, time: Clock) -> (Value, 
 }
 
 /// Runs a replica with a known bug, and checks the simulator's diagnosis.
-fn try_out(stand_in: &StandIn) {
+fn check_stand_in(stand_in: &StandIn) {
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name);
     let program = Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -310,10 +314,10 @@ fn try_out(stand_in: &StandIn) {
     if let Some(fails) = stand_in.fails {
         assert_eq!(results["passed"], !fails, "{terminal}");
     }
-    says(&terminal, stand_in, "the terminal");
-    of_failure(stand_in, &terminal, &results);
-    names(stand_in, &results, &terminal);
-    shows(stand_in, &path("run.html"));
+    assert_phrases(&terminal, stand_in, "the terminal");
+    check_failure_output(stand_in, &terminal, &results);
+    check_json(stand_in, &results, &terminal);
+    check_page(stand_in, &path("run.html"));
     // The trace must contain the output of the replicas.
     let trace = fs::read_to_string(path("run.jsonl")).expect("a trace");
     if stand_in.name.starts_with("crash") {
@@ -326,14 +330,14 @@ fn try_out(stand_in: &StandIn) {
 }
 
 /// If the run failed, checks that the terminal output names the replica's bug and awards no bonus.
-fn of_failure(stand_in: &StandIn, terminal: &str, results: &Value) {
+fn check_failure_output(stand_in: &StandIn, terminal: &str, results: &Value) {
     if results["passed"] != false {
         return;
     }
     for start in ["FAILED short", "Why:"] {
         let mut lines = terminal.lines().filter(|line| line.starts_with(start));
         let line = lines.next().unwrap_or_else(|| panic!("{terminal}"));
-        says(line, stand_in, start);
+        assert_phrases(line, stand_in, start);
     }
     assert!(!terminal.contains("Bonus!"), "{terminal}");
     if results["completed"] == 0 {
@@ -343,11 +347,11 @@ fn of_failure(stand_in: &StandIn, terminal: &str, results: &Value) {
 }
 
 /// Checks that the JSON results report the replica's bug.
-fn names(stand_in: &StandIn, results: &Value, terminal: &str) {
+fn check_json(stand_in: &StandIn, results: &Value, terminal: &str) {
     let causes = results["causes"].as_array().expect("causes");
     if let Some(cause) = causes.iter().find(|it| it["kind"] == stand_in.cause) {
         let text = cause["text"].as_str().expect("a text");
-        says(text, stand_in, "the JSON");
+        assert_phrases(text, stand_in, "the JSON");
         return;
     }
     let list = results[stand_in.cause].as_array();
@@ -357,35 +361,36 @@ fn names(stand_in: &StandIn, results: &Value, terminal: &str) {
 }
 
 /// Checks that the HTML page about a run names the mistake, is small, and opens quickly.
-fn shows(stand_in: &StandIn, page: &Path) {
+fn check_page(stand_in: &StandIn, page: &Path) {
     let size = fs::metadata(page).expect("a page").len();
-    assert!(size <= PAGE_BYTES, "{size} bytes");
+    assert!(size <= MAX_PAGE_BYTES, "{size} bytes");
     if !has_browser() {
         return;
     }
     let browser = Browser::start();
-    let took = browser.time_to_open(page, PAGE_WITHIN);
+    let took = browser.time_to_open(page, PAGE_TIME_LIMIT);
     println!("{}: {size} bytes, drawn after {took:?}", stand_in.name);
     if std::env::var("LEASEKV_BROWSER").is_ok_and(|it| it == "required") {
-        assert!(took <= PAGE_WITHIN, "the page took {took:?}");
+        assert!(took <= PAGE_TIME_LIMIT, "the page took {took:?}");
     }
     if stand_in.cause == "duplicate_answers" {
         let shown = browser.run("return document.querySelector('.summary').textContent");
         assert!(shown.to_string().contains("Answered twice: "), "{shown}");
     } else {
-        says(&browser.text("#story"), stand_in, "the page");
+        assert_phrases(&browser.text("#story"), stand_in, "the page");
     }
-    assert_eq!(browser.complaints(), json!([]));
+    assert_eq!(browser.console_errors(), json!([]));
     browser.screenshot(&format!("stand-in-{}", stand_in.name));
 }
 
-/// Checks that `text` contains all parts of `stand_in.says`, in their order. `place` names the text in error messages.
-fn says(text: &str, stand_in: &StandIn, place: &str) {
+/// Checks that `text` contains all parts of `stand_in.phrases`, in their order. `source` names the text in error
+/// messages.
+fn assert_phrases(text: &str, stand_in: &StandIn, source: &str) {
     let mut rest = text;
-    for part in stand_in.says {
+    for part in stand_in.phrases {
         let Some((_, after)) = rest.split_once(part) else {
             panic!(
-                "{place} does not say {part:?} of {}:\n{text}",
+                "{source} does not say {part:?} of {}:\n{text}",
                 stand_in.name
             );
         };

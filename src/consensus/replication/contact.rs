@@ -3,7 +3,7 @@
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use crate::consensus::fingerprint::Measure;
+use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::options::Timing;
 use crate::consensus::time::Time;
 
@@ -18,7 +18,7 @@ pub(crate) struct Contact {
     /// The time at which anything was last sent to the follower.
     pub sent_at: Time,
     /// The time at which the leader began to wait for the follower's response; `None` if it is not waiting.
-    pub awaiting: Option<Time>,
+    pub awaiting_since: Option<Time>,
     /// The number of unanswered appends since the follower's last message.
     pub unanswered: u32,
     /// The time of the follower's last message.
@@ -31,16 +31,16 @@ impl Contact {
             seeks_leader: false,
             missing,
             sent_at: now,
-            awaiting: None,
+            awaiting_since: None,
             unanswered: 0,
             heard_at,
         }
     }
 
-    /// Whether the leader has been waiting at least `patience` for the follower to respond.
-    pub(crate) fn is_silent(&self, now: Time, patience: Duration) -> bool {
-        self.awaiting
-            .is_some_and(|since| now.since(since) >= patience)
+    /// Whether the leader has been waiting at least `timeout` for the follower to respond.
+    pub(crate) fn is_silent(&self, now: Time, timeout: Duration) -> bool {
+        self.awaiting_since
+            .is_some_and(|since| now.since(since) >= timeout)
     }
 
     /// Records a message to the follower.
@@ -48,26 +48,26 @@ impl Contact {
         self.sent_at = now;
         self.seeks_leader = false;
         if response_wanted {
-            self.awaiting.get_or_insert(now);
+            self.awaiting_since.get_or_insert(now);
             self.unanswered = self.unanswered.saturating_add(1);
         }
     }
 
     /// Records a message from the follower.
     pub(crate) fn note_heard(&mut self, now: Time) {
-        self.awaiting = None;
+        self.awaiting_since = None;
         self.unanswered = 0;
         self.missing = false;
         self.heard_at = now;
     }
 
     /// Hashes this state for the model checker.
-    pub(crate) fn fingerprint(&self, measure: Measure, timing: &Timing, hasher: &mut impl Hasher) {
+    pub(crate) fn fingerprint(&self, scale: TimeScale, timing: &Timing, hasher: &mut impl Hasher) {
         let Contact {
             seeks_leader,
             missing,
             sent_at,
-            awaiting,
+            awaiting_since,
             unanswered,
             // This time is only used to rank the followers, and `Routes` adds that ranking to the hash.
             heard_at: _,
@@ -76,8 +76,8 @@ impl Contact {
         let interval = timing.heartbeat_interval;
         // Hash ages instead of absolute times, so that the model checker can merge equivalent states. All ages beyond
         // the relevant timeout count as equal.
-        let longest = measure.horizon().max(4 * interval).max(timing.retry_max);
-        let awaiting = awaiting.map(|at| measure.age(at, longest));
-        (measure.age(*sent_at, interval), awaiting).hash(hasher);
+        let longest = scale.horizon().max(4 * interval).max(timing.retry_max);
+        let awaiting = awaiting_since.map(|at| scale.age(at, longest));
+        (scale.age(*sent_at, interval), awaiting).hash(hasher);
     }
 }

@@ -11,9 +11,9 @@ use ::log::error;
 
 use super::receipts;
 use crate::consensus::core::Core;
-use crate::consensus::durable::OwedReceipt;
+use crate::consensus::durable::PendingReceipt;
 use crate::consensus::entry::Command;
-use crate::consensus::members::reached_by;
+use crate::consensus::members::nth_largest;
 use crate::consensus::message::{Append, AppendOutcome, Body, Receipt};
 use crate::consensus::mistakes::Mistake;
 use crate::consensus::options::Storage;
@@ -22,7 +22,7 @@ use crate::id::Id;
 
 /// Forwards an append that is travelling along a chain of followers. A rejected append is forwarded too, because it may
 /// still match the next follower's log.
-pub(super) fn pass_on<C: Command>(
+pub(super) fn forward<C: Command>(
     core: &mut Core<C>,
     leader: Id,
     outcome: AppendOutcome,
@@ -32,11 +32,11 @@ pub(super) fn pass_on<C: Command>(
         // The entries are not durable yet. Do not make the next follower in the chain wait for this disk: forward the
         // append now, and acknowledge directly to the leader after the sync.
         AppendOutcome::Matched(matched) if receipts::awaited_write(core).is_some() => {
-            let owed = OwedReceipt {
+            let pending = PendingReceipt {
                 response_wanted: append.response_wanted,
-                ..OwedReceipt::new(core.term, leader, matched, append.sent_at)
+                ..PendingReceipt::new(core.term, leader, matched, append.sent_at)
             };
-            receipts::acknowledge(core, owed);
+            receipts::acknowledge(core, pending);
         }
         AppendOutcome::Matched(matched) if !append.deferred => {
             commit_on_route(core, leader, &append.receipts, matched);
@@ -70,13 +70,13 @@ pub(super) fn commit_on_route<C: Command>(
     if core.options.members_change && !core.options.makes(Mistake::RouteIsNoQuorum) {
         return;
     }
-    let mut holders = vec![(core.own(), matched)];
+    let mut holders = vec![(core.own_id(), matched)];
     for receipt in receipts {
         let follower = receipt.follower;
         let is_another = leader != follower && holders.iter().all(|(other, _)| *other != follower);
         if let AppendOutcome::Matched(index) = receipt.outcome
             && is_another
-            && core.knows(follower, receipt.incarnation)
+            && core.check_incarnation(follower, receipt.incarnation)
         {
             holders.push((follower, index));
         }
@@ -86,7 +86,7 @@ pub(super) fn commit_on_route<C: Command>(
         true => 1,
         false => core.members.quorum() - usize::from(leader_holds),
     };
-    let held = reached_by(needed, holders.iter().map(|(_, index)| *index)).min(matched);
+    let held = nth_largest(needed, holders.iter().map(|(_, index)| *index)).min(matched);
     if core.is_of_this_term(held) {
         core.commit_at_least(held);
     }

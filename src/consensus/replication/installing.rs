@@ -10,18 +10,18 @@
 use ::log::{error, info};
 
 use crate::consensus::core::Core;
-use crate::consensus::durable::OwedReceipt;
+use crate::consensus::durable::PendingReceipt;
 use crate::consensus::entry::Command;
 use crate::consensus::message::{Body, SnapshotPart, SnapshotResponse};
 use crate::consensus::mistakes::Mistake;
 use crate::consensus::replication::receipts;
-use crate::consensus::snapshot::{Incoming, Snapshot, State};
+use crate::consensus::snapshot::{IncomingSnapshot, Snapshot, SnapshotState};
 use crate::consensus::types::{Index, LogId};
 use crate::id::Id;
 use std::sync::Arc;
 
 /// Handles a part of a snapshot from the leader of the current term.
-pub(crate) fn take_part<C: Command>(core: &mut Core<C>, leader: Id, part: &SnapshotPart) {
+pub(crate) fn receive_part<C: Command>(core: &mut Core<C>, leader: Id, part: &SnapshotPart) {
     let last = part.last;
     if last.index == Index::ZERO || last.term > core.term {
         return error!("ignoring a snapshot through {last} from {leader}: no such entry can exist");
@@ -29,26 +29,26 @@ pub(crate) fn take_part<C: Command>(core: &mut Core<C>, leader: Id, part: &Snaps
     if !is_needed(core, last) {
         core.incoming.take_if(|incoming| incoming.last() == last);
         receipts::report_if_syncing(core, leader, part.sent_at);
-        let owed = OwedReceipt::new(core.term, leader, last.index, part.sent_at);
-        return receipts::acknowledge(core, owed);
+        let pending = PendingReceipt::new(core.term, leader, last.index, part.sent_at);
+        return receipts::acknowledge(core, pending);
     }
     let term = core.term;
     core.incoming
         .take_if(|incoming| incoming.gives_way_to(term, last));
     let incoming = core
         .incoming
-        .get_or_insert_with(|| Incoming::begin(term, last));
+        .get_or_insert_with(|| IncomingSnapshot::begin(term, last));
     if incoming.last() != last {
         // The message belongs to an older snapshot than the one being received. Ignore it.
         return;
     }
-    if let Err(problem) = incoming.take(term, part) {
+    if let Err(problem) = incoming.add_part(term, part) {
         return error!("ignoring a part of a snapshot from {leader}: {problem}");
     }
-    if incoming.whole().is_none() {
+    if incoming.term_starts().is_none() {
         let response = SnapshotResponse {
             last,
-            have: incoming.have(),
+            have: incoming.received_items(),
             sent_at: part.sent_at,
         };
         core.send(leader, Body::SnapshotResponse(response));
@@ -57,47 +57,47 @@ pub(crate) fn take_part<C: Command>(core: &mut Core<C>, leader: Id, part: &Snaps
 
 /// Whether the snapshot ending at `last` covers any entry that this replica lacks.
 fn is_needed<C: Command>(core: &Core<C>, last: LogId) -> bool {
-    let is_new = last.index > core.log.commit() && !core.log.holds(last);
+    let is_new = last.index > core.log.commit_index() && !core.log.holds(last);
     is_new || core.options.makes(Mistake::InstallOverNewer)
 }
 
 /// Replaces the log with the received snapshot, whose decoded contents are `state`. Keeps the log and returns `false`
 /// if the snapshot is no longer needed.
-pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn State>) -> bool {
+pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn SnapshotState>) -> bool {
     let Some(incoming) = core.incoming.take() else {
         return false;
     };
-    let (last, Some(spans)) = (incoming.last(), incoming.whole()) else {
+    let (last, Some(term_starts)) = (incoming.last(), incoming.term_starts()) else {
         return false;
     };
-    let is_needed = is_needed(core, last) && !core.leads();
+    let is_needed = is_needed(core, last) && !core.is_leader();
     if is_needed {
         info!("installing a snapshot through {last}");
         let snapshot = Snapshot {
             last,
-            spans: spans.clone(),
+            term_starts: term_starts.clone(),
             configuration: incoming.configuration.clone(),
             state,
         };
         match core.options.makes(Mistake::InstallOverNewer) {
-            true => core.log.restart(core.now, &snapshot),
-            false => core.log.restart_behind(core.now, &snapshot),
+            true => core.log.reset_unchecked(core.now, &snapshot),
+            false => core.log.reset_to_snapshot(core.now, &snapshot),
         }
         if core.options.makes(Mistake::HeldSinceLost) {
             core.log.forget_base_time();
         }
         core.snapshot = Some(snapshot);
-        core.follow_configuration();
+        core.apply_configuration();
         // Replacing the log has already scheduled this snapshot to be written to disk. Do not write it twice.
         core.is_snapshot_new = false;
     }
     if let Some(leader) = core.leader
-        && leader != core.own()
+        && leader != core.own_id()
         && incoming.term() == core.term
     {
         // Acknowledge all entries up to the end of the snapshot. They are committed, so they match the leader's log.
-        let owed = OwedReceipt::new(core.term, leader, last.index, incoming.sent_at());
-        receipts::acknowledge(core, owed);
+        let pending = PendingReceipt::new(core.term, leader, last.index, incoming.sent_at());
+        receipts::acknowledge(core, pending);
     }
     is_needed
 }

@@ -4,8 +4,8 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use super::contact::Contact;
-use super::transfer::Transfer;
-use crate::consensus::fingerprint::Measure;
+use super::transfer::SnapshotTransfer;
+use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::log::Log;
 use crate::consensus::options::Timing;
 use crate::consensus::time::Time;
@@ -23,7 +23,7 @@ pub(crate) enum State {
     /// The follower's log matches. New entries are sent without waiting for a response.
     Replicate,
     /// The follower needs entries that the leader has removed. It is sent a snapshot instead.
-    Snapshot(Transfer),
+    Snapshot(SnapshotTransfer),
 }
 
 /// One follower's state from the leader's point of view.
@@ -39,9 +39,9 @@ pub(crate) struct Progress {
     pub sent_through: Index,
     /// The highest commit index sent to the follower. Only appends that asked for a response count, because the leader
     /// would not notice the loss of any other.
-    pub told: Index,
+    pub sent_commit: Index,
     /// Whether the follower needs more entries than fitted into the last append.
-    pub backlog: bool,
+    pub has_backlog: bool,
     /// The times of the latest messages to and from the follower.
     pub contact: Contact,
 }
@@ -54,14 +54,14 @@ impl Progress {
             matched: Index::ZERO,
             next: last.next(),
             sent_through: Index::ZERO,
-            told: Index::ZERO,
-            backlog: false,
+            sent_commit: Index::ZERO,
+            has_backlog: false,
             contact,
         }
     }
 
     /// The snapshot being sent to the follower, if there is one.
-    pub(crate) fn transfer(&self) -> Option<&Transfer> {
+    pub(crate) fn transfer(&self) -> Option<&SnapshotTransfer> {
         match &self.state {
             State::Snapshot(transfer) => Some(transfer),
             State::Probe { .. } | State::Replicate => None,
@@ -69,17 +69,17 @@ impl Progress {
     }
 
     /// Whether the follower's log is known to match the leader's, so that new entries need not wait for a response.
-    pub(crate) fn replicates(&self) -> bool {
+    pub(crate) fn is_replicating(&self) -> bool {
         matches!(self.state, State::Replicate)
     }
 
     /// Whether to send entries now instead of with the next heartbeat. `last` is the leader's last index, and
-    /// `patience` is the response timeout.
-    pub(crate) fn wants_entries(&self, now: Time, last: Index, patience: Duration) -> bool {
+    /// `timeout` is the response timeout.
+    pub(crate) fn wants_entries(&self, now: Time, last: Index, timeout: Duration) -> bool {
         match self.state {
-            State::Probe { .. } => self.contact.awaiting.is_none(),
-            State::Replicate if self.backlog => self.contact.awaiting.is_none(),
-            State::Replicate => self.next <= last && !self.contact.is_silent(now, patience),
+            State::Probe { .. } => self.contact.awaiting_since.is_none(),
+            State::Replicate if self.has_backlog => self.contact.awaiting_since.is_none(),
+            State::Replicate => self.next <= last && !self.contact.is_silent(now, timeout),
             // A follower gets no entries while it is receiving a snapshot.
             State::Snapshot(_) => false,
         }
@@ -91,22 +91,22 @@ impl Progress {
     /// - A snapshot transfer has its own schedule.
     /// - A follower that has started an election gets a message at once.
     /// - Unacknowledged entries are resent early if the follower is far behind, or if the caller asks for it with
-    ///   `resends`. The wait starts at twice the response timeout (`patience`), and doubles with each attempt.
+    ///   `resends`. The wait starts at twice the response timeout (`timeout`), and doubles with each attempt.
     pub(crate) fn heartbeat_at(
         &self,
         interval: Duration,
         resends: bool,
-        patience: impl FnOnce() -> Duration,
+        timeout: impl FnOnce() -> Duration,
     ) -> Time {
         if let State::Snapshot(transfer) = &self.state {
-            return transfer.due(patience, interval);
+            return transfer.next_send_at(timeout, interval);
         }
         if self.contact.seeks_leader {
             return Time::ZERO;
         }
-        let has_entries = self.backlog || resends && self.sent_through > self.matched;
-        if has_entries && self.contact.awaiting.is_some() && !self.contact.missing {
-            let late = patience() * 2u32.saturating_pow(self.contact.unanswered.min(20));
+        let has_entries = self.has_backlog || resends && self.sent_through > self.matched;
+        if has_entries && self.contact.awaiting_since.is_some() && !self.contact.missing {
+            let late = timeout() * 2u32.saturating_pow(self.contact.unanswered.min(20));
             return self.contact.sent_at + late.min(interval);
         }
         self.contact.sent_at + interval
@@ -114,47 +114,47 @@ impl Progress {
 
     /// Whether the next heartbeat must ask the follower for a response. Unlike in standard Raft, followers do not
     /// answer heartbeats unless asked.
-    pub(crate) fn owes_response(&self) -> bool {
-        self.contact.awaiting.is_some()
-            || self.backlog
+    pub(crate) fn needs_response(&self) -> bool {
+        self.contact.awaiting_since.is_some()
+            || self.has_backlog
             || self.contact.seeks_leader
-            || !self.replicates()
+            || !self.is_replicating()
     }
 
     /// The index of the first entry that the follower should be sent now.
-    pub(crate) fn start(&mut self, now: Time, patience: Duration) -> Index {
-        if self.contact.is_silent(now, patience) && self.replicates() {
+    pub(crate) fn next_to_send(&mut self, now: Time, timeout: Duration) -> Index {
+        if self.contact.is_silent(now, timeout) && self.is_replicating() {
             // The follower has not responded in time, so resend all entries that it has not acknowledged.
             self.next = self.matched.next();
         }
         self.next
     }
 
-    /// Records that the follower was sent an append that ends at index `behind`. `log` is the leader's
+    /// Records that the follower was sent an append that ends at index `end`. `log` is the leader's
     /// `(last index, commit index)`.
     pub(crate) fn note_sent(
         &mut self,
         now: Time,
-        behind: Index,
+        end: Index,
         log: (Index, Index),
         response_wanted: bool,
     ) {
         let (last, commit) = log;
         match &mut self.state {
             State::Probe { is_refused } => *is_refused = false,
-            State::Replicate if response_wanted => self.next = self.next.max(behind.next()),
+            State::Replicate if response_wanted => self.next = self.next.max(end.next()),
             State::Replicate | State::Snapshot(_) => {}
         }
-        self.backlog = behind < last;
-        self.sent_through = self.sent_through.max(behind);
+        self.has_backlog = end < last;
+        self.sent_through = self.sent_through.max(end);
         if response_wanted {
-            self.told = self.told.max(commit);
+            self.sent_commit = self.sent_commit.max(commit);
         }
         self.contact.note_sent(now, response_wanted);
     }
 
     pub(crate) fn note_part_sent(&mut self, now: Time) {
-        self.backlog = true;
+        self.has_backlog = true;
         self.contact.note_sent(now, true);
     }
 
@@ -174,7 +174,7 @@ impl Progress {
             self.state = State::Replicate;
         }
         self.next = self.next.max(index.next());
-        self.backlog &= self.next <= last;
+        self.has_backlog &= self.next <= last;
     }
 
     /// Handles a refused append: moves `next` back to where the two logs may match (Raft §5.3). The refusal is ignored
@@ -198,24 +198,24 @@ impl Progress {
     }
 
     /// Hashes the follower's state for the model checker.
-    pub(crate) fn fingerprint(&self, measure: Measure, timing: &Timing, hasher: &mut impl Hasher) {
+    pub(crate) fn fingerprint(&self, scale: TimeScale, timing: &Timing, hasher: &mut impl Hasher) {
         let Progress {
             state,
             matched,
             next,
             sent_through,
-            told,
-            backlog,
+            sent_commit,
+            has_backlog,
             contact,
         } = self;
-        (matched, next, sent_through, told, backlog).hash(hasher);
+        (matched, next, sent_through, sent_commit, has_backlog).hash(hasher);
         let interval = timing.heartbeat_interval;
         std::mem::discriminant(state).hash(hasher);
         match state {
             State::Probe { is_refused } => is_refused.hash(hasher),
             State::Replicate => {}
-            State::Snapshot(transfer) => transfer.fingerprint(measure, interval, hasher),
+            State::Snapshot(transfer) => transfer.fingerprint(scale, interval, hasher),
         }
-        contact.fingerprint(measure, timing, hasher);
+        contact.fingerprint(scale, timing, hasher);
     }
 }

@@ -3,7 +3,7 @@
 
 use super::forwarding;
 use crate::consensus::core::Core;
-use crate::consensus::durable::OwedReceipt;
+use crate::consensus::durable::PendingReceipt;
 use crate::consensus::entry::Command;
 use crate::consensus::message::{Append, AppendOutcome, AppendResponse, Body, Receipt};
 use crate::consensus::mistakes::Mistake;
@@ -21,28 +21,28 @@ pub(super) fn respond<C: Command>(
     let AppendOutcome::Matched(matched) = outcome else {
         return send(core, leader, append.receipts, outcome, append.sent_at);
     };
-    let owed = OwedReceipt {
+    let pending = PendingReceipt {
         receipts: append.receipts,
-        counts: !append.deferred,
+        may_commit: !append.deferred,
         response_wanted: append.response_wanted,
-        ..OwedReceipt::new(core.term, leader, matched, append.sent_at)
+        ..PendingReceipt::new(core.term, leader, matched, append.sent_at)
     };
-    acknowledge(core, owed);
+    acknowledge(core, pending);
 }
 
 /// Sends an acknowledgement now if the log is durable, and otherwise after the sync.
-pub(super) fn acknowledge<C: Command>(core: &mut Core<C>, owed: OwedReceipt) {
+pub(super) fn acknowledge<C: Command>(core: &mut Core<C>, pending: PendingReceipt) {
     match awaited_write(core) {
-        Some(number) => core.port.owe(number, owed),
-        None => send_owed(core, owed),
+        Some(number) => core.write_tracker.hold_receipt(number, pending),
+        None => send_pending(core, pending),
     }
 }
 
 /// Sends the acknowledgements that have waited for a sync. Those from earlier terms are dropped.
 pub(crate) fn on_durable<C: Command>(core: &mut Core<C>) {
-    while let Some(owed) = core.port.take_sendable() {
-        if owed.term == core.term {
-            send_owed(core, owed);
+    while let Some(pending) = core.write_tracker.take_sendable() {
+        if pending.term == core.term {
+            send_pending(core, pending);
         }
     }
 }
@@ -65,19 +65,25 @@ pub(super) fn awaited_write<C: Command>(core: &Core<C>) -> Option<u64> {
 
 pub(super) fn own_receipt<C: Command>(core: &Core<C>, outcome: AppendOutcome) -> Receipt {
     Receipt {
-        follower: core.own(),
+        follower: core.own_id(),
         incarnation: core.incarnation(),
         outcome,
     }
 }
 
-fn send_owed<C: Command>(core: &mut Core<C>, owed: OwedReceipt) {
-    if owed.counts {
-        forwarding::commit_on_route(core, owed.leader, &owed.receipts, owed.matched);
+fn send_pending<C: Command>(core: &mut Core<C>, pending: PendingReceipt) {
+    if pending.may_commit {
+        forwarding::commit_on_route(core, pending.leader, &pending.receipts, pending.matched);
     }
-    if owed.response_wanted {
-        let outcome = AppendOutcome::Matched(owed.matched);
-        send(core, owed.leader, owed.receipts, outcome, owed.sent_at);
+    if pending.response_wanted {
+        let outcome = AppendOutcome::Matched(pending.matched);
+        send(
+            core,
+            pending.leader,
+            pending.receipts,
+            outcome,
+            pending.sent_at,
+        );
     }
 }
 
@@ -91,7 +97,7 @@ fn send<C: Command>(
     receipts.push(own_receipt(core, outcome));
     let response = AppendResponse {
         receipts,
-        commit: core.log.commit(),
+        commit: core.log.commit_index(),
         sent_at,
     };
     core.send(leader, Body::AppendResponse(response));

@@ -9,12 +9,12 @@ use ::log::{debug, error, info};
 
 use super::contact::Contact;
 use super::progress::{Progress, State};
-use super::round_trips::RoundTrips;
-use super::transfer::Transfer;
+use super::round_trips::RttEstimator;
+use super::transfer::SnapshotTransfer;
 use crate::consensus::core::Core;
 use crate::consensus::entry::Command;
-use crate::consensus::fingerprint::Measure;
-use crate::consensus::members::reached_by;
+use crate::consensus::fingerprint::TimeScale;
+use crate::consensus::members::nth_largest;
 use crate::consensus::message::{Append, AppendOutcome, AppendResponse, Body, SnapshotResponse};
 use crate::consensus::mistakes::Mistake;
 use crate::consensus::options::{Options, Timing};
@@ -30,43 +30,43 @@ pub(crate) struct Replicator {
     /// members and the leader iterates over all of them several times in each step.
     followers: Vec<(Id, Progress)>,
     /// The time before which nothing may be committed, because a deposed leader may still have a lease.
-    commits_from: Time,
-    round_trips: RoundTrips,
+    earliest_commit_time: Time,
+    round_trips: RttEstimator,
 }
 
 impl Replicator {
     /// Creates the replication state of a newly elected leader. For each peer that responded during the election,
-    /// `known` has the ID of its last log entry.
+    /// `last_log_ids` has the ID of its last log entry.
     pub(in crate::consensus) fn new<C: Command>(
         core: &Core<C>,
-        known: &BTreeMap<Id, LogId>,
-        commits_from: Time,
+        last_log_ids: &BTreeMap<Id, LogId>,
+        earliest_commit_time: Time,
     ) -> Replicator {
         let inherited = core.log.last_index();
         let progress = |&peer: &Id| {
             let heard_at = core.heard_at(peer).unwrap_or(Time::ZERO);
-            let last = known
+            let last = last_log_ids
                 .get(&peer)
                 .map_or(inherited, |last| last.index.min(inherited));
-            let missing = !known.contains_key(&peer);
+            let missing = !last_log_ids.contains_key(&peer);
             let contact = Contact::new(core.now, missing, heard_at);
             (peer, Progress::new(last, contact))
         };
         Replicator {
             followers: core.members.peers().iter().map(progress).collect(),
-            commits_from,
-            round_trips: RoundTrips::default(),
+            earliest_commit_time,
+            round_trips: RttEstimator::default(),
         }
     }
 
     /// Updates the list of followers after a membership change.
-    pub(in crate::consensus) fn follow_members<C: Command>(&mut self, core: &Core<C>) {
+    pub(in crate::consensus) fn update_followers<C: Command>(&mut self, core: &Core<C>) {
         self.followers.retain(|(id, _)| core.members.is_peer(*id));
-        for (place, &peer) in core.members.peers().iter().enumerate() {
+        for (position, &peer) in core.members.peers().iter().enumerate() {
             if self.find(peer).is_none() {
                 let contact = Contact::new(core.now, true, Time::ZERO);
                 let progress = Progress::new(core.log.last_index(), contact);
-                self.followers.insert(place, (peer, progress));
+                self.followers.insert(position, (peer, progress));
             }
         }
     }
@@ -88,28 +88,28 @@ impl Replicator {
 
     /// The progress of one follower; `None` if `id` is not a follower.
     pub(crate) fn find(&self, id: Id) -> Option<&Progress> {
-        let place = self.place(id)?;
-        Some(&self.followers[place].1)
+        let position = self.position(id)?;
+        Some(&self.followers[position].1)
     }
 
     fn find_mut(&mut self, id: Id) -> Option<&mut Progress> {
-        let place = self.place(id)?;
-        Some(&mut self.followers[place].1)
+        let position = self.position(id)?;
+        Some(&mut self.followers[position].1)
     }
 
-    fn place(&self, id: Id) -> Option<usize> {
+    fn position(&self, id: Id) -> Option<usize> {
         self.followers.binary_search_by_key(&id, |(id, _)| *id).ok()
     }
 
     /// The earliest time at which this leader may commit. Until then, a deposed leader may still have a lease.
-    pub(crate) fn commits_from(&self) -> Time {
-        self.commits_from
+    pub(crate) fn earliest_commit_time(&self) -> Time {
+        self.earliest_commit_time
     }
 
     /// The index of the last entry that a quorum has, counting the leader's copy even if it is not durable yet. Never
     /// use this index to commit.
     pub(in crate::consensus) fn held_by_quorum<C: Command>(&self, core: &Core<C>) -> Index {
-        self.reached_with(core, core.log.last_index())
+        self.quorum_index(core, core.log.last_index())
     }
 
     /// The index of the last entry that is durable on a quorum. Even the leader's own copy counts only once it is
@@ -117,18 +117,18 @@ impl Replicator {
     pub(in crate::consensus) fn durable_on_quorum<C: Command>(&self, core: &Core<C>) -> Index {
         match core.options.makes(Mistake::LeaderCountsUnsynced) {
             true => self.held_by_quorum(core),
-            false => self.reached_with(core, core.log.durable()),
+            false => self.quorum_index(core, core.log.durable_index()),
         }
     }
 
-    fn reached_with<C: Command>(&self, core: &Core<C>, own: Index) -> Index {
+    fn quorum_index<C: Command>(&self, core: &Core<C>, own: Index) -> Index {
         let matched = self.voters(core).map(|progress| progress.matched);
-        reached_by(core.members.quorum(), matched.chain([own]))
+        nth_largest(core.members.quorum(), matched.chain([own]))
     }
 
     /// How far the log can be compacted without removing entries that a follower still needs. Followers that have been
     /// silent for an election timeout are ignored.
-    pub(crate) fn needed_by_none(&self, now: Time, timing: &Timing) -> Index {
+    pub(crate) fn compactable_through(&self, now: Time, timing: &Timing) -> Index {
         let living = self
             .followers()
             .filter(|(_, progress)| !progress.contact.is_silent(now, timing.election_timeout));
@@ -137,18 +137,22 @@ impl Replicator {
     }
 
     /// How long the leader waits for a response before it regards an append as lost.
-    pub(crate) fn patience(&self, timing: &Timing) -> Duration {
+    pub(crate) fn response_timeout(&self, timing: &Timing) -> Duration {
         let late = self.round_trips.timeout();
-        late.min(timing.overdue()).max(timing.retry_min)
+        late.min(timing.max_response_timeout())
+            .max(timing.retry_min)
     }
 
     /// The time at which the leader will suspect that it is cut off, unless a quorum responds first. `None` if a quorum
     /// has already responded.
-    pub(in crate::consensus) fn doubts_from<C: Command>(&self, core: &Core<C>) -> Option<Time> {
+    pub(in crate::consensus) fn doubts_quorum_at<C: Command>(
+        &self,
+        core: &Core<C>,
+    ) -> Option<Time> {
         let due = self.voters(core);
-        let due = due.map(|progress| progress.contact.awaiting.unwrap_or(Time::NEVER));
-        let since = reached_by(core.members.quorum() - 1, due);
-        if since == Time::NEVER || core.members.votes_alone() {
+        let due = due.map(|progress| progress.contact.awaiting_since.unwrap_or(Time::NEVER));
+        let since = nth_largest(core.members.quorum() - 1, due);
+        if since == Time::NEVER || core.members.is_sole_voter() {
             return None;
         }
         Some(since + core.options.timing.quorum_doubt)
@@ -158,11 +162,11 @@ impl Replicator {
     /// are not pipelined until its log is known to match the leader's.
     pub(in crate::consensus) fn send_to_all<C: Command>(&mut self, core: &mut Core<C>) {
         let (now, last) = (core.now, core.log.last_index());
-        let patience = self.patience(&core.options.timing);
-        let in_doubt = self.doubts_from(core).is_some_and(|from| now >= from);
+        let timeout = self.response_timeout(&core.options.timing);
+        let in_doubt = self.doubts_quorum_at(core).is_some_and(|from| now >= from);
         let due = self
             .followers()
-            .filter(|(_, progress)| progress.wants_entries(now, last, patience));
+            .filter(|(_, progress)| progress.wants_entries(now, last, timeout));
         let due: Vec<Id> = due.map(|(id, _)| id).collect();
         for id in due {
             self.send_along(core, &[id], true, in_doubt);
@@ -191,7 +195,7 @@ impl Replicator {
             // enough: the follower may respond before it has synced them, and its later acknowledgement may be lost.
             let wanted = |progress: &Progress| {
                 let lacks_receipt = resends && progress.sent_through > progress.matched;
-                lacks_receipt || progress.owes_response() || is_far_behind(core, progress)
+                lacks_receipt || progress.needs_response() || is_far_behind(core, progress)
             };
             let due: Vec<(Id, bool)> = due.map(|(id, it)| (id, wanted(it))).collect();
             for (id, response_wanted) in due {
@@ -204,7 +208,9 @@ impl Replicator {
 
     fn heartbeat_at<C: Command>(&self, core: &Core<C>, progress: &Progress, resends: bool) -> Time {
         let timing = &core.options.timing;
-        progress.heartbeat_at(timing.heartbeat_interval, resends, || self.patience(timing))
+        progress.heartbeat_at(timing.heartbeat_interval, resends, || {
+            self.response_timeout(timing)
+        })
     }
 
     fn next_heartbeat<C: Command>(&self, core: &Core<C>, resends: bool) -> Time {
@@ -236,10 +242,10 @@ impl Replicator {
         if rest.is_empty() && self.follower(first).transfer().is_some() {
             return self.send_part(core, first, in_doubt);
         }
-        let (now, patience) = (core.now, self.patience(&core.options.timing));
+        let (now, timeout) = (core.now, self.response_timeout(&core.options.timing));
         let mut start = core.log.last_index().next();
         for &id in route {
-            start = start.min(self.follower(id).start(now, patience));
+            start = start.min(self.follower(id).next_to_send(now, timeout));
         }
         // Compacted entries cannot be sent. A follower that needs them will reject this append, and then get a
         // snapshot.
@@ -249,18 +255,17 @@ impl Replicator {
             .log
             .id_at(start.previous())
             .expect("a follower is not sent what the leader lacks");
-        let behind = Index(previous.index.0 + entries.len() as u64);
-        let log = (core.log.last_index(), core.log.commit());
+        let end = Index(previous.index.0 + entries.len() as u64);
+        let log = (core.log.last_index(), core.log.commit_index());
         for &id in route {
-            self.follower(id)
-                .note_sent(now, behind, log, response_wanted);
+            self.follower(id).note_sent(now, end, log, response_wanted);
         }
         let append = Append {
             previous,
             entries,
-            commit: core.log.commit(),
+            commit: core.log.commit_index(),
             response_wanted,
-            deferred: now < self.commits_from,
+            deferred: now < self.earliest_commit_time,
             in_doubt,
             route: rest.to_vec(),
             receipts: Vec::new(),
@@ -277,13 +282,13 @@ impl Replicator {
     /// Continues the snapshot transfer to follower `id`: sends the next part if it is due.
     fn send_part<C: Command>(&mut self, core: &mut Core<C>, id: Id, in_doubt: bool) {
         let now = core.now;
-        let patience = self.patience(&core.options.timing);
+        let timeout = self.response_timeout(&core.options.timing);
         let interval = core.options.timing.heartbeat_interval;
         let progress = self.follower(id);
         let State::Snapshot(transfer) = &mut progress.state else {
             return;
         };
-        if now < transfer.due(|| patience, interval) {
+        if now < transfer.next_send_at(|| timeout, interval) {
             return;
         }
         let part = transfer.next_part(now, core.options.limits.max_append_bytes, in_doubt);
@@ -312,7 +317,7 @@ impl Replicator {
                 debug!("ignoring a receipt from {from} for {follower}, which is no member");
                 continue;
             };
-            if !core.knows(follower, receipt.incarnation) {
+            if !core.check_incarnation(follower, receipt.incarnation) {
                 continue;
             }
             match receipt.outcome {
@@ -331,7 +336,7 @@ impl Replicator {
             }
         }
         self.round_trips.note(now.since(response.sent_at));
-        self.committed_as_told(core, from, response.commit)
+        self.check_reported_commit(core, from, response.commit)
     }
 
     /// Starts to send a snapshot if the follower needs entries that the leader has already compacted.
@@ -346,7 +351,7 @@ impl Replicator {
             "{id} lacks entries from {} on, which are gone: sending a snapshot through {}",
             progress.next, snapshot.last
         );
-        progress.state = State::Snapshot(Transfer::new(snapshot));
+        progress.state = State::Snapshot(SnapshotTransfer::new(snapshot));
     }
 
     /// Handles a follower's response to a part of a snapshot.
@@ -361,7 +366,7 @@ impl Replicator {
         };
         progress.contact.note_heard(core.now);
         if let State::Snapshot(transfer) = &mut progress.state {
-            transfer.answered(response);
+            transfer.on_response(response);
         }
         self.round_trips.note(core.now.since(response.sent_at));
     }
@@ -381,23 +386,28 @@ impl Replicator {
         }
     }
 
-    /// Validates `told`, a follower's commit index. Unlike in standard Raft, followers see each other's
+    /// Validates `reported`, a follower's commit index. Unlike in standard Raft, followers see each other's
     /// acknowledgements and can commit before the leader does.
     ///
-    /// Returns `told` if it is ahead of the leader's commit index and plausible, and 0 otherwise.
-    fn committed_as_told<C: Command>(&self, core: &Core<C>, from: Id, told: Index) -> Index {
-        if told <= core.log.commit() {
+    /// Returns `reported` if it is ahead of the leader's commit index and plausible, and 0 otherwise.
+    fn check_reported_commit<C: Command>(
+        &self,
+        core: &Core<C>,
+        from: Id,
+        reported: Index,
+    ) -> Index {
+        if reported <= core.log.commit_index() {
             return Index::ZERO;
         }
         let sent = self.voters(core).map(|progress| progress.sent_through);
-        let possible = reached_by(core.members.quorum() - 1, sent);
-        if told > possible || core.now < self.commits_from {
+        let possible = nth_largest(core.members.quorum() - 1, sent);
+        if reported > possible || core.now < self.earliest_commit_time {
             error!(
-                "ignoring {from}, which takes {told} for committed; we have sent a quorum {possible}"
+                "ignoring {from}, which takes {reported} for committed; we have sent a quorum {possible}"
             );
             return Index::ZERO;
         }
-        told
+        reported
     }
 
     /// Checks conditions that must hold after every step.
@@ -412,22 +422,22 @@ impl Replicator {
     /// Hashes the replication state for the model checker.
     pub(crate) fn fingerprint(
         &self,
-        measure: Measure,
+        scale: TimeScale,
         options: &Options,
         hasher: &mut impl Hasher,
     ) {
         let Replicator {
             followers,
-            commits_from,
+            earliest_commit_time,
             // The model checker need not tell states apart by round-trip times. They only affect the retry timeout,
             // which is hashed below.
             round_trips: _,
         } = self;
         for (_, progress) in followers {
-            progress.fingerprint(measure, &options.timing, hasher);
+            progress.fingerprint(scale, &options.timing, hasher);
         }
-        let patience = self.patience(&options.timing);
-        (measure.until(*commits_from), patience).hash(hasher);
+        let timeout = self.response_timeout(&options.timing);
+        (scale.until(*earliest_commit_time), timeout).hash(hasher);
     }
 }
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 /// An estimate of the round-trip time to the followers, computed as in TCP (RFC 6298, §2). The leader's retry timeout
 /// adapts to it. A fixed timeout would fire too early on a busy machine, and the retries would add to the load.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RoundTrips {
+pub(crate) struct RttEstimator {
     smoothed: Option<Duration>,
     variation: Duration,
 }
 
-impl RoundTrips {
+impl RttEstimator {
     pub(crate) fn note(&mut self, time: Duration) {
         match &mut self.smoothed {
             None => {
@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn the_timeout_follows_the_round_trips() {
-        let mut round_trips = RoundTrips::default();
+        let mut round_trips = RttEstimator::default();
         assert_eq!(round_trips.timeout(), Duration::ZERO);
         for _ in 0..100 {
             round_trips.note(Duration::from_millis(1));

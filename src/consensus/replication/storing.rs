@@ -12,13 +12,13 @@ use crate::consensus::types::{Index, LogId};
 use crate::id::Id;
 
 /// Handles an append (Raft's AppendEntries) from the current leader.
-pub(crate) fn take_append<C: Command>(core: &mut Core<C>, leader: Id, append: Append<C>) {
+pub(crate) fn receive_append<C: Command>(core: &mut Core<C>, leader: Id, append: Append<C>) {
     assert_eq!(
         core.leader,
         Some(leader),
         "only appends of the current leader are stored"
     );
-    let (previous, entries) = behind_base(&core.log, append.previous, &append.entries);
+    let (previous, entries) = skip_compacted(&core.log, append.previous, &append.entries);
     let outcome = if core.log.holds(previous) {
         let last_before = core.log.last();
         let matched = match store(core, previous, entries) {
@@ -47,7 +47,7 @@ pub(crate) fn take_append<C: Command>(core: &mut Core<C>, leader: Id, append: Ap
     core.note_leader_commit(append.sent_at, append.commit);
     match append.route.is_empty() {
         true => receipts::respond(core, leader, outcome, append),
-        false => forwarding::pass_on(core, leader, outcome, append),
+        false => forwarding::forward(core, leader, outcome, append),
     }
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn take_append<C: Command>(core: &mut Core<C>, leader: Id, append: Ap
 /// check. Returns the trimmed append as (ID of the preceding entry, entries).
 ///
 /// An append that conflicts with the last compacted entry is returned unchanged, and then fails the consistency check.
-fn behind_base<'a, C>(
+fn skip_compacted<'a, C>(
     log: &Log<C>,
     previous: LogId,
     entries: &'a [Entry<C>],
@@ -81,7 +81,7 @@ fn store<C: Command>(
 ) -> Result<Index, String> {
     let mut last = previous;
     let mut first_new = None;
-    for (place, entry) in entries.iter().enumerate() {
+    for (position, entry) in entries.iter().enumerate() {
         let id = LogId {
             term: entry.term,
             index: last.index.next(),
@@ -92,10 +92,10 @@ fn store<C: Command>(
         // Find the first entry that the log lacks. The log is overwritten only from there, so that a delayed append
         // cannot remove newer entries.
         if first_new.is_none() && !core.log.holds(id) {
-            if id.index <= core.log.commit() {
+            if id.index <= core.log.commit_index() {
                 return Err(format!("{id} in the place of what is committed"));
             }
-            first_new = Some(place);
+            first_new = Some(position);
         }
         if first_new.is_some() {
             entry
@@ -104,20 +104,21 @@ fn store<C: Command>(
         }
         last = id;
     }
-    if let Some(place) = first_new {
-        let kept = Index(previous.index.0 + place as u64);
+    if let Some(position) = first_new {
+        let kept = Index(previous.index.0 + position as u64);
         if kept < core.log.last_index() {
             let (from, term) = (kept.next(), core.term);
             info!("replacing entries from {from} on by those of term {term}");
             core.log.truncate_after(kept);
         }
-        for entry in &entries[place..] {
+        for entry in &entries[position..] {
             core.log.append(core.now, entry.clone());
         }
-        core.follow_configuration();
+        core.apply_configuration();
     }
     if core.options.makes(Mistake::TruncateMatching) {
-        core.log.truncate_after(last.index.max(core.log.commit()));
+        core.log
+            .truncate_after(last.index.max(core.log.commit_index()));
     }
     Ok(last.index)
 }

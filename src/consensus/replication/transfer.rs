@@ -7,7 +7,7 @@
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use crate::consensus::fingerprint::Measure;
+use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::message::{SnapshotPart, SnapshotResponse};
 use crate::consensus::snapshot::Snapshot;
 use crate::consensus::time::Time;
@@ -16,22 +16,22 @@ use crate::consensus::types::LogId;
 /// A snapshot transfer to one follower. It does not restart when the leader takes a newer snapshot, because a slow
 /// transfer might then never finish.
 #[derive(Clone, Debug)]
-pub(crate) struct Transfer {
+pub(crate) struct SnapshotTransfer {
     snapshot: Snapshot,
     /// The number of snapshot items (such as key-value pairs) that the follower has confirmed.
-    have: u64,
+    confirmed_items: u64,
     /// When the leader sent the latest message of this transfer; `None` if the leader is not waiting for a response.
     sent_at: Option<Time>,
     /// The number of messages sent for the current snapshot part: the part itself, plus any follow-up queries.
     tries: u32,
 }
 
-impl Transfer {
+impl SnapshotTransfer {
     /// A transfer that has not sent anything yet.
-    pub(crate) fn new(snapshot: Snapshot) -> Transfer {
-        Transfer {
+    pub(crate) fn new(snapshot: Snapshot) -> SnapshotTransfer {
+        SnapshotTransfer {
             snapshot,
-            have: 0,
+            confirmed_items: 0,
             sent_at: None,
             tries: 0,
         }
@@ -43,13 +43,17 @@ impl Transfer {
     }
 
     /// When to send the next message. After a response, that is immediately. Without one, the leader waits for
-    /// `patience` and then queries the follower. The wait doubles after each query, up to `longest`.
-    pub(crate) fn due(&self, patience: impl FnOnce() -> Duration, longest: Duration) -> Time {
+    /// `timeout` and then queries the follower. The wait doubles after each query, up to `longest`.
+    pub(crate) fn next_send_at(
+        &self,
+        timeout: impl FnOnce() -> Duration,
+        longest: Duration,
+    ) -> Time {
         match self.sent_at {
             None => Time::ZERO,
             Some(sent_at) => {
                 let times = 2u32.saturating_pow((self.tries - 1).min(20));
-                sent_at + (patience() * times).min(longest)
+                sent_at + (timeout() * times).min(longest)
             }
         }
     }
@@ -64,18 +68,18 @@ impl Transfer {
     ) -> SnapshotPart {
         let Snapshot {
             last,
-            spans,
+            term_starts,
             configuration,
             state,
         } = &self.snapshot;
         self.sent_at = Some(now);
         self.tries = self.tries.saturating_add(1);
         if self.tries > 1 {
-            let behind = state.items() + 1;
+            let past_end = state.item_count() + 1;
             return SnapshotPart {
                 last: *last,
-                start: behind,
-                end: behind,
+                start: past_end,
+                end: past_end,
                 whole: None,
                 configuration: None,
                 in_doubt,
@@ -83,14 +87,14 @@ impl Transfer {
                 sent_at: now,
             };
         }
-        let (items, end) = state.part(self.have, max_bytes);
-        let is_last = end == state.items();
+        let (items, end) = state.encode_part(self.confirmed_items, max_bytes);
+        let is_last = end == state.item_count();
         SnapshotPart {
             last: *last,
-            start: self.have,
+            start: self.confirmed_items,
             end,
             configuration: configuration.clone().filter(|_| is_last).map(Box::new),
-            whole: is_last.then(|| spans.firsts().to_vec()),
+            whole: is_last.then(|| term_starts.firsts().to_vec()),
             in_doubt,
             items,
             sent_at: now,
@@ -101,28 +105,28 @@ impl Transfer {
     ///
     /// A response to the latest message may move the transfer backwards, because the follower may have restarted.
     /// Responses to older messages may only move it forwards.
-    pub(crate) fn answered(&mut self, response: SnapshotResponse) {
+    pub(crate) fn on_response(&mut self, response: SnapshotResponse) {
         let is_latest = self.sent_at == Some(response.sent_at);
-        let is_news = is_latest || response.have > self.have;
+        let is_news = is_latest || response.have > self.confirmed_items;
         // A follower that has the whole snapshot sends an `AppendResponse` instead. So this response must report fewer
         // items than the total, or 0 if the snapshot is empty.
-        let is_possible = response.have < self.snapshot.state.items().max(1);
+        let is_possible = response.have < self.snapshot.state.item_count().max(1);
         if response.last == self.snapshot.last && is_news && is_possible {
-            self.have = response.have;
+            self.confirmed_items = response.have;
             self.sent_at = None;
             self.tries = 0;
         }
     }
 
     /// Hashes the transfer for the model checker.
-    pub(crate) fn fingerprint(&self, measure: Measure, limit: Duration, hasher: &mut impl Hasher) {
-        let Transfer {
+    pub(crate) fn fingerprint(&self, scale: TimeScale, limit: Duration, hasher: &mut impl Hasher) {
+        let SnapshotTransfer {
             snapshot,
-            have,
+            confirmed_items,
             sent_at,
             tries,
         } = self;
-        (snapshot, have, tries).hash(hasher);
-        sent_at.map(|at| measure.age(at, limit)).hash(hasher);
+        (snapshot, confirmed_items, tries).hash(hasher);
+        sent_at.map(|at| scale.age(at, limit)).hash(hasher);
     }
 }

@@ -38,7 +38,7 @@ struct Campaign {
     /// The replicas that have responded.
     answered: Vec<Id>,
     /// The last log ID of each replica, as reported in its vote or pre-vote response.
-    known: BTreeMap<Id, LogId>,
+    last_log_ids: BTreeMap<Id, LogId>,
     leader_suspected: bool,
     /// The delay before the vote or pre-vote request is resent.
     retry_delay: Duration,
@@ -47,46 +47,46 @@ struct Campaign {
 impl Campaign {
     fn begin<C: Command>(
         core: &mut Core<C>,
-        known: BTreeMap<Id, LogId>,
+        last_log_ids: BTreeMap<Id, LogId>,
         leader_suspected: bool,
     ) -> Campaign {
         core.timers.stop_all();
-        let own = Some(core.own()).filter(|_| voter::suffices(core, core.log.last()));
+        let own = Some(core.own_id()).filter(|_| voter::may_vote_for(core, core.log.last()));
         Campaign {
             supporters: own.into_iter().collect(),
             answered: Vec::new(),
-            known,
+            last_log_ids,
             leader_suspected,
             retry_delay: core.options.timing.campaign_retry_min,
         }
     }
 
-    /// Sends the vote or pre-vote request to those replicas in `whom` that have not responded.
-    fn ask<C: Command>(
+    /// Sends the vote or pre-vote request to those replicas in `recipients` that have not responded.
+    fn send_requests<C: Command>(
         &mut self,
         core: &mut Core<C>,
-        whom: &[Id],
-        question: fn(VoteRequest) -> Body<C>,
+        recipients: &[Id],
+        make_body: fn(VoteRequest) -> Body<C>,
     ) {
         let shortest = core.options.timing.campaign_retry_min;
         let jitter = core.random_duration(Duration::ZERO, shortest);
         let retry_at = core.now + self.retry_delay + jitter;
         core.timers.start(Timer::Request, retry_at);
-        self.slow_down(core);
+        self.back_off(core);
         let request = VoteRequest {
             last: core.log.last(),
             leader_suspected: self.leader_suspected,
         };
-        // `whom` may contain this replica, which needs no request.
-        let own = core.own();
+        // `recipients` may contain this replica, which needs no request.
+        let own = core.own_id();
         let is_silent =
             |id: &&Id| **id != own && !self.supporters.contains(id) && !self.answered.contains(id);
-        for &id in whom.iter().filter(is_silent) {
-            core.send(id, question(request));
+        for &id in recipients.iter().filter(is_silent) {
+            core.send(id, make_body(request));
         }
     }
 
-    fn slow_down<C: Command>(&mut self, core: &Core<C>) {
+    fn back_off<C: Command>(&mut self, core: &Core<C>) {
         let longest = core.options.timing.campaign_retry_max;
         self.retry_delay = (4 * self.retry_delay).min(longest);
     }
@@ -96,7 +96,7 @@ impl Campaign {
     }
 
     fn record(&mut self, from: Id, response: VoteResponse) {
-        self.known.insert(from, response.last);
+        self.last_log_ids.insert(from, response.last);
         if !self.answered.contains(&from) {
             self.answered.push(from);
         }
@@ -109,13 +109,13 @@ impl Campaign {
         let Campaign {
             supporters,
             answered,
-            known,
+            last_log_ids,
             leader_suspected,
             retry_delay,
         } = self;
         hash_set(supporters, hasher);
         hash_set(answered, hasher);
-        (known, leader_suspected, retry_delay).hash(hasher);
+        (last_log_ids, leader_suspected, retry_delay).hash(hasher);
     }
 }
 
@@ -126,7 +126,7 @@ pub(crate) struct PreCandidate {
     campaign: Campaign,
     /// Whether another replica has reported a longer log in this pre-vote round. If so, this replica does not stand for
     /// election.
-    outdone: bool,
+    saw_longer_log: bool,
     /// The votes that this replica collected as a candidate, if its election timed out and it fell back to pre-votes.
     /// The term is still the same, so late votes can complete the quorum.
     votes: Vec<Id>,
@@ -138,29 +138,29 @@ impl PreCandidate {
         leader_suspected: bool,
         votes: Vec<Id>,
     ) -> PreCandidate {
-        let mut own = PreCandidate {
+        let mut candidate = PreCandidate {
             campaign: Campaign::begin(core, BTreeMap::new(), leader_suspected),
-            outdone: false,
+            saw_longer_log: false,
             votes,
         };
-        let (now, patience) = (core.now, core.options.timing.objection_time);
-        core.timers.start(Timer::LeaderResponse, now + patience / 8);
-        core.timers.start(Timer::OtherResponses, now + patience);
-        own.ask(core);
-        own
+        let (now, timeout) = (core.now, core.options.timing.objection_time);
+        core.timers.start(Timer::LeaderResponse, now + timeout / 8);
+        core.timers.start(Timer::OtherResponses, now + timeout);
+        candidate.send_requests(core);
+        candidate
     }
 
-    fn ask<C: Command>(&mut self, core: &mut Core<C>) {
+    fn send_requests<C: Command>(&mut self, core: &mut Core<C>) {
         let peers = core.members.other_voters();
-        self.campaign.ask(core, &peers, Body::PreVote);
+        self.campaign.send_requests(core, &peers, Body::PreVote);
     }
 
     pub(crate) fn advance<C: Command>(&mut self, core: &mut Core<C>) -> Option<Transition> {
         let now = core.now;
-        core.timers.take_end(Timer::LeaderResponse, now);
-        core.timers.take_end(Timer::OtherResponses, now);
-        let is_request_due = core.timers.take_end(Timer::Request, now);
-        let has_quorum = self.campaign.has_quorum(core) && !self.outdone;
+        core.timers.take_expired(Timer::LeaderResponse, now);
+        core.timers.take_expired(Timer::OtherResponses, now);
+        let is_request_due = core.timers.take_expired(Timer::Request, now);
+        let has_quorum = self.campaign.has_quorum(core) && !self.saw_longer_log;
         if is_request_due && has_quorum {
             // A quorum has granted the pre-vote, so there is nothing to resend. Restart the retry timer anyway: this
             // replica may yet give way to one with a longer log, and would then need another round.
@@ -169,15 +169,15 @@ impl PreCandidate {
         } else if is_request_due {
             // If fewer than a quorum have responded, this replica is probably cut off. Back off to save messages.
             if self.campaign.answered.len() + 1 < core.members.quorum() {
-                self.campaign.slow_down(core);
+                self.campaign.back_off(core);
             }
             // Start a fresh pre-vote round. Stop waiting for a replica with a longer log to take the lead: it has had
             // enough time.
             self.campaign.answered.clear();
-            self.outdone = false;
-            self.ask(core);
+            self.saw_longer_log = false;
+            self.send_requests(core);
         }
-        self.stand_if_heard_out(core)
+        self.start_election_if_ready(core)
     }
 
     pub(crate) fn on_response<C: Command>(
@@ -189,8 +189,8 @@ impl PreCandidate {
         self.campaign.record(from, response);
         // Unlike in standard Raft, give way to any replica with a longer log, so that its extra entries survive. That
         // replica will start its own campaign.
-        self.outdone |= response.last > core.log.last();
-        self.stand_if_heard_out(core)
+        self.saw_longer_log |= response.last > core.log.last();
+        self.start_election_if_ready(core)
     }
 
     /// Handles a vote that arrives after this replica's election has timed out. The term has not changed, so the vote
@@ -210,8 +210,8 @@ impl PreCandidate {
         self.votes.push(from);
         core.members
             .is_quorum(|id| self.votes.contains(&id))
-            .then(|| Transition::Lead {
-                known: std::mem::take(&mut self.campaign.known),
+            .then(|| Transition::BecomeLeader {
+                last_log_ids: std::mem::take(&mut self.campaign.last_log_ids),
             })
     }
 
@@ -227,45 +227,48 @@ impl PreCandidate {
         other: Id,
         request: VoteRequest,
     ) -> bool {
-        let is_ahead = (request.last, other) > (core.log.last(), core.own());
-        is_ahead && voter::suffices(core, request.last)
+        let is_ahead = (request.last, other) > (core.log.last(), core.own_id());
+        is_ahead && voter::may_vote_for(core, request.last)
     }
 
     /// Becomes a candidate if the pre-vote has succeeded. A quorum of grants is not enough: this replica also waits
     /// briefly for the other voters, and gives way if any has a longer log.
-    pub(crate) fn stand_if_heard_out<C: Command>(&mut self, core: &Core<C>) -> Option<Transition> {
-        if !self.campaign.has_quorum(core) || self.outdone || !self.has_heard_all(core) {
+    pub(crate) fn start_election_if_ready<C: Command>(
+        &mut self,
+        core: &Core<C>,
+    ) -> Option<Transition> {
+        if !self.campaign.has_quorum(core) || self.saw_longer_log || !self.is_done_waiting(core) {
             return None;
         }
-        Some(Transition::Stand {
+        Some(Transition::BecomeCandidate {
             leader_suspected: self.campaign.leader_suspected,
             voters: std::mem::take(&mut self.campaign.supporters),
-            known: std::mem::take(&mut self.campaign.known),
+            last_log_ids: std::mem::take(&mut self.campaign.last_log_ids),
         })
     }
 
     /// Whether all voters have responded to the pre-vote, or have had enough time to. If the leader seems dead and just
     /// one response is missing, the wait is shorter, because that response is presumably the leader's.
-    fn has_heard_all<C: Command>(&self, core: &Core<C>) -> bool {
+    fn is_done_waiting<C: Command>(&self, core: &Core<C>) -> bool {
         let peers = core.members.other_voters().len();
         let answered = self.campaign.answered.len();
         answered >= peers
-            || core.timers.is_over(Timer::OtherResponses, core.now)
+            || core.timers.is_expired(Timer::OtherResponses, core.now)
             || self.campaign.leader_suspected
                 && answered + 1 >= peers
-                && core.timers.is_over(Timer::LeaderResponse, core.now)
+                && core.timers.is_expired(Timer::LeaderResponse, core.now)
     }
 
     /// Hashes the pre-candidate for the model checker.
     pub(crate) fn fingerprint(&self, hasher: &mut impl Hasher) {
         let PreCandidate {
             campaign,
-            outdone,
+            saw_longer_log,
             votes,
         } = self;
         campaign.fingerprint(hasher);
         hash_set(votes, hasher);
-        outdone.hash(hasher);
+        saw_longer_log.hash(hasher);
     }
 }
 
@@ -279,16 +282,16 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    /// Becomes a candidate in a new term, and votes for itself. [Vote requests](Self::ask_others) go out only once that
-    /// vote is durable.
+    /// Becomes a candidate in a new term, and votes for itself. [Vote requests](Self::request_votes) go out only once
+    /// that vote is durable.
     pub(crate) fn begin<C: Command>(
         core: &mut Core<C>,
         leader_suspected: bool,
         voters: Vec<Id>,
-        known: BTreeMap<Id, LogId>,
+        last_log_ids: BTreeMap<Id, LogId>,
     ) -> Candidate {
         core.is_newcomer &= core.log.last() != LogId::default();
-        core.vote_for(core.own());
+        core.vote_for(core.own_id());
         info!("standing for election in term {}", core.term);
         // Without disks, it is enough to ask the voters that granted the pre-vote. With disks, ask all voters: some may
         // have withheld the pre-vote only because they were busy writing.
@@ -297,26 +300,26 @@ impl Candidate {
             Storage::Memory => voters,
         };
         Candidate {
-            campaign: Campaign::begin(core, known, leader_suspected),
+            campaign: Campaign::begin(core, last_log_ids, leader_suspected),
             voters,
         }
     }
 
-    pub(crate) fn ask_others<C: Command>(&mut self, core: &mut Core<C>) -> Option<Transition> {
+    pub(crate) fn request_votes<C: Command>(&mut self, core: &mut Core<C>) -> Option<Transition> {
         // Randomize the election timeout, so that a split vote is unlikely to repeat. The allowance for slow disks is
         // added afterwards, because doubling it would only prolong the outage.
         let timeout = core.options.timing.campaign_timeout;
         let timeout = core.random_duration(timeout, 2 * timeout);
-        let gives_up_at = core.now + core.election_patience(timeout);
+        let gives_up_at = core.now + core.plus_two_syncs(timeout);
         core.timers.start(Timer::Candidacy, gives_up_at);
-        self.campaign.ask(core, &self.voters, Body::Vote);
+        self.campaign.send_requests(core, &self.voters, Body::Vote);
         self.lead_with_quorum(core)
     }
 
     pub(crate) fn advance<C: Command>(&mut self, core: &mut Core<C>) -> Option<Transition> {
-        if core.timers.take_end(Timer::Candidacy, core.now) {
+        if core.timers.take_expired(Timer::Candidacy, core.now) {
             info!("not elected in term {}: asking for pre-votes", core.term);
-            return Some(Transition::AskForPreVotes {
+            return Some(Transition::BecomePreCandidate {
                 leader_suspected: self.campaign.leader_suspected,
                 votes: match core.options.storage {
                     Storage::Memory => Vec::new(),
@@ -324,8 +327,8 @@ impl Candidate {
                 },
             });
         }
-        if core.timers.take_end(Timer::Request, core.now) {
-            self.campaign.ask(core, &self.voters, Body::Vote);
+        if core.timers.take_expired(Timer::Request, core.now) {
+            self.campaign.send_requests(core, &self.voters, Body::Vote);
         }
         None
     }
@@ -343,14 +346,16 @@ impl Candidate {
     /// Handles a pre-vote response that arrives after the election has begun. Remembers where the sender's log ends, so
     /// that replication can start there if this replica wins.
     pub(crate) fn on_pre_vote_response(&mut self, from: Id, response: VoteResponse) {
-        let known = &mut self.campaign.known;
-        known.entry(from).or_insert(response.last);
+        let last_log_ids = &mut self.campaign.last_log_ids;
+        last_log_ids.entry(from).or_insert(response.last);
     }
 
     fn lead_with_quorum<C: Command>(&mut self, core: &Core<C>) -> Option<Transition> {
-        self.campaign.has_quorum(core).then(|| Transition::Lead {
-            known: std::mem::take(&mut self.campaign.known),
-        })
+        self.campaign
+            .has_quorum(core)
+            .then(|| Transition::BecomeLeader {
+                last_log_ids: std::mem::take(&mut self.campaign.last_log_ids),
+            })
     }
 
     /// Hashes the candidate for the model checker.

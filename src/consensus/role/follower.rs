@@ -11,7 +11,7 @@ use super::transition::Transition;
 use super::voter;
 use crate::consensus::core::Core;
 use crate::consensus::entry::Command;
-use crate::consensus::fingerprint::Measure;
+use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::message::{Body, VoteRequest};
 use crate::consensus::mistakes::Mistake;
 use crate::consensus::options::Timing;
@@ -31,8 +31,8 @@ pub(crate) struct Follower {
 impl Follower {
     /// Creates the follower state for a replica that starts for the first time.
     pub(crate) fn at_start<C: Command>(core: &mut Core<C>) -> Follower {
-        let patience = core.options.timing.first_election_timeout;
-        let election_at = core.now + core.random_duration(patience / 8, patience);
+        let timeout = core.options.timing.first_election_timeout;
+        let election_at = core.now + core.random_duration(timeout / 8, timeout);
         Follower::waiting(core, false, election_at)
     }
 
@@ -49,39 +49,39 @@ impl Follower {
     /// Creates the follower state after a restart from disk. If there may be a leader elsewhere, the replica avoids
     /// disrupting it by acting as if a heartbeat had just arrived.
     pub(crate) fn at_restart<C: Command>(core: &mut Core<C>) -> Follower {
-        if core.term == Term(0) || core.members.votes_alone() {
+        if core.term == Term(0) || core.members.is_sole_voter() {
             return Follower::at_start(core);
         }
-        let mut own = Follower::begin(core);
-        own.heard_at = Some(core.now);
-        own
+        let mut follower = Follower::begin(core);
+        follower.heard_at = Some(core.now);
+        follower
     }
 
     /// Creates a follower that knows no leader yet, and starts its election timeout.
     pub(crate) fn begin<C: Command>(core: &mut Core<C>) -> Follower {
-        let election_at = election_timeout(core);
+        let election_at = random_election_deadline(core);
         Follower::waiting(core, false, election_at)
     }
 
     /// Creates the follower state for a pre-candidate that withdraws in favour of a rival. The election timeout leaves
     /// the rival time to win. `suspected` is whether the old leader seems to have failed.
     pub(crate) fn yielding<C: Command>(core: &mut Core<C>, suspected: bool) -> Follower {
-        let patience = 2 * core.options.timing.campaign_timeout;
-        let election_at = core.now + core.random_duration(patience, 2 * patience);
+        let timeout = 2 * core.options.timing.campaign_timeout;
+        let election_at = core.now + core.random_duration(timeout, 2 * timeout);
         Follower::waiting(core, suspected, election_at)
     }
 
     /// Starts a campaign if the election timeout has passed.
     pub(crate) fn advance<C: Command>(&self, core: &mut Core<C>) -> Option<Transition> {
-        if !core.timers.take_end(Timer::Election, core.now) {
+        if !core.timers.take_expired(Timer::Election, core.now) {
             return None;
         }
         match core.leader {
-            _ if !core.may_stand() => {}
+            _ if !core.may_campaign() => {}
             Some(leader) => info!("nothing heard from leader {leader}: asking for pre-votes"),
             None => info!("no leader in term {}: asking for pre-votes", core.term),
         }
-        Some(Transition::AskForPreVotes {
+        Some(Transition::BecomePreCandidate {
             leader_suspected: self.suspected,
             votes: Vec::new(),
         })
@@ -107,7 +107,7 @@ impl Follower {
     ///
     /// Unlike in plain Raft, not every append counts. A leader that suspects it has lost its quorum marks its messages,
     /// and marked messages must not delay an election.
-    pub(crate) fn hear_leader<C: Command>(&mut self, core: &mut Core<C>) {
+    pub(crate) fn on_leader_message<C: Command>(&mut self, core: &mut Core<C>) {
         self.heard_at = Some(core.now);
         self.suspected = false;
         restart_election_timeout(core);
@@ -125,19 +125,19 @@ impl Follower {
     /// The suspicion may be wrong, so the leader must still be silent for a short time before the election starts. That
     /// time is four times as long if this replica has already suspected the leader in this term.
     pub(crate) fn suspect_leader<C: Command>(&mut self, core: &mut Core<C>) {
-        let patience = core.options.timing.suspicion_patience * 4u32.pow(core.suspicions.min(1));
+        let timeout = core.options.timing.suspicion_patience * 4u32.pow(core.suspicions.min(1));
         let heard_at = self.heard_at.take().unwrap_or(core.now);
         core.suspicions += 1;
         core.leader = None;
         self.suspected = true;
-        let soon = core.now.max(heard_at + patience) + moment(core);
+        let soon = core.now.max(heard_at + timeout) + jitter(core);
         core.timers.hasten(Timer::Election, soon);
     }
 
     /// Shortens the election timeout, because a client is waiting and no leader is known.
     pub(crate) fn hurry<C: Command>(&self, core: &mut Core<C>) {
-        let patience = core.election_patience(core.options.timing.leaderless_patience);
-        let election_at = core.now + core.random_duration(patience, 2 * patience);
+        let timeout = core.plus_two_syncs(core.options.timing.leaderless_patience);
+        let election_at = core.now + core.random_duration(timeout, 2 * timeout);
         core.timers.hasten(Timer::Election, election_at);
     }
 
@@ -149,26 +149,26 @@ impl Follower {
         request: VoteRequest,
     ) {
         let timing = &core.options.timing;
-        let loyalty = match request.leader_suspected {
+        let stickiness = match request.leader_suspected {
             true => timing.suspected_stickiness,
             false => timing.leader_stickiness,
         };
         let hears_leader = self
             .leader_heard_ago(core.now)
-            .is_some_and(|ago| ago < loyalty)
+            .is_some_and(|ago| ago < stickiness)
             && !core.options.makes(Mistake::NoPreVoteRefusal);
-        let suffices = voter::suffices(core, request.last);
+        let may_vote = voter::may_vote_for(core, request.last);
         if !hears_leader && request.last < core.log.last() {
             // The leader seems to be gone, but the candidate's log is behind this replica's. So this replica is the
             // better candidate, and starts its own campaign.
             self.suspected |= request.leader_suspected;
-            let soon = core.now + moment(core);
+            let soon = core.now + jitter(core);
             core.timers.hasten(Timer::Election, soon);
         }
-        let granted = !hears_leader && suffices;
+        let granted = !hears_leader && may_vote;
         if granted {
             // Give the candidate time to win its election before this replica starts a campaign.
-            let later = core.now + core.election_patience(2 * core.options.timing.campaign_timeout);
+            let later = core.now + core.plus_two_syncs(2 * core.options.timing.campaign_timeout);
             core.timers.postpone(Timer::Election, later);
         }
         core.send(from, Body::PreVoteResponse(core.vote_response(granted)));
@@ -183,7 +183,7 @@ impl Follower {
     }
 
     /// Hashes the follower for the model checker.
-    pub(crate) fn fingerprint(&self, measure: Measure, timing: &Timing, hasher: &mut impl Hasher) {
+    pub(crate) fn fingerprint(&self, scale: TimeScale, timing: &Timing, hasher: &mut impl Hasher) {
         let Follower {
             heard_at,
             suspected,
@@ -195,24 +195,24 @@ impl Follower {
             timing.suspicion_patience * 4,
         ];
         heard_at
-            .map(|at| limits.map(|limit| measure.until(at + limit)))
+            .map(|at| limits.map(|limit| scale.until(at + limit)))
             .hash(hasher);
         suspected.hash(hasher);
     }
 }
 
 fn restart_election_timeout<C: Command>(core: &mut Core<C>) {
-    let election_at = election_timeout(core);
+    let election_at = random_election_deadline(core);
     core.timers.start(Timer::Election, election_at);
 }
 
-fn election_timeout<C: Command>(core: &mut Core<C>) -> Time {
+fn random_election_deadline<C: Command>(core: &mut Core<C>) -> Time {
     let shortest = core.options.timing.election_timeout;
     let longest = core.options.timing.longest_election_timeout();
     core.now + core.random_duration(shortest, longest)
 }
 
 /// A very short random delay, so that two replicas reacting to the same event do not act at the same time.
-fn moment<C: Command>(core: &mut Core<C>) -> Duration {
+fn jitter<C: Command>(core: &mut Core<C>) -> Duration {
     core.random_duration(Duration::ZERO, core.options.timing.campaign_retry_min)
 }

@@ -15,7 +15,7 @@ use ::log::info;
 use crate::consensus::configuration::Configuration;
 use crate::consensus::core::Core;
 use crate::consensus::entry::{Command, Payload};
-use crate::consensus::fingerprint::Measure;
+use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::lease::{self, Lease};
 use crate::consensus::message::{AppendResponse, Body};
 use crate::consensus::mistakes::Mistake;
@@ -32,46 +32,49 @@ pub(crate) struct Leader {
 
 impl Leader {
     /// Starts to lead the current term, in which a quorum has voted for this replica.
-    pub(crate) fn begin<C: Command>(core: &mut Core<C>, known: &BTreeMap<Id, LogId>) -> Leader {
+    pub(crate) fn begin<C: Command>(
+        core: &mut Core<C>,
+        last_log_ids: &BTreeMap<Id, LogId>,
+    ) -> Leader {
         core.timers.stop_all();
-        core.leader = Some(core.own());
+        core.leader = Some(core.own_id());
         core.is_newcomer = false;
-        let commits_from = match core.options.makes(Mistake::NoDeferral) {
+        let earliest_commit_time = match core.options.makes(Mistake::NoDeferral) {
             true => core.now,
-            false => lease::commits_from(core),
+            false => lease::earliest_commit_time(core),
         };
-        let replicator = Replicator::new(core, known, commits_from);
+        let replicator = Replicator::new(core, last_log_ids, earliest_commit_time);
         info!(
             "leading term {} from {} on, commit {}, commits after {} ms",
             core.term,
             core.log.last(),
-            core.log.commit(),
-            commits_from.since(core.now).as_millis()
+            core.log.commit_index(),
+            earliest_commit_time.since(core.now).as_millis()
         );
-        if commits_from > core.now {
-            core.timers.start(Timer::Commit, commits_from);
+        if earliest_commit_time > core.now {
+            core.timers.start(Timer::Commit, earliest_commit_time);
         }
         core.append(Payload::Noop);
-        let mut own = Leader {
+        let mut leader = Leader {
             replicator,
             lease: Lease::default(),
         };
-        own.commit(core, Index::ZERO);
-        own
+        leader.commit(core, Index::ZERO);
+        leader
     }
 
     /// A deliberate bug for tests: after a restart, the replica carries on as the leader and assumes it has a lease.
     pub(crate) fn resume<C: Command>(core: &mut Core<C>) -> Leader {
         core.log.commit_through(core.log.last_index());
-        let mut own = Leader::begin(core, &BTreeMap::new());
-        own.lease.renew(core.now);
-        own
+        let mut leader = Leader::begin(core, &BTreeMap::new());
+        leader.lease.renew(core.now);
+        leader
     }
 
     /// Advances the commit index if possible. A new leader may not commit until the old leader's lease has expired, so
     /// entries can become committable just because time has passed.
     pub(crate) fn advance<C: Command>(&mut self, core: &mut Core<C>) {
-        core.timers.take_end(Timer::Commit, core.now);
+        core.timers.take_expired(Timer::Commit, core.now);
         self.commit(core, Index::ZERO);
     }
 
@@ -82,19 +85,22 @@ impl Leader {
         from: Id,
         response: &AppendResponse,
     ) {
-        let told = self.replicator.on_response(core, from, response);
-        self.commit(core, told);
+        let reported_commit = self.replicator.on_response(core, from, response);
+        self.commit(core, reported_commit);
     }
 
     /// Advances the commit index to the last entry that is durable on a quorum, and renews the lease. Does nothing if
     /// that entry is from an earlier term (Raft §5.4.2), or while a previous leader's lease might still be valid.
     ///
-    /// `told` is a commit index reported by a follower, or zero. Unlike in standard Raft, followers relay appends to
-    /// each other, so a follower can be the first to know that a quorum has an entry.
-    fn commit<C: Command>(&mut self, core: &mut Core<C>, told: Index) {
-        let held = self.replicator.durable_on_quorum(core).max(told);
+    /// `reported_commit` is a commit index reported by a follower, or zero. Unlike in standard Raft, followers relay
+    /// appends to each other, so a follower can be the first to know that a quorum has an entry.
+    fn commit<C: Command>(&mut self, core: &mut Core<C>, reported_commit: Index) {
+        let held = self.replicator.durable_on_quorum(core).max(reported_commit);
         let may_count = core.is_of_this_term(held) || core.options.makes(Mistake::CommitOlderTerms);
-        if core.now < self.replicator.commits_from() || held <= core.log.commit() || !may_count {
+        if core.now < self.replicator.earliest_commit_time()
+            || held <= core.log.commit_index()
+            || !may_count
+        {
             return;
         }
         let created_at = match core.options.makes(Mistake::LeaseFromAnswer) {
@@ -115,16 +121,16 @@ impl Leader {
     /// Without them, two changes could be in progress at once, and their quorums might not overlap.
     pub(crate) fn may_configure<C: Command>(core: &Core<C>) -> bool {
         let (log, options) = (&core.log, &core.options);
-        let has_committed =
-            core.is_of_this_term(log.commit()) || options.makes(Mistake::ChangeBeforeOwnCommit);
-        let is_settled =
-            log.configured_at() <= log.commit() || options.makes(Mistake::OverlappingChanges);
-        options.members_change && has_committed && is_settled
+        let has_committed = core.is_of_this_term(log.commit_index())
+            || options.makes(Mistake::ChangeBeforeOwnCommit);
+        let is_last_change_committed = log.configuration_index() <= log.commit_index()
+            || options.makes(Mistake::OverlappingChanges);
+        options.members_change && has_committed && is_last_change_committed
     }
 
     /// Appends the configuration `next`, which may add or remove at most one voter. It must not remove this leader:
     /// transfer the leadership first.
-    pub(crate) fn configure<C: Command>(
+    pub(crate) fn propose_configuration<C: Command>(
         &mut self,
         core: &mut Core<C>,
         next: Configuration,
@@ -133,51 +139,51 @@ impl Leader {
         assert_eq!(next.check(), Ok(()));
         let before = core.members.clone();
         let id = core.append(Payload::Configuration(Box::new(next)));
-        core.follow_configuration();
+        core.apply_configuration();
         let after = &core.members;
         let all = before.voters().iter().chain(after.voters());
         let changed = all.filter(|id| before.is_voter(**id) != after.is_voter(**id));
         assert!(changed.count() <= 1, "one voter changes at a time");
-        assert!(after.is_voter(core.own()), "a leader is a voter");
-        self.replicator.follow_members(core);
+        assert!(after.is_voter(core.own_id()), "a leader is a voter");
+        self.replicator.update_followers(core);
         id
     }
 
     /// Transfers the leadership: asks a voter that holds the whole log to start an election immediately (thesis §3.10).
     /// This leader gives up its lease, so the successor need not wait for the lease to end. Returns whether a voter was
     /// asked.
-    pub(crate) fn hand_over<C: Command>(&mut self, core: &mut Core<C>) -> bool {
+    pub(crate) fn transfer_leadership<C: Command>(&mut self, core: &mut Core<C>) -> bool {
         let last = core.log.last_index();
-        if !self.lease.was_held() || core.log.commit() < last {
+        if !self.lease.was_held() || core.log.commit_index() < last {
             return false;
         }
         let followers = self.replicator.followers();
         let up_to_date = followers
             .filter(|(id, progress)| core.members.is_voter(*id) && progress.matched == last);
-        let heir = up_to_date.max_by_key(|(_, progress)| progress.contact.heard_at);
-        let Some((heir, _)) = heir else {
+        let successor = up_to_date.max_by_key(|(_, progress)| progress.contact.heard_at);
+        let Some((successor, _)) = successor else {
             return false;
         };
-        info!("handing the leadership over to {heir}");
+        info!("handing the leadership over to {successor}");
         self.lease.give_up();
-        core.send(heir, Body::TimeoutNow);
+        core.send(successor, Body::TimeoutNow);
         true
     }
 
     /// The remaining duration of the lease; `None` if there is no lease.
     pub(crate) fn lease_left<C: Command>(&self, core: &Core<C>) -> Option<Duration> {
-        self.lease.left(core)
+        self.lease.remaining(core)
     }
 
     /// Checks conditions that must hold after every step.
     pub(crate) fn assert_invariants<C: Command>(&self, core: &Core<C>) {
-        assert_eq!(core.voted_for, Some(core.own()));
+        assert_eq!(core.voted_for, Some(core.own_id()));
         assert!(
             core.is_of_this_term(core.log.last_index()),
             "a leader's log ends in its own term"
         );
         assert!(
-            !self.lease.was_held() || core.is_of_this_term(core.log.commit()),
+            !self.lease.was_held() || core.is_of_this_term(core.log.commit_index()),
             "a lease rests on a committed entry of the leader's own term"
         );
         self.replicator.assert_invariants(core);
@@ -186,12 +192,12 @@ impl Leader {
     /// Hashes the leader for the model checker.
     pub(crate) fn fingerprint<C: Command>(
         &self,
-        measure: Measure,
+        scale: TimeScale,
         core: &Core<C>,
         hasher: &mut impl Hasher,
     ) {
         let Leader { replicator, lease } = self;
-        replicator.fingerprint(measure, &core.options, hasher);
-        lease.fingerprint(measure, core, hasher);
+        replicator.fingerprint(scale, &core.options, hasher);
+        lease.fingerprint(scale, core, hasher);
     }
 }

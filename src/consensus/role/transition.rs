@@ -9,7 +9,7 @@ use crate::id::Id;
 #[derive(Clone, Debug)]
 pub(crate) enum Transition {
     /// Become a pre-candidate: ask the peers whether they would vote for this replica, without starting a new term.
-    AskForPreVotes {
+    BecomePreCandidate {
         /// Whether there is a sign, other than a timeout, that the old leader has failed.
         leader_suspected: bool,
         /// The replicas that voted for this one in the election that has just timed out, if any. Late votes may
@@ -17,19 +17,19 @@ pub(crate) enum Transition {
         votes: Vec<Id>,
     },
     /// Stand for election in a new term.
-    Stand {
+    BecomeCandidate {
         /// Whether there is a sign, other than a timeout, that the old leader has failed.
         leader_suspected: bool,
         /// The replicas to ask for votes.
         voters: Vec<Id>,
         /// The index and term of each peer's last log entry, which peers include in their pre-vote responses.
-        known: BTreeMap<Id, LogId>,
+        last_log_ids: BTreeMap<Id, LogId>,
     },
     /// Lead the current term, in which a quorum has voted for this replica.
-    Lead {
+    BecomeLeader {
         /// The index and term of each peer's last log entry, which peers include in their vote and pre-vote responses.
-        known: BTreeMap<Id, LogId>,
+        last_log_ids: BTreeMap<Id, LogId>,
     },
     /// Become a follower that knows no leader yet.
-    StepBack,
+    BecomeFollower,
 }

@@ -13,17 +13,17 @@ use crate::consensus::types::LogId;
 use crate::id::Id;
 
 /// Whether a candidate whose log ends with `last` may get this replica's vote or pre-vote.
-pub(crate) fn suffices<C: Command>(core: &Core<C>, last: LogId) -> bool {
-    let holds_enough = last >= core.log.last() || core.options.makes(Mistake::NoUpToDateCheck);
+pub(crate) fn may_vote_for<C: Command>(core: &Core<C>, last: LogId) -> bool {
+    let is_up_to_date = last >= core.log.last() || core.options.makes(Mistake::NoUpToDateCheck);
     // A replica with an empty log may have lost its data, so two rules are added to standard Raft:
     // - Electing a candidate with an empty log starts a new cluster. Vote for one only if bootstrapping is allowed.
     // - If this replica started empty, it may have forgotten votes and entries. It must catch up before it votes in an
     //   existing cluster.
-    let may_judge = match last == LogId::default() {
-        true => core.may_found,
+    let may_vote = match last == LogId::default() {
+        true => core.may_bootstrap,
         false => !core.is_newcomer,
     };
-    holds_enough && may_judge
+    is_up_to_date && may_vote
 }
 
 /// Decides on a candidate's request for a vote in the current term. If the result is `true`, the vote has been
@@ -31,7 +31,7 @@ pub(crate) fn suffices<C: Command>(core: &Core<C>, last: LogId) -> bool {
 pub(crate) fn vote<C: Command>(core: &mut Core<C>, candidate: Id, request: VoteRequest) -> bool {
     let free = core.voted_for.is_none_or(|other| other == candidate)
         || core.options.makes(Mistake::VoteTwice);
-    let granted = free && suffices(core, request.last);
+    let granted = free && may_vote_for(core, request.last);
     if granted {
         info!("voting for {candidate} in term {}", core.term);
         core.is_newcomer = false;

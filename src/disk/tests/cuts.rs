@@ -4,14 +4,14 @@
 use super::model::{self, Change, State, batch};
 use crate::disk::directory::{Directory, ValidLog};
 use crate::disk::files::Files;
-use crate::disk::found::About;
 use crate::disk::item::HardState;
+use crate::disk::recovered::SnapshotMeta;
 use crate::disk::settings::Settings;
 use crate::disk::simulated::{Faults, SimulatedDisk};
 
 /// The number of trials for each point at which the power is cut. Chance decides which unsynced data survives, so the
 /// outcomes differ.
-const WAYS: u64 = 40;
+const TRIALS: u64 = 40;
 
 fn settings() -> Settings {
     Settings {
@@ -38,27 +38,27 @@ fn scenario(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
                 incarnation: 9,
             }));
         }
-        changes.iter().for_each(|change| state.change(change));
+        changes.iter().for_each(|change| state.apply(change));
         directory.write([&batch(&changes)]).expect("written");
     }
-    take(&mut directory, &mut state, 5, ValidLog::EntriesBehind).expect("written");
+    store_snapshot(&mut directory, &mut state, 5, ValidLog::EntriesAfter).expect("written");
     (directory, state)
 }
 
-fn take(
+fn store_snapshot(
     directory: &mut Directory<SimulatedDisk>,
     state: &mut State,
     index: u64,
     valid: ValidLog,
 ) -> Result<(), crate::disk::Failure> {
-    let about = About {
+    let meta = SnapshotMeta {
         index,
         term: 1,
         extra: vec![1, 2],
     };
     let bytes = vec![7; 2_000];
-    state.snapshot(about.clone(), bytes.clone(), valid);
-    directory.begin_snapshot(&about)?;
+    state.snapshot(meta.clone(), bytes.clone(), valid);
+    directory.begin_snapshot(&meta)?;
     bytes
         .chunks(700)
         .try_for_each(|piece| directory.add_piece(piece))?;
@@ -71,31 +71,31 @@ fn lose_power_everywhere(index: u64, valid: ValidLog) {
     let (mut before_found, mut after_found) = (0, 0);
     for stop_at in 1.. {
         let mut was_stopped = false;
-        for way in 0..WAYS {
-            let disk = SimulatedDisk::new(way);
+        for trial in 0..TRIALS {
+            let disk = SimulatedDisk::new(trial);
             let (mut directory, before) = scenario(&disk);
             let mut after = before.clone();
             disk.set_faults(Faults {
                 stop_at: Some(stop_at),
                 ..Faults::default()
             });
-            let result = take(&mut directory, &mut after, index, valid);
+            let result = store_snapshot(&mut directory, &mut after, index, valid);
             was_stopped = disk.is_stopped();
             disk.lose_power();
             let (mut directory, found) = open(&disk);
             assert!(
                 (result.is_err() && found == before) || found == after,
-                "stopped at call {stop_at}, way {way}: {found:?}"
+                "stopped at call {stop_at}, way {trial}: {found:?}"
             );
             before_found += u64::from(found == before);
             after_found += u64::from(found == after);
             // It must be possible to write to the recovered directory.
             let mut state = found;
             let next = Change::Entry(state.last_index() + 1, 2, vec![8; 50]);
-            state.change(&next);
+            state.apply(&next);
             directory.write([&batch(&[next])]).expect("written");
             disk.lose_power();
-            assert_eq!(open(&disk).1, state, "after call {stop_at}, way {way}");
+            assert_eq!(open(&disk).1, state, "after call {stop_at}, way {trial}");
         }
         if !was_stopped {
             // Sanity check: writing the snapshot and removing old segments should take at least ten disk operations.
@@ -103,17 +103,17 @@ fn lose_power_everywhere(index: u64, valid: ValidLog) {
             break;
         }
     }
-    assert!(before_found > WAYS && after_found > WAYS);
+    assert!(before_found > TRIALS && after_found > TRIALS);
 }
 
 #[test]
 fn power_may_be_lost_at_every_point_of_a_snapshot() {
-    lose_power_everywhere(20, ValidLog::EntriesBehind);
+    lose_power_everywhere(20, ValidLog::EntriesAfter);
 }
 
 #[test]
 fn power_may_be_lost_at_every_point_of_a_snapshot_of_more_than_the_log() {
-    lose_power_everywhere(35, ValidLog::EntriesBehind);
+    lose_power_everywhere(35, ValidLog::EntriesAfter);
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn what_a_snapshot_makes_needless_is_removed() {
             .count()
     };
     let many = segments(&disk);
-    take(&mut directory, &mut state, 29, ValidLog::EntriesBehind).expect("written");
+    store_snapshot(&mut directory, &mut state, 29, ValidLog::EntriesAfter).expect("written");
     assert!(
         many > 4 && segments(&disk) <= 2,
         "{many} before, {:?}",

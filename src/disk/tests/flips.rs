@@ -6,9 +6,9 @@ use super::model::{self, Change, State, batch};
 use crate::disk::directory::{Directory, ValidLog};
 use crate::disk::errors::{Damage, OpenError};
 use crate::disk::files::Files;
-use crate::disk::found::About;
 use crate::disk::inspect::inspect_in;
 use crate::disk::item::HardState;
+use crate::disk::recovered::SnapshotMeta;
 use crate::disk::settings::Settings;
 use crate::disk::simulated::{Faults, SimulatedDisk};
 
@@ -21,7 +21,7 @@ fn settings() -> Settings {
 
 /// Creates a directory with a snapshot and three segments. Some entries are small, some are large, and one consists of
 /// zeros.
-fn small(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
+fn small_directory(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
     let opened = model::open(disk, settings());
     let (mut directory, ..) = opened.expect("a new directory");
     let mut state = State::default();
@@ -35,18 +35,18 @@ fn small(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
             }),
             Change::Entry(index, index, vec![byte; length]),
         ];
-        changes.iter().for_each(|change| state.change(change));
+        changes.iter().for_each(|change| state.apply(change));
         directory.write([&batch(&changes)]).expect("written");
         if index == 4 {
             // The first segment contains only entries that this snapshot covers, so it is removed.
-            let about = About {
+            let meta = SnapshotMeta {
                 index: 3,
                 term: 3,
                 extra: vec![0; 9],
             };
-            let valid = ValidLog::EntriesBehind;
-            state.snapshot(about.clone(), b"all that".to_vec(), valid);
-            directory.begin_snapshot(&about).expect("written");
+            let valid = ValidLog::EntriesAfter;
+            state.snapshot(meta.clone(), b"all that".to_vec(), valid);
+            directory.begin_snapshot(&meta).expect("written");
             directory.add_piece(b"all that").expect("written");
             directory.finish_snapshot(valid).expect("written");
         }
@@ -97,7 +97,7 @@ fn change_each(
 #[test]
 fn every_changed_byte_is_refused_with_its_file_and_place() {
     let disk = SimulatedDisk::new(1);
-    let (directory, state) = small(&disk);
+    let (directory, state) = small_directory(&disk);
     drop(directory);
     assert_eq!(reopen(&disk).expect("sound"), state);
     let mut changed = 0;
@@ -107,8 +107,8 @@ fn every_changed_byte_is_refused_with_its_file_and_place() {
                 let bad = disk.copy(0);
                 bad.flip(&name, byte, bits);
                 match reopen(&bad).expect_err("it is refused") {
-                    OpenError::Damaged(Damage { place, offset, .. }) => {
-                        assert_eq!(place, format!("disk/{name}"), "byte {byte}");
+                    OpenError::Damaged(Damage { path, offset, .. }) => {
+                        assert_eq!(path, format!("disk/{name}"), "byte {byte}");
                         assert!(offset <= byte as u64, "{name}, {byte}: {offset}");
                     }
                     OpenError::Foreign { what, .. } => {
@@ -127,7 +127,7 @@ fn every_changed_byte_is_refused_with_its_file_and_place() {
 #[test]
 fn a_changed_byte_beside_a_torn_tail_loses_nothing_durable() {
     let disk = SimulatedDisk::new(2);
-    let (mut directory, state) = small(&disk);
+    let (mut directory, state) = small_directory(&disk);
     // Writing the batch takes two calls of the simulated disk: the first one extends the file, and the second one
     // writes. Stop the machine during the second one.
     disk.set_faults(Faults {
@@ -155,7 +155,7 @@ fn a_changed_byte_behind_the_log_loses_nothing() {
     let opened = model::open(&disk, Settings::with_segment_bytes(20_000));
     let (mut directory, mut state) = (opened.expect("a new directory").0, State::default());
     let entry = Change::Entry(1, 1, vec![7; 100]);
-    state.change(&entry);
+    state.apply(&entry);
     directory.write([&batch(&[entry])]).expect("written");
     let room = disk.lengths().into_iter().zip(written(&disk));
     let room = room.map(|((name, length), (_, written))| (name, written..length));
@@ -179,15 +179,15 @@ fn what_is_cut_and_what_is_blank_are_told_as_they_are() {
         let mut file = bad.open(&name).expect("it is there");
         let start = if name == "header" { 28 } else { 0 };
         bad.write(&mut file, start, &[0; 200]).expect("written");
-        let said = reopen(&bad).expect_err("it is damaged").to_string();
-        assert!(said.contains("nothing but zeros"), "{said}");
+        let message = reopen(&bad).expect_err("it is damaged").to_string();
+        assert!(message.contains("nothing but zeros"), "{message}");
     }
 }
 
 #[test]
 fn a_missing_file_is_damage() {
     let disk = SimulatedDisk::new(3);
-    drop(small(&disk));
+    drop(small_directory(&disk));
     let names: Vec<String> = disk.lengths().into_iter().map(|(name, _)| name).collect();
     let last = names.iter().rfind(|name| name.starts_with("log-"));
     let last = last.expect("a segment").clone();
@@ -203,7 +203,7 @@ fn a_missing_file_is_damage() {
 #[test]
 fn a_segment_that_is_shorter_than_it_was_is_damage() {
     let disk = SimulatedDisk::new(4);
-    drop(small(&disk));
+    drop(small_directory(&disk));
     let lengths = written(&disk);
     let (name, length) = lengths
         .iter()
@@ -224,7 +224,7 @@ fn a_segment_that_is_shorter_than_it_was_is_damage() {
 #[test]
 fn zeros_behind_the_end_are_room() {
     let disk = SimulatedDisk::new(5);
-    let (directory, state) = small(&disk);
+    let (directory, state) = small_directory(&disk);
     drop(directory);
     let lengths = written(&disk);
     let (name, length) = lengths

@@ -66,18 +66,18 @@ fn a_format_is_never_lowered() {
 #[test]
 fn the_header_has_the_seed_from_format_4_on() {
     let disk = SimulatedDisk::new(0);
-    let whose = DirectoryOwner {
+    let owner = DirectoryOwner {
         seed: Some(7),
-        ..model::WHOSE
+        ..model::OWNER
     };
     let (mut directory, _) =
-        Directory::open_in(disk.clone(), whose, Settings::default(), |_| Ok(()))
+        Directory::open_in(disk.clone(), owner, Settings::default(), |_| Ok(()))
             .expect("a new directory");
     for (format, seed) in [(2, None), (3, None), (4, Some(7))] {
         directory.raise_format(format).expect("the disk works");
         assert_eq!(
-            header::owner(disk.clone()).expect("a header"),
-            DirectoryOwner { seed, ..whose }
+            header::read_owner(disk.clone()).expect("a header"),
+            DirectoryOwner { seed, ..owner }
         );
     }
 }

@@ -10,9 +10,9 @@ use super::model::{self, Change, State, batch};
 use crate::disk::batch::Batch;
 use crate::disk::directory::{Directory, ValidLog};
 use crate::disk::errors::OpenError;
-use crate::disk::found::About;
 use crate::disk::item::HardState;
 use crate::disk::mistakes::Mistake;
+use crate::disk::recovered::SnapshotMeta;
 use crate::disk::settings::Settings;
 use crate::disk::simulated::{Faults, SimulatedDisk};
 
@@ -36,15 +36,15 @@ pub(super) struct Counts {
 }
 
 struct Lives {
-    chance: Xoshiro256PlusPlus,
+    rng: Xoshiro256PlusPlus,
     disk: SimulatedDisk,
     settings: Settings,
     /// The state that is certainly durable.
-    sure: State,
-    /// The state to expect after a crash if the interrupted write did reach the disk. If it did not, expect `sure`.
-    maybe: Option<State>,
+    durable: State,
+    /// The state to expect after a crash if the interrupted write did reach the disk. If it did not, expect `durable`.
+    maybe_durable: Option<State>,
     /// The snapshot that is being written.
-    writing: Option<(About, Vec<u8>)>,
+    writing: Option<(SnapshotMeta, Vec<u8>)>,
     counts: Counts,
 }
 
@@ -54,32 +54,32 @@ struct Lives {
 ///
 /// If data was lost, if data appeared that was never written, or if a healthy directory could not be opened.
 pub(super) fn play(seed: u64, mistake: Option<Mistake>) -> Result<Counts, String> {
-    let mut chance = Xoshiro256PlusPlus::seed_from_u64(seed);
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let settings = Settings {
         first_format: crate::disk::header::FIRST_FORMAT,
-        segment_bytes: chance.random_range(200..6_000),
+        segment_bytes: rng.random_range(200..6_000),
         mistake,
     };
     let mut lives = Lives {
-        disk: SimulatedDisk::new(chance.random()),
-        chance,
+        disk: SimulatedDisk::new(rng.random()),
+        rng,
         settings,
-        sure: State::default(),
-        maybe: None,
+        durable: State::default(),
+        maybe_durable: None,
         writing: None,
         counts: Counts::default(),
     };
     for life in 0..LIVES {
-        let at = |said: String| format!("seed {seed}, life {life}: {said}");
+        let at = |message: String| format!("seed {seed}, life {life}: {message}");
         let directory = lives.open().map_err(at)?;
         lives.live(directory);
-        match lives.chance.random_bool(0.7) {
+        match lives.rng.random_bool(0.7) {
             true => lives.disk.lose_power(),
             false => lives.disk.kill(),
         }
     }
     let last = lives.open();
-    last.map_err(|said| format!("seed {seed}, at the end: {said}"))?;
+    last.map_err(|message| format!("seed {seed}, at the end: {message}"))?;
     Ok(lives.counts)
 }
 
@@ -89,15 +89,15 @@ impl Lives {
     fn open(&mut self) -> Result<Directory<SimulatedDisk>, String> {
         loop {
             let mut faults = Faults::default();
-            match self.chance.random_range(0..8) {
-                0 => faults.stop_at = Some(self.chance.random_range(1..10)),
-                1 => faults.fail_at = Some(self.chance.random_range(1..10)),
+            match self.rng.random_range(0..8) {
+                0 => faults.stop_at = Some(self.rng.random_range(1..10)),
+                1 => faults.fail_at = Some(self.rng.random_range(1..10)),
                 _ => {}
             }
             self.disk.set_faults(faults);
-            let flips = self.chance.random_bool(0.1);
+            let flips = self.rng.random_bool(0.1);
             if flips {
-                self.disk.flip_a_read(self.chance.random_range(0..4));
+                self.disk.flip_a_read(self.rng.random_range(0..4));
             }
             let opened = model::open(&self.disk, self.settings.clone());
             match opened {
@@ -105,22 +105,22 @@ impl Lives {
                     self.disk.set_faults(Faults::default());
                     self.counts.opened += 1;
                     self.counts.torn += u64::from(torn.is_some());
-                    if self.maybe.as_ref() == Some(&found) {
+                    if self.maybe_durable.as_ref() == Some(&found) {
                         self.counts.survived += 1;
-                        self.sure = found;
-                    } else if self.sure != found {
+                        self.durable = found;
+                    } else if self.durable != found {
                         return Err(self.difference(&found));
                     }
-                    self.maybe = None;
+                    self.maybe_durable = None;
                     return Ok(directory);
                 }
-                Err(OpenError::Refused { .. }) if faults != Faults::default() => {}
+                Err(OpenError::Io { .. }) if faults != Faults::default() => {}
                 Err(OpenError::Damaged(_) | OpenError::Foreign { .. }) if flips => {
                     self.counts.refused += 1;
                 }
                 Err(error) => return Err(error.to_string()),
             }
-            match self.chance.random() {
+            match self.rng.random() {
                 true => self.disk.lose_power(),
                 false => self.disk.kill(),
             }
@@ -134,15 +134,17 @@ impl Lives {
                 .collect();
             let snapshot = state.snapshot.as_ref().map(|(about, _)| about.index);
             let State {
-                hard_state, kept, ..
+                hard_state,
+                metadata,
+                ..
             } = state;
-            format!("{hard_state:?}, kept {kept:?}, snapshot {snapshot:?}, {entries:?}")
+            format!("{hard_state:?}, kept {metadata:?}, snapshot {snapshot:?}, {entries:?}")
         };
-        let maybe = self.maybe.as_ref().map(shown);
+        let maybe = self.maybe_durable.as_ref().map(shown);
         format!(
             "found {}\n  expected {}\n  or {maybe:?}",
             shown(found),
-            shown(&self.sure)
+            shown(&self.durable)
         )
     }
 
@@ -150,19 +152,19 @@ impl Lives {
     fn live(&mut self, mut directory: Directory<SimulatedDisk>) {
         self.writing = None;
         let mut faults = Faults::default();
-        match self.chance.random_range(0..6) {
-            0 => faults.fail_at = Some(self.chance.random_range(1..60)),
+        match self.rng.random_range(0..6) {
+            0 => faults.fail_at = Some(self.rng.random_range(1..60)),
             1 => {
-                let free = self.chance.random_range(0..20_000);
+                let free = self.rng.random_range(0..20_000);
                 faults.capacity_bytes = Some(self.disk.used() + free);
             }
             2 => {}
-            _ => faults.stop_at = Some(self.chance.random_range(1..60)),
+            _ => faults.stop_at = Some(self.rng.random_range(1..60)),
         }
         self.disk.set_faults(faults);
-        for _ in 0..self.chance.random_range(0..MAX_STEPS) {
+        for _ in 0..self.rng.random_range(0..MAX_STEPS) {
             let segments = self.segments();
-            let result = match self.chance.random_range(0..10) {
+            let result = match self.rng.random_range(0..10) {
                 0..7 => self.write(&mut directory),
                 _ => self.step_snapshot(&mut directory),
             };
@@ -188,52 +190,52 @@ impl Lives {
         &mut self,
         directory: &mut Directory<SimulatedDisk>,
     ) -> Result<(), crate::disk::Failure> {
-        let mut state = self.sure.clone();
+        let mut state = self.durable.clone();
         let mut batches: Vec<Batch> = Vec::new();
-        for _ in 0..self.chance.random_range(1..4) {
-            let changes: Vec<Change> = (0..self.chance.random_range(1..5))
+        for _ in 0..self.rng.random_range(1..4) {
+            let changes: Vec<Change> = (0..self.rng.random_range(1..5))
                 .map(|_| {
-                    let change = self.change(&state);
-                    state.change(&change);
+                    let change = self.random_change(&state);
+                    state.apply(&change);
                     change
                 })
                 .collect();
             batches.push(batch(&changes));
         }
-        self.maybe = Some(state.clone());
+        self.maybe_durable = Some(state.clone());
         directory.write(&batches)?;
         self.counts.writes += 1;
-        self.sure = state;
-        self.maybe = None;
+        self.durable = state;
+        self.maybe_durable = None;
         Ok(())
     }
 
-    fn change(&mut self, state: &State) -> Change {
-        let chance = &mut self.chance;
-        let (through, last) = (state.through(), state.last_index());
-        match chance.random_range(0..11) {
+    fn random_change(&mut self, state: &State) -> Change {
+        let rng = &mut self.rng;
+        let (through, last) = (state.snapshot_index(), state.last_index());
+        match rng.random_range(0..11) {
             10 => {
-                let length = chance.random_range(0..20);
-                let bytes = bytes(chance, length);
-                Change::Keep(chance.random_range(0..3), bytes)
+                let length = rng.random_range(0..20);
+                let bytes = bytes(rng, length);
+                Change::Metadata(rng.random_range(0..3), bytes)
             }
             0 => Change::HardState(HardState {
-                term: chance.random_range(0..1_000),
-                vote: chance.random_bool(0.7).then(|| chance.random()),
-                incarnation: chance.random(),
+                term: rng.random_range(0..1_000),
+                vote: rng.random_bool(0.7).then(|| rng.random()),
+                incarnation: rng.random(),
             }),
-            1 => Change::TruncateAfter(chance.random_range(through..=last)),
+            1 => Change::TruncateAfter(rng.random_range(through..=last)),
             kind => {
                 let index = match kind {
-                    2 => chance.random_range(through + 1..=last + 1),
+                    2 => rng.random_range(through + 1..=last + 1),
                     _ => last + 1,
                 };
-                let length = match chance.random_range(0..4) {
-                    0 => chance.random_range(0..2_000),
-                    _ => chance.random_range(0..60),
+                let length = match rng.random_range(0..4) {
+                    0 => rng.random_range(0..2_000),
+                    _ => rng.random_range(0..60),
                 };
-                let bytes = bytes(chance, length);
-                Change::Entry(index, chance.random_range(0..1_000), bytes)
+                let bytes = bytes(rng, length);
+                Change::Entry(index, rng.random_range(0..1_000), bytes)
             }
         }
     }
@@ -243,43 +245,43 @@ impl Lives {
         &mut self,
         directory: &mut Directory<SimulatedDisk>,
     ) -> Result<(), crate::disk::Failure> {
-        let chance = &mut self.chance;
+        let rng = &mut self.rng;
         let Some((_, written)) = &mut self.writing else {
-            let length = chance.random_range(0..30);
-            let through = self.sure.through();
-            let about = About {
+            let length = rng.random_range(0..30);
+            let through = self.durable.snapshot_index();
+            let meta = SnapshotMeta {
                 // The index may be past the end of the log, as happens when a snapshot comes from the leader.
-                index: chance.random_range(through + 1..=self.sure.last_index() + 3),
-                term: chance.random_range(0..1_000),
-                extra: bytes(chance, length),
+                index: rng.random_range(through + 1..=self.durable.last_index() + 3),
+                term: rng.random_range(0..1_000),
+                extra: bytes(rng, length),
             };
-            self.writing = Some((about.clone(), Vec::new()));
-            return directory.begin_snapshot(&about);
+            self.writing = Some((meta.clone(), Vec::new()));
+            return directory.begin_snapshot(&meta);
         };
-        match chance.random_range(0..5) {
+        match rng.random_range(0..5) {
             0 => {
                 self.writing = None;
-                directory.give_up_snapshot()
+                directory.abort_snapshot()
             }
             1..3 => {
-                let length = chance.random_range(0..3_000);
-                let piece = bytes(chance, length);
+                let length = rng.random_range(0..3_000);
+                let piece = bytes(rng, length);
                 written.extend_from_slice(&piece);
                 directory.add_piece(&piece)
             }
             kind => {
                 let valid = match kind {
                     3 => ValidLog::Nothing,
-                    _ => ValidLog::EntriesBehind,
+                    _ => ValidLog::EntriesAfter,
                 };
-                let mut state = self.sure.clone();
-                let (about, written) = self.writing.take().expect("it was begun");
-                state.snapshot(about, written, valid);
-                self.maybe = Some(state.clone());
+                let mut state = self.durable.clone();
+                let (meta, written) = self.writing.take().expect("it was begun");
+                state.snapshot(meta, written, valid);
+                self.maybe_durable = Some(state.clone());
                 directory.finish_snapshot(valid)?;
                 self.counts.snapshots += 1;
-                self.sure = state;
-                self.maybe = None;
+                self.durable = state;
+                self.maybe_durable = None;
                 Ok(())
             }
         }
@@ -288,10 +290,10 @@ impl Lives {
 
 /// Returns random bytes. Sometimes the result ends in a run of zeros, to test that recovery does not mistake such data
 /// for unwritten space.
-fn bytes(chance: &mut Xoshiro256PlusPlus, length: usize) -> Vec<u8> {
-    let mut bytes: Vec<u8> = (0..length).map(|_| chance.random()).collect();
-    if length > 0 && chance.random_bool(0.3) {
-        let start = chance.random_range(0..length);
+fn bytes(rng: &mut Xoshiro256PlusPlus, length: usize) -> Vec<u8> {
+    let mut bytes: Vec<u8> = (0..length).map(|_| rng.random()).collect();
+    if length > 0 && rng.random_bool(0.3) {
+        let start = rng.random_range(0..length);
         bytes[start..].fill(0);
     }
     bytes

@@ -40,38 +40,38 @@ fn what_was_durable_survives_every_misfortune() {
 }
 
 #[track_caller]
-fn is_found(mistake: Mistake) {
+fn assert_caught(mistake: Mistake) {
     let found = (0..SEEDS_FOR_MISTAKES).find_map(|seed| play(seed, Some(mistake)).err());
-    let said = found.expect("it was not found");
-    println!("{mistake:?}: {said}");
+    let message = found.expect("it was not found");
+    println!("{mistake:?}: {message}");
 }
 
 #[test]
 fn a_snapshot_that_is_renamed_before_it_is_synced_is_found() {
-    is_found(Mistake::SnapshotRenamedBeforeSync);
+    assert_caught(Mistake::SnapshotRenamedBeforeSync);
 }
 
 #[test]
 fn a_log_that_is_cut_before_the_snapshot_is_durable_is_found() {
-    is_found(Mistake::LogCutBeforeSnapshot);
+    assert_caught(Mistake::LogCutBeforeSnapshot);
 }
 
 #[test]
 fn a_sync_that_is_retried_is_found() {
-    is_found(Mistake::SyncRetried);
+    assert_caught(Mistake::SyncRetried);
 }
 
 #[test]
 fn a_torn_tail_that_is_taken_for_whole_is_found() {
-    is_found(Mistake::TornTakenForWhole);
+    assert_caught(Mistake::TornTakenForWhole);
 }
 
 #[test]
 fn damage_that_is_taken_for_the_end_is_found() {
-    is_found(Mistake::DamageTakenForEnd);
+    assert_caught(Mistake::DamageTakenForEnd);
 }
 
 #[test]
 fn a_start_that_makes_nothing_durable_is_found() {
-    is_found(Mistake::StartNotSynced);
+    assert_caught(Mistake::StartNotSynced);
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use super::model::{self, Change, State, batch};
 use crate::disk::batch::Batch;
 use crate::disk::directory::Directory;
-use crate::disk::found::About;
+use crate::disk::recovered::SnapshotMeta;
 use crate::disk::settings::Settings;
 use crate::disk::simulated::{Faults, SimulatedDisk};
 use crate::disk::writer::{Job, MAX_WAITING_BYTES, Writer};
 
 /// A timeout that is reached only if the expected event never happens.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn open(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
     let settings = Settings::with_segment_bytes(16_000);
@@ -47,7 +47,7 @@ fn all_batches_become_durable_in_their_order() {
         writer.submit(index, write(index));
     }
     while writer.progress().durable < 100 {
-        wakes.recv_timeout(PATIENCE).expect("it wakes us");
+        wakes.recv_timeout(TIMEOUT).expect("it wakes us");
     }
     let progress = writer.close();
     assert_eq!(progress.failure, None);
@@ -73,7 +73,7 @@ fn what_was_handed_over_is_written_before_the_end() {
 fn a_snapshot_is_written_beside_batches() {
     let disk = SimulatedDisk::new(0);
     let (writer, wakes) = start(open(&disk).0);
-    let about = About {
+    let meta = SnapshotMeta {
         index: 5,
         term: 1,
         extra: vec![4],
@@ -82,17 +82,17 @@ fn a_snapshot_is_written_beside_batches() {
         writer.submit(index, write(index));
         if index == 5 {
             let pieces: Vec<_> = (1..=10).map(|number| vec![number; 100]).collect();
-            writer.copy(about.clone(), Box::new(pieces.into_iter()));
+            writer.compact(meta.clone(), Box::new(pieces.into_iter()));
         }
     }
     while writer.progress().snapshot != Some(5) || writer.progress().durable < 10 {
-        wakes.recv_timeout(PATIENCE).expect("it wakes us");
+        wakes.recv_timeout(TIMEOUT).expect("it wakes us");
     }
     drop(writer);
     disk.lose_power();
     let found = open(&disk).1;
     let (its, bytes) = found.snapshot.expect("a snapshot");
-    assert_eq!((its, bytes.len()), (about, 1_000));
+    assert_eq!((its, bytes.len()), (meta, 1_000));
     assert!(found.log.keys().copied().eq(6..=10));
 }
 
@@ -103,18 +103,21 @@ fn a_snapshot_that_replaces_the_log_does_so_in_the_order_of_batches() {
     for index in 1..=30 {
         writer.submit(index, write(index));
     }
-    let about = About {
+    let meta = SnapshotMeta {
         index: 20,
         term: 9,
         extra: Vec::new(),
     };
-    let mut jobs = vec![Job::Replace(about, Box::new(std::iter::once(vec![1; 10])))];
+    let mut jobs = vec![Job::InstallSnapshot(
+        meta,
+        Box::new(std::iter::once(vec![1; 10])),
+    )];
     jobs.extend((21..=25).flat_map(write));
     writer.submit(31, jobs);
     assert_eq!(writer.close().failure, None);
     disk.lose_power();
     let found = open(&disk).1;
-    assert_eq!(found.through(), 20);
+    assert_eq!(found.snapshot_index(), 20);
     assert!(found.log.keys().copied().eq(21..=25));
 }
 
@@ -130,24 +133,24 @@ fn a_failure_is_final_and_told_in_a_line() {
     let (mut writer, wakes) = start(directory);
     writer.submit(1, write(1));
     while writer.progress().durable < 1 {
-        wakes.recv_timeout(PATIENCE).expect("it wakes us");
+        wakes.recv_timeout(TIMEOUT).expect("it wakes us");
     }
     writer.submit(2, write(2));
     let failure = loop {
         if let Some(failure) = writer.progress().failure {
             break failure;
         }
-        wakes.recv_timeout(PATIENCE).expect("it wakes us");
+        wakes.recv_timeout(TIMEOUT).expect("it wakes us");
     };
     let calls = disk.calls();
     writer.submit(3, write(3));
     assert_eq!(writer.newly_durable(), Err(failure.clone()));
-    let said = failure.to_string();
+    let message = failure.to_string();
     assert!(
-        said.starts_with("disk/log-000000000001: cannot sync it: "),
-        "{said}"
+        message.starts_with("disk/log-000000000001: cannot sync it: "),
+        "{message}"
     );
-    assert!(!said.contains('\n'), "{said}");
+    assert!(!message.contains('\n'), "{message}");
     assert_eq!(writer.close().durable, 1);
     assert_eq!(disk.calls(), calls, "nothing was tried again");
 }
@@ -163,7 +166,7 @@ fn a_full_disk_is_a_failure() {
     let (writer, wakes) = start(directory);
     writer.submit(1, write(1));
     while writer.progress().durable < 1 {
-        wakes.recv_timeout(PATIENCE).expect("it wakes us");
+        wakes.recv_timeout(TIMEOUT).expect("it wakes us");
     }
     let mut number = 1;
     let failure = loop {
@@ -175,7 +178,7 @@ fn a_full_disk_is_a_failure() {
     };
     assert_eq!(failure.kind, std::io::ErrorKind::StorageFull);
     // Extending a file allocates no space, so the full disk is noticed only when the data is written.
-    assert_eq!(failure.doing, "write to it");
+    assert_eq!(failure.operation, "write to it");
     let durable = writer.close().durable;
     disk.lose_power();
     let found = open(&disk).1;
@@ -215,7 +218,7 @@ fn start_stepwise(disk: &SimulatedDisk) -> (Writer, mpsc::Receiver<()>, mpsc::Se
 fn a_number_is_durable_only_after_the_last_of_its_batches() {
     let (writer, wakes, go) = start_stepwise(&SimulatedDisk::new(0));
     writer.submit(1, vec![large(), large()]);
-    wakes.recv_timeout(PATIENCE).expect("the first sync");
+    wakes.recv_timeout(TIMEOUT).expect("the first sync");
     assert_eq!(writer.progress().durable, 0);
     drop(go);
     assert_eq!(writer.close().durable, 1);
@@ -230,7 +233,7 @@ fn a_full_queue_blocks_until_the_disk_continues_or_fails() {
         let disk = SimulatedDisk::new(0);
         let (writer, wakes, go) = start_stepwise(&disk);
         writer.submit(1, write(1));
-        wakes.recv_timeout(PATIENCE).expect("the first sync");
+        wakes.recv_timeout(TIMEOUT).expect("the first sync");
         disk.set_faults(Faults {
             fail_at,
             ..Faults::default()
@@ -244,7 +247,7 @@ fn a_full_queue_blocks_until_the_disk_continues_or_fails() {
         let early = returned.recv_timeout(Duration::from_millis(100));
         drop(go);
         assert!(early.is_err(), "a full queue has taken a batch");
-        let progress = returned.recv_timeout(PATIENCE).expect("it returns").close();
+        let progress = returned.recv_timeout(TIMEOUT).expect("it returns").close();
         assert_eq!(progress.durable, if fail_at.is_some() { 1 } else { 3 });
     }
 }
@@ -254,12 +257,12 @@ fn a_snapshot_is_finished_while_batches_never_stop_coming() {
     let disk = SimulatedDisk::new(0);
     let (writer, wakes) = start(open(&disk).0);
     writer.submit(1, write(1));
-    let about = About {
+    let meta = SnapshotMeta {
         index: 1,
-        ..About::default()
+        ..SnapshotMeta::default()
     };
     let pieces: Vec<_> = (0..80).map(|number| vec![number; 100_000]).collect();
-    writer.copy(about, Box::new(pieces.into_iter()));
+    writer.compact(meta, Box::new(pieces.into_iter()));
     let mut last = 1;
     while writer.progress().snapshot.is_none() {
         // Submit the next batch early, so that the disk always has one waiting.
@@ -268,7 +271,7 @@ fn a_snapshot_is_finished_while_batches_never_stop_coming() {
             writer.submit(last, write(last));
             continue;
         }
-        wakes.recv_timeout(PATIENCE).expect("it wakes us");
+        wakes.recv_timeout(TIMEOUT).expect("it wakes us");
     }
     assert!(last < 100, "8 MB beside {last} short batches");
     assert_eq!(writer.close().failure, None);
@@ -277,23 +280,26 @@ fn a_snapshot_is_finished_while_batches_never_stop_coming() {
 #[test]
 fn a_waiting_replacement_does_not_cancel_a_newer_snapshot() {
     let (writer, wakes, go) = start_stepwise(&SimulatedDisk::new(0));
-    let through = |index| About {
+    let through = |index| SnapshotMeta {
         index,
         term: 1,
         extra: Vec::new(),
     };
     let pieces = || Box::new(std::iter::once(vec![1; 10]));
     writer.submit(1, write(1));
-    wakes.recv_timeout(PATIENCE).expect("the first sync");
+    wakes.recv_timeout(TIMEOUT).expect("the first sync");
     writer.submit(2, write(2));
     writer.submit(
         3,
-        vec![Job::Replace(through(20), pieces()), Job::Write(entry(21))],
+        vec![
+            Job::InstallSnapshot(through(20), pieces()),
+            Job::Write(entry(21)),
+        ],
     );
-    writer.copy(through(21), pieces());
+    writer.compact(through(21), pieces());
     drop(go);
-    while writer.progress().is_copying {
-        wakes.recv_timeout(PATIENCE).expect("it wakes us");
+    while writer.progress().is_compacting {
+        wakes.recv_timeout(TIMEOUT).expect("it wakes us");
     }
     assert_eq!(writer.close().snapshot, Some(21));
 }

@@ -38,9 +38,9 @@ use std::time::Duration;
 
 use ::log::{error, info, warn};
 
-use super::ledger::{Duty, Item, Ledger};
-use super::note::Note;
-use super::taken::Taken;
+use super::ledger::{Assignment, Ledger, TrackedPut};
+use super::proposed::ProposedPuts;
+use super::report::AnswerReport;
 use crate::consensus::log::Log;
 use crate::consensus::{Consensus, Index, LogId, Time};
 use crate::id::Id;
@@ -52,39 +52,39 @@ use crate::routes::{Routes, Silence};
 #[derive(Clone, Debug)]
 pub(in crate::kv) struct Replies {
     own: Id,
-    taken: Taken,
+    proposed: ProposedPuts,
     ledger: Ledger,
     /// The highest known applied index of each replica, including this one.
     applied: BTreeMap<Id, Index>,
     /// A log index up to which the clients of all puts are known to have been answered. It comes from a peer's report,
     /// from a snapshot, or from the disk after a restart.
-    told_settled: Index,
+    reported_settled: Index,
     /// For each restarted peer, the index at which its log ended at the restart. Followers answer clients too, but a
     /// restarted peer cannot remember which puts up to this index it has answered.
     forgotten: BTreeMap<Id, Index>,
     /// The index at which this replica's log ended at its restart. Answers to clients are not recorded on disk, so the
     /// replica cannot tell which puts up to this index it has answered.
     own_forgotten: Index,
-    leads: bool,
+    is_leader: bool,
     /// The index at which this replica's most recent term as leader began.
-    opening: Index,
+    term_start: Index,
     /// Whether the unanswered puts need to be rechecked, for example because a replica's applied index has advanced.
-    has_news: bool,
+    needs_settling: bool,
 }
 
 impl Replies {
     pub(in crate::kv) fn new(own: Id) -> Replies {
         Replies {
             own,
-            taken: Taken::default(),
+            proposed: ProposedPuts::default(),
             ledger: Ledger::default(),
             applied: BTreeMap::new(),
-            told_settled: Index::ZERO,
+            reported_settled: Index::ZERO,
             forgotten: BTreeMap::new(),
             own_forgotten: Index::ZERO,
-            leads: false,
-            opening: Index::ZERO,
-            has_news: false,
+            is_leader: false,
+            term_start: Index::ZERO,
+            needs_settling: false,
         }
     }
 
@@ -105,30 +105,30 @@ impl Replies {
     /// Each put is assigned to one replica, which answers the client on applying the put. The leader can therefore tell
     /// from that replica's applied index. Followers may have missed a reassignment ([`TakeOver`]), so they only settle
     /// puts that a peer reports as settled.
-    fn settle(&mut self, leads: bool) {
-        if !std::mem::take(&mut self.has_news) {
+    fn settle(&mut self, is_leader: bool) {
+        if !std::mem::take(&mut self.needs_settling) {
             return;
         }
         let own = self.applied_by(self.own);
-        let is_settled = |&(index, item): &(Index, &Item)| {
-            index <= self.told_settled || leads && self.has_answered(item.duty())
+        let is_settled = |&(index, item): &(Index, &TrackedPut)| {
+            index <= self.reported_settled || is_leader && self.has_answered(item.assignment())
         };
-        let settled = self.ledger.open_through(own).filter(is_settled);
+        let settled = self.ledger.unsettled_through(own).filter(is_settled);
         let settled: Vec<Index> = settled.map(|(index, _)| index).collect();
         for index in settled {
             self.ledger.settle(index);
         }
     }
 
-    fn has_answered(&self, duty: Duty) -> bool {
-        self.applied_by(duty.whose) >= duty.since
+    fn has_answered(&self, assignment: Assignment) -> bool {
+        self.applied_by(assignment.answerer) >= assignment.since
     }
 
     /// Whether this replica may be about to lose the job of answering the put `item`. That is so if the committed entry
     /// at index `since` gave it the job, but an uncommitted [`TakeOver`] entry reassigns the job.
-    fn is_contested(&self, item: &Item, since: Index, commit: Index) -> bool {
-        let decided = item.duty_as_of(commit);
-        decided.whose == self.own && decided.since == since && item.duty() != decided
+    fn is_contested(&self, item: &TrackedPut, since: Index, commit: Index) -> bool {
+        let decided = item.assignment_as_of(commit);
+        decided.answerer == self.own && decided.since == since && item.assignment() != decided
     }
 
     /// Whether this replica must delay its answer to the put `item`. `since` is the index of the entry that names this
@@ -138,20 +138,22 @@ impl Replies {
     /// - that entry is not on this replica's disk yet,
     /// - an uncommitted `TakeOver` names another replica, or
     /// - this replica is a follower and may have answered before a restart. The leader will then answer instead.
-    fn is_item_open(
+    fn must_delay_answer(
         &self,
         log: &Log<Command>,
-        (place, item): (Index, &Item),
+        (index, item): (Index, &TrackedPut),
         since: Index,
     ) -> bool {
-        let own = Duty {
-            whose: self.own,
+        let own = Assignment {
+            answerer: self.own,
             since,
         };
-        let is_due =
-            item.duty_as_of(log.commit()) == own && place > self.told_settled && !item.is_answered;
-        let is_safe = since <= log.durable() && (since > self.own_forgotten || self.leads);
-        is_due && !is_safe || self.is_contested(item, since, log.commit())
+        let is_due = item.assignment_as_of(log.commit_index()) == own
+            && index > self.reported_settled
+            && !item.is_answered;
+        let is_safe =
+            since <= log.durable_index() && (since > self.own_forgotten || self.is_leader);
+        is_due && !is_safe || self.is_contested(item, since, log.commit_index())
     }
 
     /// Whether the put at `index` must go unanswered, because its `ok` could arrive after the `ok` of a newer put.
@@ -162,27 +164,27 @@ impl Replies {
     fn is_superseded(&self, index: Index, put: &Put, commit: Index) -> bool {
         let later = self.ledger.of_key(&put.key).rev();
         later
-            .take_while(|(place, _)| *place > index)
-            .filter(|(place, _)| *place <= commit)
+            .take_while(|(put_index, _)| *put_index > index)
+            .filter(|(put_index, _)| *put_index <= commit)
             .any(|(_, item)| {
-                let is_own = item.duty_as_of(commit).whose == self.own;
+                let is_own = item.assignment_as_of(commit).answerer == self.own;
                 item.put.client == put.client && (!is_own || item.is_answered)
             })
     }
 
     /// Whether replica `from` may still have puts to answer. Log entries assign each put to the replica that must
     /// answer it; only assignments at indices in `(after, through]` are considered.
-    fn is_owed(
+    fn owes_answers(
         &self,
         consensus: &Consensus<Command>,
         from: Id,
         after: Index,
         through: Index,
     ) -> bool {
-        let mut open = self.ledger.open_through(consensus.log().last_index());
+        let mut open = self.ledger.unsettled_through(consensus.log().last_index());
         open.any(|(_, item)| {
-            let Duty { whose, since } = item.duty();
-            whose == from && after < since && since <= through
+            let Assignment { answerer, since } = item.assignment();
+            answerer == from && after < since && since <= through
         })
     }
 
@@ -193,34 +195,34 @@ impl Replies {
 
     /// Removes and returns all unfinished puts that this replica appended as leader. Used only for an injected bug, in
     /// which a deposed leader redirects clients whose puts may still commit.
-    pub(in crate::kv) fn forget_all(&mut self) -> Vec<Arc<Put>> {
-        self.taken.take_all()
+    pub(in crate::kv) fn take_all_proposed(&mut self) -> Vec<Arc<Put>> {
+        self.proposed.take_all()
     }
 
     /// Hashes the state for the model checker.
-    pub(in crate::kv) fn fingerprint(&self, leads: bool, hasher: &mut impl Hasher) {
+    pub(in crate::kv) fn fingerprint(&self, is_leader: bool, hasher: &mut impl Hasher) {
         let Replies {
             own: _,
-            taken,
+            proposed,
             ledger,
             applied,
-            told_settled,
+            reported_settled,
             forgotten,
             own_forgotten,
             // Not hashed here, because `Service::fingerprint` covers it.
-            leads: _,
-            opening,
-            has_news,
+            is_leader: _,
+            term_start,
+            needs_settling,
         } = self;
         (forgotten, own_forgotten).hash(hasher);
-        taken.fingerprint(hasher);
+        proposed.fingerprint(hasher);
         ledger.fingerprint(hasher);
-        // `settled_through()` and `told_settled` both mean "all puts up to here are answered", so hash only the higher
-        // one.
-        let told_settled = self.settled_through().max(*told_settled);
-        (applied, told_settled, has_news).hash(hasher);
+        // `settled_through()` and `reported_settled` both mean "all puts up to here are answered", so hash only the
+        // higher one.
+        let told_settled = self.settled_through().max(*reported_settled);
+        (applied, told_settled, needs_settling).hash(hasher);
         // Only a leader uses the index at which its term began, so leave it out of other replicas' hashes.
-        leads.then_some(opening).hash(hasher);
+        is_leader.then_some(term_start).hash(hasher);
     }
 }
 
@@ -235,7 +237,7 @@ impl Replies {
         consensus: &Consensus<Command>,
         routes: &Routes,
     ) -> Option<Id> {
-        let last = self.ledger.last_open()?.duty().whose;
+        let last = self.ledger.last_unsettled()?.assignment().answerer;
         let is_missing = routes
             .silence(consensus, last)
             .is_some_and(|it| it.is_missing);
@@ -243,61 +245,61 @@ impl Replies {
     }
 
     /// Records that this replica, as the leader, has added a put to the log.
-    pub(in crate::kv) fn took_in(&mut self, at: LogId, put: &Arc<Put>) {
-        self.taken.add(at, put);
+    pub(in crate::kv) fn note_proposed(&mut self, at: LogId, put: &Arc<Put>) {
+        self.proposed.add(at, put);
     }
 
-    /// Records that this replica starts to lead. The first entry of its term is at `opening`.
-    pub(in crate::kv) fn begin_leading(&mut self, opening: Index) {
-        self.opening = opening;
-        self.has_news = true;
+    /// Records that this replica starts to lead. The first entry of its term is at `term_start`.
+    pub(in crate::kv) fn begin_leading(&mut self, term_start: Index) {
+        self.term_start = term_start;
+        self.needs_settling = true;
     }
 
     /// Updates the table of unanswered puts to match the log. After a truncation, pass the last surviving index as
     /// `truncated_after`.
-    pub(in crate::kv) fn follow(
+    pub(in crate::kv) fn sync_with_log(
         &mut self,
         consensus: &Consensus<Command>,
         truncated_after: Option<Index>,
     ) {
-        self.leads = consensus.leads();
+        self.is_leader = consensus.is_leader();
         // Entries that replace truncated ones are new, so this replica cannot have answered them before its restart.
         self.own_forgotten =
             truncated_after.map_or(self.own_forgotten, |kept| self.own_forgotten.min(kept));
-        self.ledger.follow(consensus.log(), truncated_after);
-        self.settle(consensus.leads());
+        self.ledger.sync_with_log(consensus.log(), truncated_after);
+        self.settle(consensus.is_leader());
     }
 
     /// Records that this replica has restarted with a log that ends at `last`. It will not answer the puts in that log,
     /// because it may have done so before the restart. Those through index `settled` are known to be answered.
-    pub(in crate::kv) fn start_again(&mut self, last: Index, settled: Index) {
+    pub(in crate::kv) fn note_restart(&mut self, last: Index, settled: Index) {
         self.own_forgotten = last;
-        self.told_settled = settled;
+        self.reported_settled = settled;
     }
 
     /// Records what a peer reports: how far it has applied the log, and which puts it knows to be answered.
-    pub(in crate::kv) fn hear(&mut self, from: Id, note: Note) {
-        if note.settled > note.applied {
+    pub(in crate::kv) fn receive_report(&mut self, from: Id, report: AnswerReport) {
+        if report.settled > report.applied {
             return error!(
-                "ignoring {from}, which takes for settled what it has not applied: {note:?}"
+                "ignoring {from}, which takes for settled what it has not applied: {report:?}"
             );
         }
         let applied = self.applied.entry(from).or_default();
-        self.has_news |= note.applied > *applied || note.settled > self.told_settled;
-        *applied = note.applied.max(*applied);
-        match note.forgotten {
+        self.needs_settling |= report.applied > *applied || report.settled > self.reported_settled;
+        *applied = report.applied.max(*applied);
+        match report.forgotten {
             Index::ZERO => self.forgotten.remove(&from),
             through => self.forgotten.insert(from, through),
         };
-        self.told_settled = self.told_settled.max(note.settled);
+        self.reported_settled = self.reported_settled.max(report.settled);
     }
 
     /// Builds the report that is attached to every message to a peer: how far this replica has applied the log, and
     /// which puts it knows to be answered.
-    pub(in crate::kv) fn note(&self) -> Note {
+    pub(in crate::kv) fn report(&self) -> AnswerReport {
         let applied = self.applied_by(self.own);
         let has_passed = applied >= self.own_forgotten;
-        Note {
+        AnswerReport {
             applied,
             settled: self.settled_through(),
             forgotten: if has_passed {
@@ -310,61 +312,61 @@ impl Replies {
 
     /// Whether applying the committed entry at `index` must wait, because it would send a client an `ok` too early. For
     /// example, a replica must not answer a put that is not on its own disk yet.
-    pub(in crate::kv) fn is_open(&self, log: &Log<Command>, index: Index) -> bool {
+    pub(in crate::kv) fn must_delay_apply(&self, log: &Log<Command>, index: Index) -> bool {
         match log.entry(index).and_then(|entry| entry.command()) {
             None => false,
             Some(Command::Put(_)) => {
                 let item = self.ledger.get(index);
-                item.is_some_and(|item| self.is_item_open(log, (index, item), index))
+                item.is_some_and(|item| self.must_delay_answer(log, (index, item), index))
             }
             Some(Command::TakeOver(_)) => {
-                let mut items = self.ledger.open_through(index);
-                items.any(|item| self.is_item_open(log, item, index))
+                let mut items = self.ledger.unsettled_through(index);
+                items.any(|item| self.must_delay_answer(log, item, index))
             }
         }
     }
 
     /// Records that the entry at `index` has been applied. Returns the puts that this replica must answer now.
-    pub(in crate::kv) fn applied(&mut self, log: &Log<Command>, index: Index) -> Vec<Arc<Put>> {
+    pub(in crate::kv) fn on_applied(&mut self, log: &Log<Command>, index: Index) -> Vec<Arc<Put>> {
         let at = log.id_at(index).expect("what is applied is in the log");
-        self.taken.take_committed(at);
+        self.proposed.take_committed(at);
         self.applied.insert(self.own, index);
-        self.has_news = true;
-        let commit = log.commit();
-        let own = Duty {
-            whose: self.own,
+        self.needs_settling = true;
+        let commit = log.commit_index();
+        let own = Assignment {
+            answerer: self.own,
             since: index,
         };
-        let is_due = |&(place, item): &(Index, &Item)| {
-            let is_open = place > self.told_settled && !item.is_answered;
-            is_open && item.duty_as_of(commit) == own
+        let is_due = |&(put_index, item): &(Index, &TrackedPut)| {
+            let is_open = put_index > self.reported_settled && !item.is_answered;
+            is_open && item.assignment_as_of(commit) == own
         };
         let due: Vec<Index> = match log.entry(index).and_then(|entry| entry.command()) {
             None => Vec::new(),
             Some(Command::Put(_)) => {
                 let item = self.ledger.get(index).map(|item| (index, item));
                 item.filter(is_due)
-                    .map(|(place, _)| place)
+                    .map(|(put_index, _)| put_index)
                     .into_iter()
                     .collect()
             }
             Some(Command::TakeOver(_)) => {
-                let due = self.ledger.open_through(index).filter(is_due);
-                due.map(|(place, _)| place).collect()
+                let due = self.ledger.unsettled_through(index).filter(is_due);
+                due.map(|(put_index, _)| put_index).collect()
             }
         };
         let mut answers = Vec::new();
-        for place in due {
-            let Some(item) = self.ledger.get_mut(place) else {
+        for put_index in due {
+            let Some(item) = self.ledger.get_mut(put_index) else {
                 continue;
             };
             item.is_answered = true;
             let put = Arc::clone(&item.put);
-            if item.was_ever(self.own, self.own_forgotten) {
+            if item.was_assigned_to(self.own, self.own_forgotten) {
                 info!("put {} may have been answered before this start", put.mid);
                 continue;
             }
-            if self.is_superseded(place, &put, commit) {
+            if self.is_superseded(put_index, &put, commit) {
                 warn!("put {} was superseded before it could be answered", put.mid);
                 continue;
             }
@@ -374,19 +376,19 @@ impl Replies {
     }
 
     /// Records that a snapshot from the leader was installed. All entries in the snapshot now count as applied.
-    pub(in crate::kv) fn installed(&mut self, log: &Log<Command>) {
+    pub(in crate::kv) fn on_snapshot_installed(&mut self, log: &Log<Command>) {
         let base = log.base().index;
         // A put enters a snapshot only after its client has been answered, so mark all puts through `base` as answered.
-        self.told_settled = self.told_settled.max(base);
+        self.reported_settled = self.reported_settled.max(base);
         self.applied.insert(self.own, base);
-        self.has_news = true;
-        self.ledger.restart_behind(base);
-        self.taken.take_covered(log);
+        self.needs_settling = true;
+        self.ledger.reset_to_snapshot(base);
+        self.proposed.take_covered(log);
     }
 
     /// Removes and returns the puts that this replica appended as leader but that can no longer be committed.
-    pub(in crate::kv) fn overwritten(&mut self, log: &Log<Command>) -> Vec<Arc<Put>> {
-        self.taken.take_overwritten(log)
+    pub(in crate::kv) fn take_overwritten(&mut self, log: &Log<Command>) -> Vec<Arc<Put>> {
+        self.proposed.take_overwritten(log)
     }
 
     /// The log index that must be applied before a get of `key` is served; zero if the get need not wait.
@@ -405,43 +407,43 @@ impl Replies {
 
     /// Whether `client` may still be waiting for the answer to a put to `key`. If so, the client's gets of that key
     /// must wait, so that their answers do not overtake the put's `ok`.
-    pub(in crate::kv) fn is_own_open(&self, client: Id, key: &str) -> bool {
-        self.ledger.has_open(client, key)
+    pub(in crate::kv) fn has_unsettled_put(&self, client: Id, key: &str) -> bool {
+        self.ledger.has_unsettled(client, key)
     }
 
     /// The follower to which the leader has delegated answering puts, and the index of the first put that this follower
     /// may not have answered yet. `None` if the leader is not waiting for a follower's answers.
-    pub(in crate::kv) fn awaited(
+    pub(in crate::kv) fn awaited_answerer(
         &self,
         consensus: &Consensus<Command>,
         routes: &Routes,
     ) -> Option<(Id, Index)> {
         let awaited = self.answerer(consensus, routes);
-        let awaited = awaited.filter(|&whose| whose != self.own)?;
-        let mut open = self.ledger.open_through(consensus.log().last_index());
-        let (from, _) = open.find(|(_, item)| item.duty().whose == awaited)?;
+        let awaited = awaited.filter(|&answerer| answerer != self.own)?;
+        let mut open = self.ledger.unsettled_through(consensus.log().last_index());
+        let (from, _) = open.find(|(_, item)| item.assignment().answerer == awaited)?;
         Some((awaited, from))
     }
 
     /// Checks for a follower that should answer some puts, but has restarted or seems dead. If there is one, returns a
     /// [`TakeOver`] command, which the leader must append in order to answer those puts itself.
-    pub(in crate::kv) fn take_over(
+    pub(in crate::kv) fn due_take_over(
         &self,
         consensus: &Consensus<Command>,
         routes: &Routes,
         options: &Options,
     ) -> Option<TakeOver> {
         let first = self.ledger.first()?;
-        if first > consensus.log().commit() {
+        if first > consensus.log().commit_index() {
             // None of the pending puts is committed yet, so no answer can be overdue.
             return None;
         }
         let now = consensus.now();
         let timing = &options.timing;
-        for from in self.ledger.holders().filter(|&from| from != self.own) {
+        for from in self.ledger.answerers().filter(|&from| from != self.own) {
             let answered = self.applied_by(from);
             if let Some(&through) = self.forgotten.get(&from)
-                && self.is_owed(consensus, from, answered, through)
+                && self.owes_answers(consensus, from, answered, through)
             {
                 info!("{from} has started again: taking over its answers after {answered}");
                 return Some(self.take_over_from(from, answered));
@@ -452,17 +454,17 @@ impl Replies {
             let Some(time) = silence.since.map(|since| now.since(since)) else {
                 continue;
             };
-            let is_gone = patience(silence, timing).is_some_and(|patience| time >= patience);
+            let is_gone = take_over_timeout(silence, timing).is_some_and(|timeout| time >= timeout);
             let is_too_long =
                 time >= timing.answerer_return || self.ledger.len() > options.limits.max_unsettled;
             let after = match (is_too_long, is_gone) {
                 (true, _) => answered,
                 // The replica seems dead. Take over only the current term's puts. It has probably answered those of
                 // earlier terms already, so they get the longer timeout `answerer_return`.
-                (false, true) => answered.max(self.opening),
+                (false, true) => answered.max(self.term_start),
                 (false, false) => continue,
             };
-            if self.is_owed(consensus, from, after, consensus.log().last_index()) {
+            if self.owes_answers(consensus, from, after, consensus.log().last_index()) {
                 info!("{from} is gone: taking over its answers after {after}");
                 return Some(self.take_over_from(from, after));
             }
@@ -478,35 +480,38 @@ impl Replies {
         options: &Options,
     ) -> Option<Time> {
         let timing = &options.timing;
-        let holders = self.ledger.holders().filter(|&whose| whose != self.own);
-        let moments = holders.filter_map(|whose| {
-            let silence = routes.silence(consensus, whose)?;
+        let answerers = self
+            .ledger
+            .answerers()
+            .filter(|&answerer| answerer != self.own);
+        let deadlines = answerers.filter_map(|answerer| {
+            let silence = routes.silence(consensus, answerer)?;
             let since = silence.since?;
-            let soon = patience(silence, timing).map(|patience| since + patience);
+            let soon = take_over_timeout(silence, timing).map(|timeout| since + timeout);
             Some([soon, Some(since + timing.answerer_return)])
         });
-        let moments = moments.flatten().flatten();
-        moments.filter(|&at| at > consensus.now()).min()
+        let deadlines = deadlines.flatten().flatten();
+        deadlines.filter(|&at| at > consensus.now()).min()
     }
 
     /// The number of puts in the log that may not have been answered yet.
-    pub(in crate::kv) fn count_open(&self) -> usize {
-        self.ledger.count_open()
+    pub(in crate::kv) fn count_unsettled(&self) -> usize {
+        self.ledger.count_unsettled()
     }
 
     /// The number of puts that this replica appended as leader and is still tracking. It tracks a put until the put is
     /// applied or known to be overwritten.
-    pub(in crate::kv) fn owed(&self) -> usize {
-        self.taken.len()
+    pub(in crate::kv) fn pending_proposals(&self) -> usize {
+        self.proposed.len()
     }
 }
 
 /// The timeout for a silent follower that was chosen to reply to clients in this term. After it, the leader sends those
 /// replies itself. `None` as long as message loss could explain the silence.
-fn patience(silence: Silence, timing: &Timing) -> Option<Duration> {
-    let patience = match silence.may_have_heard {
+fn take_over_timeout(silence: Silence, timing: &Timing) -> Option<Duration> {
+    let timeout = match silence.was_lossy {
         true => timing.answerer_doubt,
         false => timing.answerer_patience,
     };
-    silence.is_no_chance.then_some(patience)
+    silence.is_surely_dead.then_some(timeout)
 }

@@ -14,47 +14,47 @@ use crate::consensus::Index;
 use crate::consensus::log::Log;
 use crate::id::Id;
 use crate::kv::command::{Command, Put, TakeOver};
-use crate::kv::hash::{ByHash, hash};
+use crate::kv::hash::{PrehashedMap, hash};
 
 /// The job of answering a put's client, which may fall to the leader or to a follower.
 ///
-/// - `whose`: the replica that must answer.
+/// - `answerer`: the replica that must answer.
 /// - `since`: the index of the entry that assigned the job, either the put itself or a later [`TakeOver`]. The replica
 ///   answers when it applies this entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Duty {
-    pub whose: Id,
+pub(super) struct Assignment {
+    pub answerer: Id,
     pub since: Index,
 }
 
 /// A put, with a record of which replica must answer its client and whether that has happened.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Item {
+pub(super) struct TrackedPut {
     pub put: Arc<Put>,
-    first: Duty,
+    first: Assignment,
     /// The replicas that later took over the job of answering the client, in log order.
-    taken_over: Vec<Duty>,
+    taken_over: Vec<Assignment>,
     /// Whether this replica has answered the put.
     pub is_answered: bool,
     /// Whether the put is known to have been answered, by this replica or another one.
     pub is_settled: bool,
 }
 
-impl Item {
+impl TrackedPut {
     /// Which replica must answer the put's client, according to the whole log, including uncommitted entries.
-    pub(super) fn duty(&self) -> Duty {
+    pub(super) fn assignment(&self) -> Assignment {
         *self.taken_over.last().unwrap_or(&self.first)
     }
 
     /// Whether the log up to `index` ever made the given replica responsible for answering this put.
-    pub(super) fn was_ever(&self, whose: Id, index: Index) -> bool {
-        let mut duties = self.taken_over.iter().chain([&self.first]);
-        duties.any(|duty| duty.whose == whose && duty.since <= index)
+    pub(super) fn was_assigned_to(&self, answerer: Id, index: Index) -> bool {
+        let mut assignments = self.taken_over.iter().chain([&self.first]);
+        assignments.any(|assignment| assignment.answerer == answerer && assignment.since <= index)
     }
 
     /// Which replica must answer the put's client, according to the log up to the index `commit`.
-    pub(super) fn duty_as_of(&self, commit: Index) -> Duty {
-        let decided = |duty: &&Duty| duty.since <= commit;
+    pub(super) fn assignment_as_of(&self, commit: Index) -> Assignment {
+        let decided = |assignment: &&Assignment| assignment.since <= commit;
         *self.taken_over.iter().rfind(decided).unwrap_or(&self.first)
     }
 }
@@ -63,29 +63,29 @@ impl Item {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ledger {
     /// The puts with their indices, in the order of the log.
-    items: VecDeque<(Index, Item)>,
+    items: VecDeque<(Index, TrackedPut)>,
     /// The index of the last log entry that this table reflects.
     seen: Index,
     /// The hash of each put's key, in the order of `items`. A separate array is faster to search.
-    keys: VecDeque<u64>,
+    key_hashes: VecDeque<u64>,
     /// For each replica, the number of puts that it may still have to answer, including uncommitted ones.
-    holders: Vec<(Id, usize)>,
+    answerers: Vec<(Id, usize)>,
     /// The number of possibly unanswered puts, keyed by a hash of `(client, key)`. A get must wait for the same
     /// client's puts to the same key, and this map makes that check fast.
-    own_open: ByHash<usize>,
+    unsettled_by_client_key: PrehashedMap<usize>,
 }
 
 impl Ledger {
-    pub(super) fn get(&self, index: Index) -> Option<&Item> {
-        Some(&self.items[self.place(index)?].1)
+    pub(super) fn get(&self, index: Index) -> Option<&TrackedPut> {
+        Some(&self.items[self.position(index)?].1)
     }
 
-    pub(super) fn get_mut(&mut self, index: Index) -> Option<&mut Item> {
-        let place = self.place(index)?;
-        Some(&mut self.items[place].1)
+    pub(super) fn get_mut(&mut self, index: Index) -> Option<&mut TrackedPut> {
+        let position = self.position(index)?;
+        Some(&mut self.items[position].1)
     }
 
-    fn place(&self, index: Index) -> Option<usize> {
+    fn position(&self, index: Index) -> Option<usize> {
         self.items.binary_search_by_key(&index, |(at, _)| *at).ok()
     }
 
@@ -99,7 +99,10 @@ impl Ledger {
     }
 
     /// The puts up to `index` that may not have been answered yet, in the order of the log.
-    pub(super) fn open_through(&self, index: Index) -> impl Iterator<Item = (Index, &Item)> {
+    pub(super) fn unsettled_through(
+        &self,
+        index: Index,
+    ) -> impl Iterator<Item = (Index, &TrackedPut)> {
         self.items
             .iter()
             .take_while(move |(at, _)| *at <= index)
@@ -108,45 +111,49 @@ impl Ledger {
     }
 
     /// The last put that may not have been answered yet.
-    pub(super) fn last_open(&self) -> Option<&Item> {
+    pub(super) fn last_unsettled(&self) -> Option<&TrackedPut> {
         let mut items = self.items.iter().rev().map(|(_, item)| item);
         items.find(|item| !item.is_settled)
     }
 
     /// The number of puts that may not have been answered yet.
-    pub(super) fn count_open(&self) -> usize {
-        self.holders.iter().map(|(_, count)| count).sum()
+    pub(super) fn count_unsettled(&self) -> usize {
+        self.answerers.iter().map(|(_, count)| count).sum()
     }
 
     /// The replicas that may still owe a client the answer to a put.
-    pub(super) fn holders(&self) -> impl Iterator<Item = Id> {
-        self.holders.iter().map(|(id, _)| *id)
+    pub(super) fn answerers(&self) -> impl Iterator<Item = Id> {
+        self.answerers.iter().map(|(id, _)| *id)
     }
 
     /// Iterates over the puts that write `key`, in log order.
-    pub(super) fn of_key(&self, key: &str) -> impl DoubleEndedIterator<Item = (Index, &Item)> {
+    pub(super) fn of_key(
+        &self,
+        key: &str,
+    ) -> impl DoubleEndedIterator<Item = (Index, &TrackedPut)> {
         let wanted = hash(0, key);
-        let places = self.keys.iter().enumerate();
-        places
+        let hashes = self.key_hashes.iter().enumerate();
+        hashes
             .filter(move |(_, key)| **key == wanted)
-            .map(|(place, _)| (self.items[place].0, &self.items[place].1))
+            .map(|(position, _)| (self.items[position].0, &self.items[position].1))
             .filter(move |(_, item)| item.put.key == key)
     }
 
     /// Whether `client` has sent a put for `key` that may still be unanswered.
-    pub(super) fn has_open(&self, client: Id, key: &str) -> bool {
-        self.own_open.contains_key(&own(client, hash(0, key)))
+    pub(super) fn has_unsettled(&self, client: Id, key: &str) -> bool {
+        self.unsettled_by_client_key
+            .contains_key(&client_key_hash(client, hash(0, key)))
     }
 
     /// Brings the table up to date with the log: drops truncated entries, and adds new ones.
-    pub(super) fn follow(&mut self, log: &Log<Command>, truncated_after: Option<Index>) {
+    pub(super) fn sync_with_log(&mut self, log: &Log<Command>, truncated_after: Option<Index>) {
         if let Some(kept) = truncated_after.filter(|kept| *kept < self.seen) {
             self.truncate_after(kept);
         }
         if self.seen == log.last_index() {
             return;
         }
-        for entry in log.from(self.seen.next()) {
+        for entry in log.entries_from(self.seen.next()) {
             self.seen = self.seen.next();
             match entry.command() {
                 Some(Command::Put(put)) => self.add(self.seen, put),
@@ -162,32 +169,35 @@ impl Ledger {
     /// second put is answered first. A late `ok` for the first put would suggest that `x` is now 1. The replica can
     /// notice this only while the second put is still in the table.
     pub(super) fn settle(&mut self, index: Index) {
-        if let Some(place) = self.place(index)
-            && let (_, item) = &mut self.items[place]
+        if let Some(position) = self.position(index)
+            && let (_, item) = &mut self.items[position]
             && !std::mem::replace(&mut item.is_settled, true)
         {
-            let (whose, client) = (item.duty().whose, item.put.client);
-            self.close(whose, client, self.keys[place]);
+            let (answerer, client) = (item.assignment().answerer, item.put.client);
+            self.decrement_unsettled(answerer, client, self.key_hashes[position]);
         }
         while self
             .items
             .pop_front_if(|(_, item)| item.is_settled)
             .is_some()
         {
-            self.keys.pop_front();
+            self.key_hashes.pop_front();
         }
     }
 
     fn add(&mut self, index: Index, put: &Arc<Put>) {
-        let first = Duty {
-            whose: put.answerer,
+        let first = Assignment {
+            answerer: put.answerer,
             since: index,
         };
-        add_one(&mut self.holders, first.whose);
+        add_one(&mut self.answerers, first.answerer);
         let key = hash(0, &put.key);
-        self.keys.push_back(key);
-        *self.own_open.entry(own(put.client, key)).or_default() += 1;
-        let item = Item {
+        self.key_hashes.push_back(key);
+        *self
+            .unsettled_by_client_key
+            .entry(client_key_hash(put.client, key))
+            .or_default() += 1;
+        let item = TrackedPut {
             put: Arc::clone(put),
             first,
             taken_over: Vec::new(),
@@ -198,9 +208,12 @@ impl Ledger {
     }
 
     /// Decrements the counts of unanswered puts, after a put was answered or truncated from the log.
-    fn close(&mut self, whose: Id, client: Id, key: u64) {
-        take_one(&mut self.holders, whose);
-        if let Entry::Occupied(mut open) = self.own_open.entry(own(client, key)) {
+    fn decrement_unsettled(&mut self, answerer: Id, client: Id, key: u64) {
+        take_one(&mut self.answerers, answerer);
+        if let Entry::Occupied(mut open) = self
+            .unsettled_by_client_key
+            .entry(client_key_hash(client, key))
+        {
             *open.get_mut() -= 1;
             if *open.get() == 0 {
                 open.remove();
@@ -211,10 +224,13 @@ impl Ledger {
     fn take_over(&mut self, since: Index, take_over: TakeOver) {
         let TakeOver { from, by, after } = take_over;
         for (_, item) in self.items.iter_mut().filter(|(_, item)| !item.is_settled) {
-            let duty = item.duty();
-            if duty.whose == from && duty.since > after {
-                item.taken_over.push(Duty { whose: by, since });
-                move_one(&mut self.holders, from, by);
+            let assignment = item.assignment();
+            if assignment.answerer == from && assignment.since > after {
+                item.taken_over.push(Assignment {
+                    answerer: by,
+                    since,
+                });
+                move_one(&mut self.answerers, from, by);
             }
         }
     }
@@ -222,20 +238,21 @@ impl Ledger {
     fn truncate_after(&mut self, kept: Index) {
         self.seen = kept;
         while let Some((_, item)) = self.items.pop_back_if(|(index, _)| *index > kept) {
-            let key = self.keys.pop_back().expect("each item has one");
+            let key = self.key_hashes.pop_back().expect("each item has one");
             if !item.is_settled {
-                self.close(item.duty().whose, item.put.client, key);
+                self.decrement_unsettled(item.assignment().answerer, item.put.client, key);
             }
         }
         for (_, item) in self.items.iter_mut().filter(|(_, item)| !item.is_settled) {
-            let before = item.duty().whose;
-            item.taken_over.retain(|duty| duty.since <= kept);
-            move_one(&mut self.holders, before, item.duty().whose);
+            let before = item.assignment().answerer;
+            item.taken_over
+                .retain(|assignment| assignment.since <= kept);
+            move_one(&mut self.answerers, before, item.assignment().answerer);
         }
     }
 
     /// Empties the table, because a snapshot has replaced the log up to and including `base`.
-    pub(super) fn restart_behind(&mut self, base: Index) {
+    pub(super) fn reset_to_snapshot(&mut self, base: Index) {
         *self = Ledger {
             seen: base,
             ..Ledger::default()
@@ -247,40 +264,40 @@ impl Ledger {
         let Ledger {
             items,
             seen,
-            // `keys` and `own_open` are derived from `items`, so they need no hashing.
-            keys: _,
+            // `key_hashes` and `unsettled_by_client_key` are derived from `items`, so they need no hashing.
+            key_hashes: _,
             // Hashed, because the order of this list affects what the leader does next. If several followers fail while
             // they owe clients an answer, the leader takes over from them in this order.
-            holders,
-            own_open: _,
+            answerers,
+            unsettled_by_client_key: _,
         } = self;
-        (items, seen, holders).hash(hasher);
+        (items, seen, answerers).hash(hasher);
     }
 }
 
 /// Combines a client ID and a key's hash into one hash. The result is used to make a get wait for the same client's
 /// puts to the same key, so a collision only causes a needless wait.
-fn own(client: Id, key: u64) -> u64 {
+fn client_key_hash(client: Id, key: u64) -> u64 {
     key ^ u64::from(client.0) << 48
 }
 
-fn move_one(holders: &mut Vec<(Id, usize)>, from: Id, to: Id) {
+fn move_one(answerers: &mut Vec<(Id, usize)>, from: Id, to: Id) {
     if from != to {
-        take_one(holders, from);
-        add_one(holders, to);
+        take_one(answerers, from);
+        add_one(answerers, to);
     }
 }
 
-fn add_one(holders: &mut Vec<(Id, usize)>, whose: Id) {
-    match holders.iter_mut().find(|(id, _)| *id == whose) {
+fn add_one(answerers: &mut Vec<(Id, usize)>, answerer: Id) {
+    match answerers.iter_mut().find(|(id, _)| *id == answerer) {
         Some((_, count)) => *count += 1,
-        None => holders.push((whose, 1)),
+        None => answerers.push((answerer, 1)),
     }
 }
 
-fn take_one(holders: &mut Vec<(Id, usize)>, whose: Id) {
-    holders.retain_mut(|(id, count)| {
-        *count -= usize::from(*id == whose);
+fn take_one(answerers: &mut Vec<(Id, usize)>, answerer: Id) {
+    answerers.retain_mut(|(id, count)| {
+        *count -= usize::from(*id == answerer);
         *count > 0
     });
 }
@@ -296,35 +313,40 @@ mod tests {
 
     /// Checks that the counts of unanswered puts agree with the puts in the table.
     fn check(ledger: &Ledger) {
-        let (mut open, mut holders) = (BTreeMap::new(), BTreeMap::new());
+        let (mut open, mut answerers) = (BTreeMap::new(), BTreeMap::new());
         for (_, item) in ledger.items.iter().filter(|(_, item)| !item.is_settled) {
             let key = hash(0, &item.put.key);
-            *open.entry(own(item.put.client, key)).or_insert(0) += 1;
-            *holders.entry(item.duty().whose).or_insert(0) += 1;
+            *open
+                .entry(client_key_hash(item.put.client, key))
+                .or_insert(0) += 1;
+            *answerers.entry(item.assignment().answerer).or_insert(0) += 1;
         }
-        let counted = ledger.own_open.iter().map(|(own, count)| (*own, *count));
+        let counted = ledger
+            .unsettled_by_client_key
+            .iter()
+            .map(|(own, count)| (*own, *count));
         assert_eq!(counted.collect::<BTreeMap<_, _>>(), open);
         assert_eq!(
-            ledger.holders.iter().copied().collect::<BTreeMap<_, _>>(),
-            holders
+            ledger.answerers.iter().copied().collect::<BTreeMap<_, _>>(),
+            answerers
         );
-        assert_eq!(ledger.keys.len(), ledger.items.len());
+        assert_eq!(ledger.key_hashes.len(), ledger.items.len());
     }
 
     #[test]
     fn what_is_open_is_what_the_items_say_whatever_happens() {
-        let mut chance = Xoshiro256PlusPlus::seed_from_u64(1);
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
         let mut ledger = Ledger::default();
         let mut settled = 0;
         for _ in 0..20_000 {
             let next = ledger.seen.next();
             let first = ledger.first().unwrap_or(next).0;
-            let any = Index(chance.random_range(first.saturating_sub(2)..=next.0));
-            let [one, other] = [0; 2].map(|_| Id(chance.random_range(0..3)));
-            match chance.random_range(0..100) {
+            let any = Index(rng.random_range(first.saturating_sub(2)..=next.0));
+            let [one, other] = [0; 2].map(|_| Id(rng.random_range(0..3)));
+            match rng.random_range(0..100) {
                 0..50 => {
                     let put = Put {
-                        key: format!("{}", chance.random_range(0..4)),
+                        key: format!("{}", rng.random_range(0..4)),
                         value: String::new(),
                         client: one,
                         mid: String::new(),
@@ -343,7 +365,7 @@ mod tests {
                     ledger.settle(any);
                 }
                 95..99 => ledger.truncate_after(any.min(ledger.seen)),
-                _ => ledger.restart_behind(next),
+                _ => ledger.reset_to_snapshot(next),
             }
             check(&ledger);
         }

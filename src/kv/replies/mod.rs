@@ -8,16 +8,16 @@
 //! | --- | --- |
 //! | `answers` | a put is relayed from follower to follower; the last one answers, with the leader as fallback |
 //! | `ledger` | the puts that may not have been answered yet, and the replicas that have to answer them |
-//! | `taken` | puts that this replica has added to the log as the leader |
-//! | [`note`] | what replicas report to each other about answered puts |
+//! | `proposed` | puts that this replica has added to the log as the leader |
+//! | [`report`] | what replicas report to each other about answered puts |
 //!
 //! This module sends nothing itself. It only tells its caller which clients to answer, which entries to append and
 //! which replica to wait for.
 
 mod answers;
 mod ledger;
-pub mod note;
-mod taken;
+mod proposed;
+pub mod report;
 
 pub(super) use answers::Replies;
-pub use note::Note;
+pub use report::AnswerReport;

@@ -35,11 +35,11 @@ fn has_an_order<'a>(
 
 /// Checks linearizability by trying all orders. Supports at most 32 operations.
 fn brute_force(operations: &[Operation]) -> bool {
-    let said: Vec<&Operation> = operations
+    let relevant: Vec<&Operation> = operations
         .iter()
         .filter(|o| o.kind == Kind::Put || o.returned_ns.is_some())
         .collect();
-    has_an_order(&said, 0, "", &mut HashSet::new())
+    has_an_order(&relevant, 0, "", &mut HashSet::new())
 }
 
 prop_compose! {

@@ -17,8 +17,8 @@ impl fmt::Display for Broken {
     }
 }
 
-pub type Checked = Result<(), Broken>;
+pub type CheckResult = Result<(), Broken>;
 
-pub(in crate::promises) fn broken(promise: &'static str, what: String) -> Checked {
+pub(in crate::promises) fn broken(promise: &'static str, what: String) -> CheckResult {
     Err(Broken { promise, what })
 }

@@ -1,18 +1,23 @@
 //! Checks that configuration changes are valid, and that a quorum of voters holds each committed entry.
 
-use super::Raft;
-use super::broken::{Checked, broken};
+use super::RaftChecker;
+use super::broken::{CheckResult, broken};
 use crate::consensus::{Command, Configuration, Consensus, Index, LogId, Members, Payload};
 use crate::id::Id;
 
-impl<C: Command> Raft<C> {
+impl<C: Command> RaftChecker<C> {
     /// The latest configuration that any replica has committed.
     pub fn configuration(&self) -> Option<&Configuration> {
         self.configuration_at(self.committed())
     }
 
     fn configuration_at(&self, index: Index) -> Option<&Configuration> {
-        self.configuration_in(*self.configured.iter().rfind(|at| **at <= index)?)
+        self.configuration_in(
+            *self
+                .configuration_indices
+                .iter()
+                .rfind(|at| **at <= index)?,
+        )
     }
 
     fn configuration_in(&self, index: Index) -> Option<&Configuration> {
@@ -28,35 +33,35 @@ impl<C: Command> Raft<C> {
         &mut self,
         replica: &Consensus<C>,
         checked: Index,
-    ) -> Checked {
+    ) -> CheckResult {
         for index in (checked.next().0..=self.committed().0).map(Index) {
             if let Some(next) = self.configuration_in(index) {
                 self.configuration()
                     .map_or(Ok(()), |before| check_change(before, next))?;
-                self.configured.push(index);
+                self.configuration_indices.push(index);
             }
         }
-        let (id, commit) = (replica.members().own(), replica.log().commit());
-        let (own, right) = (
+        let (id, commit) = (replica.members().own_id(), replica.log().commit_index());
+        let (own, expected) = (
             replica.log().configuration_at(commit),
             self.configuration_at(commit),
         );
-        if own != right {
+        if own != expected {
             return broken(
                 "all have the same configuration",
-                format!("{id} has {own:?} at index {commit}, instead of {right:?}"),
+                format!("{id} has {own:?} at index {commit}, instead of {expected:?}"),
             );
         }
         Ok(())
     }
 
     /// Checks that the newly committed entry `at` is durable on a quorum of voters.
-    pub(super) fn check_quorum(&self, replica: &Consensus<C>, at: LogId) -> Checked {
-        let id = replica.members().own();
+    pub(super) fn check_quorum(&self, replica: &Consensus<C>, at: LogId) -> CheckResult {
+        let id = replica.members().own_id();
         // A replica with a wiped disk counts as holding the entry, because it may have stored and acknowledged the
         // entry before the wipe.
         let holds =
-            |id: Id| !self.disks.lacks(id, at) || self.replicas[usize::from(id.0)].has_forgotten;
+            |id: Id| !self.disks.lacks(id, at) || self.replicas[usize::from(id.0)].has_lost_state;
         let suffice = |members: &Members| members.is_quorum(holds);
         // The leader may have changed the membership since it committed the entry. So accept a quorum of the current
         // members, or a quorum of the members as of the entry's index.
@@ -76,7 +81,7 @@ impl<C: Command> Raft<C> {
     }
 }
 
-fn check_change(before: &Configuration, next: &Configuration) -> Checked {
+fn check_change(before: &Configuration, next: &Configuration) -> CheckResult {
     let returns = |id: &Id| before.removed.contains(id) && next.seats.contains_key(id);
     if let Some(id) = before.ids().find(|id| returns(id) || !next.has_used(*id)) {
         return broken(
@@ -109,9 +114,9 @@ mod tests {
     #[test]
     fn wrong_changes_are_found() -> Result<(), String> {
         let addresses = (0..3).map(|id| (Id(id), String::new()));
-        let three = Configuration::first(addresses, Duration::from_secs(1));
-        let two = three.after(&Change::Remove(Id(2)))?;
-        let one = two.after(&Change::Remove(Id(1)))?;
+        let three = Configuration::initial(addresses, Duration::from_secs(1));
+        let two = three.with_change(&Change::Remove(Id(2)))?;
+        let one = two.with_change(&Change::Remove(Id(1)))?;
         let mut forgetful = two.clone();
         forgetful.removed.clear();
         let check = |before, next| check_change(before, next).map_err(|it| it.promise);

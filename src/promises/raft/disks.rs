@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
-use super::broken::{Checked, broken};
-use crate::consensus::image::Image;
+use super::broken::{CheckResult, broken};
+use crate::consensus::image::StorageImage;
 use crate::consensus::message::AppendOutcome;
 use crate::consensus::snapshot::Snapshot;
 use crate::consensus::{Body, Command, Consensus, Index, LogId, Message, Restored, Term, Write};
@@ -14,7 +14,7 @@ use crate::id::Id;
 /// The durable state of a replica, and the votes that it has sent.
 #[derive(Clone, Debug)]
 struct Disk<C> {
-    image: Image<C>,
+    image: StorageImage<C>,
     /// The candidate that the replica has voted for in each term, according to its messages.
     votes: BTreeMap<Term, Id>,
 }
@@ -26,7 +26,7 @@ pub(super) struct Disks<C>(Vec<Disk<C>>);
 impl<C> Default for Disk<C> {
     fn default() -> Self {
         Disk {
-            image: Image::default(),
+            image: StorageImage::default(),
             votes: BTreeMap::new(),
         }
     }
@@ -58,7 +58,7 @@ impl<C: Command> Disks<C> {
     }
 
     /// Checks that a restarted replica still has its durable term and vote. `restored` is `None` if its disk was wiped.
-    pub(super) fn restarted(&mut self, id: Id, restored: Option<&Restored<C>>) -> Checked {
+    pub(super) fn restarted(&mut self, id: Id, restored: Option<&Restored<C>>) -> CheckResult {
         let Some(disk) = self.0.get_mut(usize::from(id.0)) else {
             return Ok(());
         };
@@ -66,7 +66,7 @@ impl<C: Command> Disks<C> {
             *disk = Disk::default();
             return Ok(());
         };
-        let image = Image::from(restored.clone());
+        let image = StorageImage::from(restored.clone());
         let before = disk.image.last_index();
         let kept = disk.image.hard_state().map(|it| (it.term, it.voted_for));
         let now = (restored.hard_state.term, restored.hard_state.voted_for);
@@ -98,8 +98,8 @@ impl<C: Command> Disks<C> {
         sender: &Consensus<C>,
         to: Id,
         message: &Message<C>,
-    ) -> Checked {
-        let id = sender.members().own();
+    ) -> CheckResult {
+        let id = sender.members().own_id();
         let Some(disk) = self.0.get_mut(usize::from(id.0)) else {
             return Ok(());
         };
@@ -142,7 +142,7 @@ impl<C: Command> Disks<C> {
 
 impl<C: Command> Disk<C> {
     /// Checks a vote that a replica sends: it must be the only one in its term, and it must be durable.
-    fn check_vote(&mut self, id: Id, term: Term, vote: Id) -> Checked {
+    fn check_vote(&mut self, id: Id, term: Term, vote: Id) -> CheckResult {
         let first = *self.votes.entry(term).or_insert(vote);
         if first != vote {
             return broken(

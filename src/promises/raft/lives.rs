@@ -1,22 +1,22 @@
 //! The part of the Raft invariant checker that handles restarts of replicas, with or without their stored state.
 
-use super::broken::Checked;
+use super::broken::CheckResult;
 use super::disks::Disks;
-use super::{Known, Raft};
+use super::{RaftChecker, ReplicaState};
 use crate::consensus::snapshot::Snapshot;
 use crate::consensus::{Command, Consensus, Restored, Write};
 use crate::id::Id;
 
-impl<C: Command> Raft<C> {
+impl<C: Command> RaftChecker<C> {
     /// Creates an invariant checker for replicas that have disks. The disks start empty.
     ///
     /// # Panics
     ///
     /// For the same reasons as [`new`](Self::new).
-    pub fn with_disks(replicas: usize) -> Raft<C> {
-        Raft {
+    pub fn with_disks(replicas: usize) -> RaftChecker<C> {
+        RaftChecker {
             disks: Disks::empty(replicas),
-            ..Raft::new(replicas)
+            ..RaftChecker::new(replicas)
         }
     }
 
@@ -35,27 +35,27 @@ impl<C: Command> Raft<C> {
     /// # Errors
     ///
     /// If a durable term or vote is lost, the log violates Log Matching, or the snapshot covers uncommitted entries.
-    pub fn restarted(&mut self, replica: &Consensus<C>, restored: &Restored<C>) -> Checked {
-        let id = replica.members().own();
+    pub fn restarted(&mut self, replica: &Consensus<C>, restored: &Restored<C>) -> CheckResult {
+        let id = replica.members().own_id();
         let known = &mut self.replicas[usize::from(id.0)];
-        *known = Known {
+        *known = ReplicaState {
             term: restored.hard_state.term,
             vote: restored.hard_state.voted_for,
             // The entries that the snapshot covers count as applied.
             applied: restored.base().index,
             // Keep track of whether the replica has ever lost its stored state.
-            has_forgotten: known.has_forgotten,
-            ..Known::default()
+            has_lost_state: known.has_lost_state,
+            ..ReplicaState::default()
         };
         self.follow_log(replica)?;
         self.disks.restarted(id, Some(restored))
     }
 
     /// Records that a replica has restarted without its stored state.
-    pub fn forget(&mut self, id: Id) {
-        self.replicas[usize::from(id.0)] = Known {
-            has_forgotten: true,
-            ..Known::default()
+    pub fn note_state_lost(&mut self, id: Id) {
+        self.replicas[usize::from(id.0)] = ReplicaState {
+            has_lost_state: true,
+            ..ReplicaState::default()
         };
         let nothing = self.disks.restarted(id, None);
         nothing.expect("nothing is kept");

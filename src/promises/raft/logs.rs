@@ -5,28 +5,28 @@ use crate::consensus::log::Log;
 use crate::consensus::{Command, Entry, Index, LogId, Term};
 
 /// An ID for a log prefix. Equal prefixes have equal IDs. 0 is the empty log.
-pub(super) type Chain = u64;
+pub(super) type PrefixId = u64;
 
 /// All entries that any log has ever contained.
 #[derive(Clone, Debug)]
 pub(super) struct Entries<C> {
     /// For each log index, all entries seen there. An index has several only if leaders of different terms wrote to it.
     seen: Vec<Vec<Seen<C>>>,
-    chains: Chain,
+    last_prefix_id: PrefixId,
 }
 
 #[derive(Clone, Debug)]
 struct Seen<C> {
     entry: Entry<C>,
-    before: Chain,
-    chain: Chain,
+    before: PrefixId,
+    prefix_id: PrefixId,
 }
 
 impl<C> Default for Entries<C> {
     fn default() -> Self {
         Entries {
             seen: Vec::new(),
-            chains: 0,
+            last_prefix_id: 0,
         }
     }
 }
@@ -37,30 +37,30 @@ impl<C: Command> Entries<C> {
     ///
     /// Returns `None` if Raft's Log Matching property is violated: an entry with this index and term was seen before,
     /// but with different content or different predecessors.
-    fn chain(&mut self, index: Index, before: Chain, entry: &Entry<C>) -> Option<Chain> {
-        let place = index.0 as usize - 1;
-        if self.seen.len() <= place {
-            self.seen.resize_with(place + 1, Vec::new);
+    fn record(&mut self, index: Index, before: PrefixId, entry: &Entry<C>) -> Option<PrefixId> {
+        let position = index.0 as usize - 1;
+        if self.seen.len() <= position {
+            self.seen.resize_with(position + 1, Vec::new);
         }
-        let here = &mut self.seen[place];
+        let here = &mut self.seen[position];
         if let Some(seen) = here.iter().find(|seen| seen.entry.term == entry.term) {
             // Comparing the entries is usually fast, because both point to the same command in memory.
-            return (seen.before == before && seen.entry == *entry).then_some(seen.chain);
+            return (seen.before == before && seen.entry == *entry).then_some(seen.prefix_id);
         }
-        self.chains += 1;
+        self.last_prefix_id += 1;
         here.push(Seen {
             entry: entry.clone(),
             before,
-            chain: self.chains,
+            prefix_id: self.last_prefix_id,
         });
-        Some(self.chains)
+        Some(self.last_prefix_id)
     }
 
-    /// Looks up an entry by its index. Different logs can have different entries there, so `chain` says which log is
-    /// meant: it identifies the log's contents up to and including `index`.
-    pub(super) fn find(&self, index: Index, chain: Chain) -> Option<&Entry<C>> {
+    /// Looks up an entry by its index. Different logs can have different entries there, so `prefix_id` says which log
+    /// is meant: it identifies the log's contents up to and including `index`.
+    pub(super) fn find(&self, index: Index, prefix_id: PrefixId) -> Option<&Entry<C>> {
         let here = self.seen.get(index.0 as usize - 1)?;
-        let seen = here.iter().find(|seen| seen.chain == chain)?;
+        let seen = here.iter().find(|seen| seen.prefix_id == prefix_id)?;
         Some(&seen.entry)
     }
 }
@@ -68,7 +68,7 @@ impl<C: Command> Entries<C> {
 /// The invariant checker's own, uncompacted copy of a replica's log. For each entry, it holds the term and the ID of
 /// the log prefix that ends with this entry.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Mirror(Vec<(Term, Chain)>);
+pub(super) struct Mirror(Vec<(Term, PrefixId)>);
 
 impl Mirror {
     pub(super) fn last(&self) -> Index {
@@ -76,9 +76,9 @@ impl Mirror {
     }
 
     /// The term of the entry at `index`, and the ID of the log prefix that ends with this entry.
-    pub(super) fn at(&self, index: Index) -> Option<(Term, Chain)> {
-        let place = index.0.checked_sub(1)?;
-        self.0.get(place as usize).copied()
+    pub(super) fn at(&self, index: Index) -> Option<(Term, PrefixId)> {
+        let position = index.0.checked_sub(1)?;
+        self.0.get(position as usize).copied()
     }
 
     /// Whether this copy contains the last entry that was compacted out of `log`. `true` if `log` was never compacted.
@@ -90,7 +90,7 @@ impl Mirror {
 
     /// Resets this copy of the log after the replica has installed a snapshot. The copy then holds only `covered`, the
     /// committed entries that the snapshot replaces.
-    pub(super) fn install(&mut self, covered: &[(Term, Chain)]) {
+    pub(super) fn install(&mut self, covered: &[(Term, PrefixId)]) {
         self.0 = covered.to_vec();
     }
 
@@ -99,7 +99,7 @@ impl Mirror {
     /// # Errors
     ///
     /// The index and term of the first entry that violates Raft's Log Matching property.
-    pub(super) fn follow<C: Command>(
+    pub(super) fn update<C: Command>(
         &mut self,
         log: &Log<C>,
         entries: &mut Entries<C>,
@@ -118,7 +118,7 @@ impl Mirror {
             let entry = log.entry(index).expect("an index within the log");
             let before = self.0.last().map_or(0, |&(_, chain)| chain);
             let term = entry.term;
-            match entries.chain(index, before, entry) {
+            match entries.record(index, before, entry) {
                 Some(chain) => self.0.push((term, chain)),
                 None => return Err(LogId { term, index }),
             }
@@ -159,24 +159,24 @@ mod tests {
     #[test]
     fn beginnings_of_logs_have_the_same_number_only_if_they_are_the_same() {
         let mut entries = Entries::default();
-        let first = entries.chain(Index(1), 0, &noop(1)).unwrap();
-        let second = entries.chain(Index(2), first, &put(2, "v")).unwrap();
+        let first = entries.record(Index(1), 0, &noop(1)).unwrap();
+        let second = entries.record(Index(2), first, &put(2, "v")).unwrap();
         assert_ne!(first, second);
-        assert_eq!(entries.chain(Index(1), 0, &noop(1)), Some(first));
-        assert_eq!(entries.chain(Index(2), first, &put(2, "v")), Some(second));
+        assert_eq!(entries.record(Index(1), 0, &noop(1)), Some(first));
+        assert_eq!(entries.record(Index(2), first, &put(2, "v")), Some(second));
         // An entry with the same index but a different term gets a different prefix ID.
-        let other = entries.chain(Index(1), 0, &noop(2)).unwrap();
+        let other = entries.record(Index(1), 0, &noop(2)).unwrap();
         assert!(![first, second].contains(&other));
     }
 
     #[test]
     fn a_place_and_a_term_have_one_entry_and_one_past() {
         let mut entries = Entries::default();
-        let first = entries.chain(Index(1), 0, &noop(1)).unwrap();
-        let other = entries.chain(Index(1), 0, &noop(2)).unwrap();
-        entries.chain(Index(2), first, &put(2, "v")).unwrap();
-        assert_eq!(entries.chain(Index(2), first, &put(2, "w")), None);
-        assert_eq!(entries.chain(Index(2), first, &noop(2)), None);
-        assert_eq!(entries.chain(Index(2), other, &put(2, "v")), None);
+        let first = entries.record(Index(1), 0, &noop(1)).unwrap();
+        let other = entries.record(Index(1), 0, &noop(2)).unwrap();
+        entries.record(Index(2), first, &put(2, "v")).unwrap();
+        assert_eq!(entries.record(Index(2), first, &put(2, "w")), None);
+        assert_eq!(entries.record(Index(2), first, &noop(2)), None);
+        assert_eq!(entries.record(Index(2), other, &put(2, "v")), None);
     }
 }

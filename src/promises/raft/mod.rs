@@ -26,9 +26,9 @@ use crate::consensus::{
 use crate::id::Id;
 
 pub(super) use broken::broken;
-pub use broken::{Broken, Checked};
+pub use broken::{Broken, CheckResult};
 use disks::Disks;
-use logs::{Chain, Entries, Mirror};
+use logs::{Entries, Mirror, PrefixId};
 
 /// A replica's state after a step, that is, after it has handled its inputs and timers.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ pub struct Step<'a, C> {
 
 /// The state of a replica as of its last step.
 #[derive(Clone, Debug, Default)]
-struct Known {
+struct ReplicaState {
     mirror: Mirror,
     term: Term,
     vote: Option<Id>,
@@ -57,23 +57,23 @@ struct Known {
     /// When the replica's lease expires, in the simulation's global time.
     lease_end: Option<Duration>,
     /// Whether the replica has ever restarted without its stored state.
-    has_forgotten: bool,
+    has_lost_state: bool,
     /// The times of the replica's last two steps, on its own clock.
-    steps: [Time; 2],
+    step_times: [Time; 2],
 }
 
 /// The state of all checks during a run.
 #[derive(Clone, Debug)]
-pub struct Raft<C> {
-    replicas: Vec<Known>,
+pub struct RaftChecker<C> {
+    replicas: Vec<ReplicaState>,
     leaders: BTreeMap<Term, Id>,
     entries: Entries<C>,
     /// The cluster's committed log. An entry is added as soon as any replica commits it.
-    committed: Vec<(Term, Chain)>,
+    committed: Vec<(Term, PrefixId)>,
     /// The indices of the committed configurations.
-    configured: Vec<Index>,
+    configuration_indices: Vec<Index>,
     /// The latest term in which an entry was committed.
-    committing_term: Term,
+    last_commit_term: Term,
     disks: Disks<C>,
     /// The number of log compactions, summed over all replicas. Installing a snapshot or restarting from one counts
     /// too.
@@ -83,21 +83,21 @@ pub struct Raft<C> {
     name: fn(&C) -> Option<String>,
 }
 
-impl<C: Command> Raft<C> {
+impl<C: Command> RaftChecker<C> {
     /// Creates the checker for a new cluster of replicas without disks. Their IDs must count up from `0000`.
     ///
     /// # Panics
     ///
     /// If there are more than 64 replicas.
-    pub fn new(replicas: usize) -> Raft<C> {
+    pub fn new(replicas: usize) -> RaftChecker<C> {
         assert!(replicas <= 64, "no cluster has {replicas} replicas");
-        Raft {
-            replicas: vec![Known::default(); replicas],
+        RaftChecker {
+            replicas: vec![ReplicaState::default(); replicas],
             leaders: BTreeMap::new(),
             entries: Entries::default(),
             committed: Vec::new(),
-            configured: Vec::new(),
-            committing_term: Term(0),
+            configuration_indices: Vec::new(),
+            last_commit_term: Term(0),
             disks: Disks::none(),
             compactions: 0,
             installs: 0,
@@ -106,8 +106,8 @@ impl<C: Command> Raft<C> {
     }
 
     /// Sets how commands are labelled in error messages.
-    pub fn with_names(self, name: fn(&C) -> Option<String>) -> Raft<C> {
-        Raft { name, ..self }
+    pub fn with_names(self, name: fn(&C) -> Option<String>) -> RaftChecker<C> {
+        RaftChecker { name, ..self }
     }
 
     /// The highest index that any replica has committed.
@@ -117,14 +117,14 @@ impl<C: Command> Raft<C> {
 
     /// The committed entry at an index.
     pub fn committed_entry(&self, index: Index) -> Option<&Entry<C>> {
-        let place = index.0.checked_sub(1)?;
-        let &(_, chain) = self.committed.get(place as usize)?;
+        let position = index.0.checked_sub(1)?;
+        let &(_, chain) = self.committed.get(position as usize)?;
         self.entries.find(index, chain)
     }
 
     /// The latest term in which an entry was committed.
-    pub(super) fn committing_term(&self) -> Term {
-        self.committing_term
+    pub(super) fn last_commit_term(&self) -> Term {
+        self.last_commit_term
     }
 
     /// Returns `(term, commit index)` as of a replica's last step. The term is `Some` only for a leader.
@@ -134,7 +134,7 @@ impl<C: Command> Raft<C> {
     }
 
     /// Returns (log compactions, installed snapshots), each summed over all replicas.
-    pub fn snapshots(&self) -> (u64, u64) {
+    pub fn snapshot_counts(&self) -> (u64, u64) {
         (self.compactions, self.installs)
     }
 
@@ -144,19 +144,19 @@ impl<C: Command> Raft<C> {
     /// # Errors
     ///
     /// The first violation found.
-    pub fn check(&mut self, step: &Step<'_, C>) -> Checked {
+    pub fn check(&mut self, step: &Step<'_, C>) -> CheckResult {
         let replica = step.consensus;
         let known = self.known(replica);
         known.lease_end = step.lease_end;
-        known.steps = [known.steps[1], replica.now()];
-        let committing = self.committing_term;
+        known.step_times = [known.step_times[1], replica.now()];
+        let committing = self.last_commit_term;
         self.check_vote(replica)?;
         self.follow_log(replica)?;
         self.check_leader(replica)?;
         self.check_commit(replica, step.applied)?;
         // Check that no leader commits while an earlier leader's lease is valid. A new violation is possible only if
         // this replica holds a lease, or has just made the first commit of a term.
-        if replica.lease_left().is_some() || self.committing_term > committing {
+        if replica.lease_left().is_some() || self.last_commit_term > committing {
             self.check_leases(step.time)?;
         }
         Ok(())
@@ -172,19 +172,23 @@ impl<C: Command> Raft<C> {
         sender: &Consensus<C>,
         to: Id,
         message: &Message<C>,
-    ) -> Checked {
-        let [before, _] = self.known(sender).steps;
-        check_loyalty(sender, before, to, message)?;
+    ) -> CheckResult {
+        let [before, _] = self.known(sender).step_times;
+        check_leader_stickiness(sender, before, to, message)?;
         self.disks.check_claims(sender, to, message)
     }
 
-    fn known(&mut self, replica: &Consensus<C>) -> &mut Known {
-        &mut self.replicas[usize::from(replica.members().own().0)]
+    fn known(&mut self, replica: &Consensus<C>) -> &mut ReplicaState {
+        &mut self.replicas[usize::from(replica.members().own_id().0)]
     }
 
     /// Checks that a replica votes at most once in a term, and that its term never decreases.
-    fn check_vote(&mut self, replica: &Consensus<C>) -> Checked {
-        let (id, term, vote) = (replica.members().own(), replica.term(), replica.voted_for());
+    fn check_vote(&mut self, replica: &Consensus<C>) -> CheckResult {
+        let (id, term, vote) = (
+            replica.members().own_id(),
+            replica.term(),
+            replica.voted_for(),
+        );
         let known = self.known(replica);
         let (before, voted) = (known.term, known.vote);
         (known.term, known.vote) = (term, vote);
@@ -205,27 +209,27 @@ impl<C: Command> Raft<C> {
 
     /// Updates the checker's copy of a replica's log. Also checks Raft's log matching property: if two logs have an
     /// entry with the same index and term, they are identical up to that entry.
-    fn follow_log(&mut self, replica: &Consensus<C>) -> Checked {
+    fn follow_log(&mut self, replica: &Consensus<C>) -> CheckResult {
         let base = replica.log().base().index;
-        let known = &mut self.replicas[usize::from(replica.members().own().0)];
+        let known = &mut self.replicas[usize::from(replica.members().own_id().0)];
         self.compactions += u64::from(std::mem::replace(&mut known.base, base) < base);
         if !known.mirror.holds_base(replica.log()) {
             self.check_installed(replica)?;
         }
-        let known = &mut self.replicas[usize::from(replica.members().own().0)];
-        let followed = known.mirror.follow(replica.log(), &mut self.entries);
+        let known = &mut self.replicas[usize::from(replica.members().own_id().0)];
+        let followed = known.mirror.update(replica.log(), &mut self.entries);
         followed.or_else(|id| {
             let what = format!(
                 "{}'s log differs from another's at or before {id}",
-                replica.members().own()
+                replica.members().own_id()
             );
             broken("log matching", what)
         })
     }
 
     /// Checks that a snapshot that a replica has installed ends at a committed entry.
-    fn check_installed(&mut self, replica: &Consensus<C>) -> Checked {
-        let (id, base) = (replica.members().own(), replica.log().base());
+    fn check_installed(&mut self, replica: &Consensus<C>) -> CheckResult {
+        let (id, base) = (replica.members().own_id(), replica.log().base());
         let covered = self.committed.get(..base.index.0 as usize);
         let Some(covered) = covered.filter(|it| it.last().map(|last| last.0) == Some(base.term))
         else {
@@ -239,8 +243,8 @@ impl<C: Command> Raft<C> {
         Ok(())
     }
 
-    fn check_leader(&mut self, replica: &Consensus<C>) -> Checked {
-        let (id, term) = (replica.members().own(), replica.term());
+    fn check_leader(&mut self, replica: &Consensus<C>) -> CheckResult {
+        let (id, term) = (replica.members().own_id(), replica.term());
         if replica.role() != RoleName::Leader {
             self.known(replica).leading = None;
             return Ok(());
@@ -268,7 +272,7 @@ impl<C: Command> Raft<C> {
         let committed = self.committed.last().copied();
         let through = Index(self.committed.len() as u64);
         let lacking = committed.is_some() && self.known(replica).mirror.at(through) != committed;
-        if lacking && term > self.committing_term {
+        if lacking && term > self.last_commit_term {
             return broken(
                 "leader completeness",
                 format!(
@@ -282,17 +286,17 @@ impl<C: Command> Raft<C> {
     /// Checks that each follower's log really matches the leader's up to `matchIndex`.
     ///
     /// Skips followers that have lost their stored state or moved to a later term, because their logs may have changed.
-    fn check_receipts(&self, leader: &Consensus<C>) -> Checked {
-        let own = &self.replicas[usize::from(leader.members().own().0)].mirror;
-        for (peer, matched) in leader.matched() {
+    fn check_receipts(&self, leader: &Consensus<C>) -> CheckResult {
+        let own = &self.replicas[usize::from(leader.members().own_id().0)].mirror;
+        for (peer, matched) in leader.match_indices() {
             let follower = &self.replicas[usize::from(peer.0)];
             let is_wrong = match follower.term.cmp(&leader.term()) {
                 std::cmp::Ordering::Less => true,
                 std::cmp::Ordering::Equal => follower.mirror.at(matched) != own.at(matched),
                 std::cmp::Ordering::Greater => false,
             };
-            if is_wrong && matched > Index::ZERO && !follower.has_forgotten {
-                let id = leader.members().own();
+            if is_wrong && matched > Index::ZERO && !follower.has_lost_state {
+                let id = leader.members().own_id();
                 return broken(
                     "receipts are true",
                     format!("{id} takes {peer} to hold its log through {matched}, but it does not"),
@@ -304,8 +308,8 @@ impl<C: Command> Raft<C> {
 
     /// Checks state machine safety: all replicas commit the same entries. In addition, the commit index never
     /// decreases, and only committed entries are applied.
-    fn check_commit(&mut self, replica: &Consensus<C>, applied: Index) -> Checked {
-        let (id, commit) = (replica.members().own(), replica.log().commit());
+    fn check_commit(&mut self, replica: &Consensus<C>, applied: Index) -> CheckResult {
+        let (id, commit) = (replica.members().own_id(), replica.log().commit_index());
         let known = &mut self.replicas[usize::from(id.0)];
         if commit < known.commit || applied < known.applied || applied > commit {
             return broken(
@@ -334,7 +338,7 @@ impl<C: Command> Raft<C> {
             _ => self.committed.get(both.0 as usize - 1).copied(),
         };
         if expected != known.mirror.at(both) {
-            let term = |it: Option<(Term, Chain)>| it.map_or(Term(0), |(term, _)| term);
+            let term = |it: Option<(Term, PrefixId)>| it.map_or(Term(0), |(term, _)| term);
             return broken(
                 "state machine safety",
                 format!(
@@ -358,7 +362,7 @@ impl<C: Command> Raft<C> {
         }
         // Record the term even if this replica is a follower: the last follower on a route commits an entry before the
         // leader does.
-        self.committing_term = self.committing_term.max(own.0);
+        self.last_commit_term = self.last_commit_term.max(own.0);
         if commit > through {
             self.check_quorum(replica, at)?;
         }
@@ -368,10 +372,10 @@ impl<C: Command> Raft<C> {
     /// Checks lease safety: while a replica's lease is valid by its own clock, no leader of a later term may commit.
     ///
     /// The rule applies even if the lease holder is paused or has crashed, because the other replicas cannot know that.
-    fn check_leases(&self, time: Duration) -> Checked {
+    fn check_leases(&self, time: Duration) -> CheckResult {
         for (number, known) in self.replicas.iter().enumerate() {
             if let (Some((led, _)), Some(end)) = (known.leading, known.lease_end)
-                && led < self.committing_term
+                && led < self.last_commit_term
                 && time < end
             {
                 let left = (end - time).as_secs_f64() * 1e3;
@@ -380,7 +384,7 @@ impl<C: Command> Raft<C> {
                     "lease",
                     format!(
                         "{id} has a lease of term {led} for another {left:.3} ms, but {}",
-                        self.last_commit()
+                        self.describe_last_commit()
                     ),
                 );
             }
@@ -389,8 +393,8 @@ impl<C: Command> Raft<C> {
     }
 
     /// Describes the latest commit for an error report: which leader committed, and what.
-    pub(super) fn last_commit(&self) -> String {
-        let (term, through) = (self.committing_term, self.committed());
+    pub(super) fn describe_last_commit(&self) -> String {
+        let (term, through) = (self.last_commit_term, self.committed());
         let leader = match self.leaders.get(&term) {
             Some(leader) => format!("{leader}, the leader of term {term},"),
             None => format!("a leader of term {term}"),
@@ -409,7 +413,7 @@ impl<C: Command> Raft<C> {
     /// The record of overwritten entries is left out. That record could only catch a leader that writes two different
     /// entries at one index, and a separate check already ensures that leaders only append.
     pub fn fingerprint(&self, hasher: &mut impl Hasher) {
-        let Raft {
+        let RaftChecker {
             // Not hashed: this is a copy of the replicas' state, which the model checker already hashes.
             replicas: _,
             leaders,
@@ -417,8 +421,8 @@ impl<C: Command> Raft<C> {
             entries: _,
             committed,
             // Not hashed: this can be derived from `committed`.
-            configured: _,
-            committing_term,
+            configuration_indices: _,
+            last_commit_term,
             disks,
             // The values of these fields do not affect later checks.
             compactions: _,
@@ -426,7 +430,7 @@ impl<C: Command> Raft<C> {
             name: _,
         } = self;
         disks.fingerprint(hasher);
-        (leaders, committing_term, committed.len()).hash(hasher);
+        (leaders, last_commit_term, committed.len()).hash(hasher);
         // Hashing the terms is enough, because an entry's index and term determine its content.
         for (term, _) in committed {
             term.hash(hasher);
@@ -436,12 +440,12 @@ impl<C: Command> Raft<C> {
 
 /// Checks that `sender` does not grant a pre-vote shortly after hearing from a leader. Such a pre-vote could help to
 /// depose a working leader. `before` is the time of the sender's previous step.
-fn check_loyalty<C: Command>(
+fn check_leader_stickiness<C: Command>(
     sender: &Consensus<C>,
     before: Time,
     candidate: Id,
     message: &Message<C>,
-) -> Checked {
+) -> CheckResult {
     let heard_ago = sender.leader_heard_ago();
     let limit = sender.options().timing.suspected_stickiness;
     // Ignore a message from the leader that arrived in this same step: the replica may have granted the pre-vote before
@@ -453,7 +457,7 @@ fn check_loyalty<C: Command>(
             "no pre-vote against a leader that is heard",
             format!(
                 "{} is for {candidate}, having heard the leader {heard_ago:?} ago",
-                sender.members().own()
+                sender.members().own_id()
             ),
         ),
         _ => Ok(()),

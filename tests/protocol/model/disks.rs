@@ -7,38 +7,38 @@ use leasekv::consensus::mistakes::Mistake;
 use leasekv::id::Id;
 use leasekv::replica::Options;
 
-use super::bounded::Bounded;
+use super::bounded::BoundedModel;
 use super::event::Event;
-use super::options::{TICK, coarse, leased, stable};
-use super::scenes::three::{just_leased, leased_by_one_that_restarted, led};
-use super::{check, check_widely, find};
+use super::options::{TICK, coarse, leased, with_disks};
+use super::scenes::three::{just_leased, leased_by_one_that_restarted, with_leader};
+use super::{check, check_widely, expect_violation};
 
 /// Gives each replica a disk and, if `mistake` is set, a deliberate bug.
-fn with_disks(mut options: Options, mistake: Option<Mistake>) -> Options {
+fn options_with(mut options: Options, mistake: Option<Mistake>) -> Options {
     options.consensus.mistake = mistake;
-    stable(options)
+    with_disks(options)
 }
 
 /// A model check in which a replica crashes during an election, before or after its vote is durable.
-fn voting(mistake: Option<Mistake>) -> Bounded {
-    Bounded {
+fn voting(mistake: Option<Mistake>) -> BoundedModel {
+    BoundedModel {
         must_happen: vec![Event::Elected, Event::LostUnsynced],
-        last_term: 3,
-        entries: 3,
-        timeouts: 2,
+        max_term: 3,
+        max_entries: 3,
+        max_timeouts: 2,
         active: vec![Id(0), Id(1), Id(2)],
-        crash: vec![Id(0), Id(1), Id(2)],
-        most_crashes: 1,
-        ..Bounded::from(vec![
-            led(&with_disks(coarse(), mistake), false).with_slow_disks(&[0, 1, 2]),
+        may_crash: vec![Id(0), Id(1), Id(2)],
+        max_crashes: 1,
+        ..BoundedModel::from(vec![
+            with_leader(&options_with(coarse(), mistake), false).with_slow_disks(&[0, 1, 2]),
         ])
     }
 }
 
 /// A model check in which the leader has a slow disk, so a put can be committed by the followers' copies alone. The
 /// leader crashes before or after its own copy is durable.
-fn leading(mistake: Option<Mistake>) -> Bounded {
-    Bounded {
+fn leading(mistake: Option<Mistake>) -> BoundedModel {
+    BoundedModel {
         must_happen: vec![
             Event::Elected,
             Event::StoredOnRoute,
@@ -47,27 +47,29 @@ fn leading(mistake: Option<Mistake>) -> Bounded {
             Event::CommittedBeforeLeader,
             Event::CommittedInherited,
         ],
-        last_term: 3,
-        entries: 3,
-        timeouts: 2,
+        max_term: 3,
+        max_entries: 3,
+        max_timeouts: 2,
         active: vec![Id(0), Id(2)],
-        ask_leaders: true,
-        puts: 1,
-        crash: vec![Id(0)],
-        most_crashes: 1,
-        ..Bounded::from(vec![
-            led(&with_disks(coarse(), mistake), false).with_slow_disks(&[0]),
+        only_leaders_get_requests: true,
+        max_puts: 1,
+        may_crash: vec![Id(0)],
+        max_crashes: 1,
+        ..BoundedModel::from(vec![
+            with_leader(&options_with(coarse(), mistake), false).with_slow_disks(&[0]),
         ])
     }
 }
 
 /// A model check in which a follower receives a put and then crashes, with or without having synced it.
-fn following(mistake: Option<Mistake>) -> Bounded {
-    Bounded {
+fn following(mistake: Option<Mistake>) -> BoundedModel {
+    BoundedModel {
         must_happen: vec![Event::Elected, Event::Stored, Event::LostUnsynced],
-        crash: vec![Id(1)],
-        ..Bounded {
-            scenes: vec![led(&with_disks(coarse(), mistake), false).with_slow_disks(&[1])],
+        may_crash: vec![Id(1)],
+        ..BoundedModel {
+            scenes: vec![
+                with_leader(&options_with(coarse(), mistake), false).with_slow_disks(&[1]),
+            ],
             ..leading(mistake)
         }
     }
@@ -75,25 +77,25 @@ fn following(mistake: Option<Mistake>) -> Bounded {
 
 /// A model check in which a leader is deposed while it holds a lease. It covers restarts of the leader, and of the
 /// follower whose acknowledgement granted the lease. Clocks do not drift.
-fn leasing(mistake: Option<Mistake>) -> Bounded {
-    let options = with_disks(leased(), mistake);
-    Bounded {
+fn leasing(mistake: Option<Mistake>) -> BoundedModel {
+    let options = options_with(leased(), mistake);
+    BoundedModel {
         must_happen: vec![
             Event::Read,
             Event::ReadFromDeposed,
             Event::LeaderRestarted,
             Event::Elected,
         ],
-        last_term: 3,
-        entries: 4,
-        timeouts: 1,
+        max_term: 3,
+        max_entries: 4,
+        max_timeouts: 1,
         active: vec![Id(0), Id(1)],
-        ask_leaders: true,
-        gets: 1,
-        time: 2 * TICK,
-        crash: vec![Id(0)],
-        most_crashes: 1,
-        ..Bounded::from(vec![
+        only_leaders_get_requests: true,
+        max_gets: 1,
+        max_time: 2 * TICK,
+        may_crash: vec![Id(0)],
+        max_crashes: 1,
+        ..BoundedModel::from(vec![
             just_leased(&options),
             leased_by_one_that_restarted(&options),
         ])
@@ -124,42 +126,42 @@ fn a_lease_is_safe_though_replicas_restart() {
 fn mistakes_about_disks_are_found() {
     const EARLY: &str = "nothing is claimed before it is durable";
     const LOST: &str = "a quorum holds what is committed";
-    find("votes", voting(Some(Mistake::VoteBeforeSync)), EARLY);
-    find(
+    expect_violation("votes", voting(Some(Mistake::VoteBeforeSync)), EARLY);
+    expect_violation(
         "receipts",
         following(Some(Mistake::ReceiptBeforeSync)),
         EARLY,
     );
-    find(
+    expect_violation(
         "commits",
         leading(Some(Mistake::LeaderCountsUnsynced)),
         LOST,
     );
-    find(
+    expect_violation(
         "restarts",
         leasing(Some(Mistake::LeaseSurvivesRestart)),
         LOST,
     );
-    find("ages", leasing(Some(Mistake::RestoredTooOld)), "lease");
+    expect_violation("ages", leasing(Some(Mistake::RestoredTooOld)), "lease");
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn crashes_do_no_harm_widely() {
     let wide = |name, bounded| check_widely(name, bounded);
-    let both = |bounded: Bounded| Bounded {
-        most_crashes: 2,
-        crash: vec![Id(0), Id(1)],
+    let both = |bounded: BoundedModel| BoundedModel {
+        max_crashes: 2,
+        may_crash: vec![Id(0), Id(1)],
         ..bounded
     };
     wide("disks, voting", both(voting(None)));
     wide("disks, leading", both(leading(None)));
     wide("disks, following", both(following(None)));
     wide("disks, leasing", both(leasing(None)));
-    let slow = led(&stable(coarse()), false).with_slow_disks(&[0, 1, 2]);
+    let slow = with_leader(&with_disks(coarse()), false).with_slow_disks(&[0, 1, 2]);
     wide(
         "disks, all slow",
-        Bounded {
+        BoundedModel {
             scenes: vec![slow],
             ..both(leading(None))
         },

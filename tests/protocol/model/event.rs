@@ -11,7 +11,7 @@ use leasekv::consensus::{Body, Index, RoleName};
 use leasekv::kv::{Command, Outcome};
 use leasekv::replica::{Output, View};
 
-use super::state::{State, number, puts};
+use super::state::{State, puts, request_number};
 
 /// Something notable that happens during one step of the model checker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,9 +66,9 @@ pub(crate) enum Event {
 }
 
 #[derive(Default)]
-pub(crate) struct Seen(Mutex<BTreeMap<Event, usize>>);
+pub(crate) struct EventCounts(Mutex<BTreeMap<Event, usize>>);
 
-impl Seen {
+impl EventCounts {
     pub(crate) fn note(&self, events: &[Event]) {
         if events.is_empty() {
             return;
@@ -85,14 +85,14 @@ impl Seen {
     }
 }
 
-impl fmt::Debug for Seen {
+impl fmt::Debug for EventCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.lock().expect("nobody panics with it").fmt(f)
     }
 }
 
 /// Compares a replica before and after a step of the model checker, and calls `note` for each event that occurred.
-pub(crate) fn in_step(
+pub(crate) fn detect_events(
     before: &State,
     after: &View<'_>,
     outputs: &[Output],
@@ -105,35 +105,36 @@ pub(crate) fn in_step(
         note(Event::Elected);
     }
     let others = || before.views().filter(move |view| view.id() != id);
-    let is_first =
-        after.commit() > past.commit() && others().all(|view| view.commit() < after.commit());
+    let is_first = after.commit_index() > past.commit_index()
+        && others().all(|view| view.commit_index() < after.commit_index());
     if is_first && !leads {
         note(Event::CommittedOnRoute);
     }
-    let is_behind =
-        |view: View<'_>| view.role() == RoleName::Leader && view.log().durable() < after.commit();
+    let is_behind = |view: View<'_>| {
+        view.role() == RoleName::Leader && view.log().durable_index() < after.commit_index()
+    };
     if is_first && others().any(is_behind) {
         note(Event::CommittedBeforeLeader);
     }
-    let news = |index: Index| index > past.commit() && index <= after.commit();
+    let news = |index: Index| index > past.commit_index() && index <= after.commit_index();
     for (index, put) in puts(after).filter(|(index, _)| news(*index)) {
         let term = after.entry(index).expect("a put is there").term;
         if is_first && term < after.term() {
             note(Event::CommittedInherited);
         }
         let applied = after.service().applied();
-        if put.answerer == id && after.consensus().is_current() && applied < index {
+        if put.answerer == id && after.consensus().has_reached_leader_commit() && applied < index {
             note(Event::Waits);
         }
     }
     let applies =
         |index: Index| index > past.service().applied() && index <= after.service().applied();
-    let is_told = |mid: &str| {
+    let is_answered = |mid: &str| {
         let mut answers = outputs.iter();
         answers.any(|output| matches!(output, Output::Answer(answer) if answer.mid == mid))
     };
     for (_, put) in puts(after).filter(|(index, _)| applies(*index)) {
-        if put.answerer == id && !is_told(&put.mid) {
+        if put.answerer == id && !is_answered(&put.mid) {
             note(Event::KeptQuiet);
         }
     }
@@ -151,17 +152,17 @@ pub(crate) fn in_step(
     }
     for output in outputs {
         match output {
-            Output::Send { letter, .. } => match &letter.message.body {
+            Output::Send { peer_message, .. } => match &peer_message.message.body {
                 Body::Append(append) if !leads && !append.entries.is_empty() => {
                     note(Event::Relayed)
                 }
-                Body::AppendResponse(_) if before.lives(id) > 1 => note(Event::Returned),
+                Body::AppendResponse(_) if before.starts(id) > 1 => note(Event::Returned),
                 _ => {}
             },
             Output::Answer(answer) => match &answer.outcome {
                 Outcome::Stored => {
                     note(Event::Stored);
-                    if before.past.is_stored(number(&answer.mid)) {
+                    if before.history.is_stored(request_number(&answer.mid)) {
                         note(Event::StoredTwice);
                     }
                     let mut puts = puts(after);
@@ -174,14 +175,16 @@ pub(crate) fn in_step(
                 }
                 Outcome::Value(_) => {
                     note(Event::Read);
-                    let is_deposed = |view: View<'_>| {
+                    let is_newer_leader = |view: View<'_>| {
                         view.role() == RoleName::Leader && view.term() > after.term()
                     };
-                    if others().any(is_deposed) {
+                    if others().any(is_newer_leader) {
                         note(Event::ReadFromDeposed);
                     }
                 }
-                Outcome::Redirect if after.service().owed() < past.service().owed() => {
+                Outcome::Redirect
+                    if after.service().pending_proposals() < past.service().pending_proposals() =>
+                {
                     note(Event::Overwritten);
                 }
                 Outcome::Redirect | Outcome::Fail => {}
@@ -194,5 +197,5 @@ fn take_overs<'a>(view: &View<'a>) -> impl Iterator<Item = Index> + use<'a> {
     let entries = view.entries().enumerate();
     entries
         .filter(|(_, entry)| matches!(entry.command(), Some(Command::TakeOver(_))))
-        .map(|(place, _)| Index(place as u64 + 1))
+        .map(|(position, _)| Index(position as u64 + 1))
 }

@@ -8,11 +8,11 @@
 
 use leasekv::id::Id;
 
-use super::bounded::Bounded;
+use super::bounded::BoundedModel;
 use super::event::Event;
-use super::options::{batched, coarse, patient};
+use super::options::{batched, coarse, slow_take_over};
 use super::scenes::five::{
-    Reached, answerer_absent, contested, led, taking_over, two_answerers_absent,
+    Reached, answerer_absent, contested, taking_over, two_answerers_absent, with_leader,
 };
 use super::state::State;
 use super::{check, check_widely};
@@ -30,14 +30,14 @@ fn electorates(sizes: std::ops::RangeInclusive<usize>) -> Vec<Vec<Id>> {
     sets.filter(|set| sizes.contains(&set.len())).collect()
 }
 
-fn bounded(scenes: Vec<State>) -> Bounded {
-    Bounded {
+fn bounded(scenes: Vec<State>) -> BoundedModel {
+    BoundedModel {
         active: ids(&[0, 1, 2, 3, 4]),
         only_leaders_act: true,
-        ask_leaders: true,
+        only_leaders_get_requests: true,
         // In an election, any 2 to 4 replicas respond to the candidate, and the rest stay silent.
         electorates: electorates(2..=4),
-        ..Bounded::from(scenes)
+        ..BoundedModel::from(scenes)
     }
 }
 
@@ -46,8 +46,8 @@ fn bounded(scenes: Vec<State>) -> Bounded {
 ///
 /// The put and the response to the leader may be lost or delayed at any hop, and replica 0 may be cut off at any time.
 /// Replica 1, 2 or 3 may be elected; replica 4 is left out because it is equivalent to 3.
-fn route() -> Bounded {
-    Bounded {
+fn route() -> BoundedModel {
+    BoundedModel {
         must_happen: vec![
             Event::Relayed,
             Event::CommittedOnRoute,
@@ -56,13 +56,13 @@ fn route() -> Bounded {
             Event::TookOver,
             Event::Overwritten,
         ],
-        last_term: 2,
-        timeouts: 1,
-        puts: 1,
-        elections: 1,
+        max_term: 2,
+        max_timeouts: 1,
+        max_puts: 1,
+        max_elections: 1,
         candidates: ids(&[1, 2, 3]),
-        leave: ids(&[0]),
-        ..bounded(vec![led(&batched())])
+        may_disconnect: ids(&[0]),
+        ..bounded(vec![with_leader(&batched())])
     }
 }
 
@@ -70,8 +70,8 @@ fn route() -> Bounded {
 /// The other replicas notice the loss and ignore that follower, but its earlier messages may still arrive.
 ///
 /// Only replica 1 can be elected, and only with exactly three votes.
-fn forgotten_on_route() -> Bounded {
-    Bounded {
+fn wiped_on_route() -> BoundedModel {
+    BoundedModel {
         must_happen: vec![
             Event::Forgot,
             Event::StoredOnRoute,
@@ -81,16 +81,16 @@ fn forgotten_on_route() -> Bounded {
         ],
         candidates: ids(&[1]),
         electorates: electorates(2..=2),
-        forget: ids(&[1, 2]),
-        most_forgotten: 1,
+        may_wipe: ids(&[1, 2]),
+        max_wipes: 1,
         ..route()
     }
 }
 
 /// Follower 2 is cut off while it has the job of answering a put's client. Leader 1 appends an entry to take over that
 /// job. At any point, follower 2 may reconnect and leader 1 may fail. Replica 0 stays down throughout.
-fn answerer_returns() -> Bounded {
-    Bounded {
+fn answerer_returns() -> BoundedModel {
+    BoundedModel {
         must_happen: vec![
             Event::TookOver,
             Event::StoredByAnother,
@@ -99,12 +99,12 @@ fn answerer_returns() -> Bounded {
             Event::KeptQuiet,
             Event::LostTakeOver,
         ],
-        last_term: 3,
-        timeouts: 2,
-        elections: 1,
+        max_term: 3,
+        max_timeouts: 2,
+        max_elections: 1,
         candidates: ids(&[2, 3]),
-        leave: ids(&[1]),
-        come_back: ids(&[2]),
+        may_disconnect: ids(&[1]),
+        may_reconnect: ids(&[2]),
         ..bounded(vec![
             answerer_absent(&batched(), Reached::First),
             answerer_absent(&batched(), Reached::Last),
@@ -114,9 +114,9 @@ fn answerer_returns() -> Bounded {
 
 /// Two puts from different terms are pending. Followers 2 and 4 each have the job of answering one, but are cut off.
 /// They may reconnect in any order.
-fn two_answerers_return() -> Bounded {
+fn two_answerers_return() -> BoundedModel {
     let scene = |first, second| two_answerers_absent(&batched(), first, second);
-    Bounded {
+    BoundedModel {
         must_happen: vec![
             Event::TookOver,
             Event::StoredByAnother,
@@ -124,12 +124,12 @@ fn two_answerers_return() -> Bounded {
             Event::Waits,
             Event::KeptQuiet,
         ],
-        last_term: 3,
-        timeouts: 1,
-        elections: 1,
+        max_term: 3,
+        max_timeouts: 1,
+        max_elections: 1,
         candidates: ids(&[2, 3]),
-        leave: ids(&[1]),
-        come_back: ids(&[2, 4]),
+        may_disconnect: ids(&[1]),
+        may_reconnect: ids(&[2, 4]),
         ..bounded(vec![
             scene(Reached::First, Reached::First),
             scene(Reached::First, Reached::Last),
@@ -141,34 +141,38 @@ fn two_answerers_return() -> Bounded {
 
 /// Follower 2 is cut off while it has the job of answering a put's client. Later, follower 2 reconnects and is elected
 /// leader. It may fail again before committing anything.
-fn absent_answerer_leads() -> Bounded {
-    let scene = |reached| answerer_absent(&batched(), reached).returned(0).begin();
-    Bounded {
+fn absent_answerer_leads() -> BoundedModel {
+    let scene = |reached| {
+        answerer_absent(&batched(), reached)
+            .reconnect(0)
+            .into_scene()
+    };
+    BoundedModel {
         must_happen: vec![Event::TookOver, Event::StoredByAnother, Event::KeptQuiet],
-        last_term: 4,
-        timeouts: 1,
-        elections: 2,
+        max_term: 4,
+        max_timeouts: 1,
+        max_elections: 2,
         candidates: ids(&[2, 3]),
         electorates: electorates(2..=2),
-        leave: ids(&[1, 2]),
-        come_back: ids(&[2]),
+        may_disconnect: ids(&[1, 2]),
+        may_reconnect: ids(&[2]),
         ..bounded(vec![scene(Reached::First), scene(Reached::Last)])
     }
 }
 
 /// A follower is cut off while it has the job of answering a put's client. The leader appends an entry to take over
 /// that job, but fails before the entry reaches a majority. The next leader may overwrite the entry.
-fn take_over_is_overwritten() -> Bounded {
+fn take_over_is_overwritten() -> BoundedModel {
     let scene = |reached, hops| taking_over(&batched(), reached, hops);
-    Bounded {
+    BoundedModel {
         must_happen: vec![Event::LostTakeOver, Event::StoredTwice],
-        last_term: 3,
-        timeouts: 1,
-        elections: 1,
+        max_term: 3,
+        max_timeouts: 1,
+        max_elections: 1,
         candidates: ids(&[3, 4]),
         electorates: electorates(2..=2),
-        leave: ids(&[1]),
-        come_back: ids(&[1, 2]),
+        may_disconnect: ids(&[1]),
+        may_reconnect: ids(&[1, 2]),
         ..bounded(vec![
             scene(Reached::First, 0),
             scene(Reached::First, 1),
@@ -180,16 +184,16 @@ fn take_over_is_overwritten() -> Bounded {
 
 /// Figure 8 of the Raft paper: an entry from an earlier term reaches a majority, but can still be overwritten. Here the
 /// followers forward that entry to each other.
-fn contest() -> Bounded {
-    Bounded {
+fn contest() -> BoundedModel {
+    BoundedModel {
         must_happen: vec![
             Event::CommittedOnRoute,
             Event::CommittedInherited,
             Event::Overwritten,
         ],
-        last_term: 5,
-        timeouts: 2,
-        elections: 1,
+        max_term: 5,
+        max_timeouts: 2,
+        max_elections: 1,
         candidates: ids(&[4]),
         electorates: electorates(2..=2),
         ..bounded(vec![contested(&batched())])
@@ -203,7 +207,7 @@ fn a_put_is_safe_along_its_route() {
 
 #[test]
 fn a_put_is_safe_though_its_route_forgets() {
-    check("route forgets", forgotten_on_route());
+    check("route forgets", wiped_on_route());
 }
 
 #[test]
@@ -235,23 +239,26 @@ fn a_contest_with_routes_is_safe() {
 #[ignore = "takes minutes"]
 fn a_put_is_safe_along_its_route_widely() {
     let wide = |bounded| check_widely("route", bounded);
-    wide(Bounded {
-        timeouts: 2,
+    wide(BoundedModel {
+        max_timeouts: 2,
         ..route()
     });
-    wide(Bounded {
-        in_flight: 2,
+    wide(BoundedModel {
+        max_in_flight: 2,
         electorates: electorates(2..=2),
         ..route()
     });
-    wide(Bounded {
-        scenes: vec![led(&coarse())],
-        timeouts: 2,
+    wide(BoundedModel {
+        scenes: vec![with_leader(&coarse())],
+        max_timeouts: 2,
         ..route()
     });
-    wide(Bounded { puts: 2, ..route() });
-    wide(Bounded {
-        duplicates: 1,
+    wide(BoundedModel {
+        max_puts: 2,
+        ..route()
+    });
+    wide(BoundedModel {
+        max_duplicates: 1,
         ..route()
     });
 }
@@ -260,18 +267,18 @@ fn a_put_is_safe_along_its_route_widely() {
 #[ignore = "takes minutes"]
 fn a_put_is_safe_though_its_route_forgets_widely() {
     let wide = |bounded| check_widely("route forgets", bounded);
-    wide(Bounded {
+    wide(BoundedModel {
         candidates: ids(&[1, 2, 3]),
         electorates: electorates(2..=4),
-        ..forgotten_on_route()
+        ..wiped_on_route()
     });
-    wide(Bounded {
-        timeouts: 2,
-        ..forgotten_on_route()
+    wide(BoundedModel {
+        max_timeouts: 2,
+        ..wiped_on_route()
     });
-    wide(Bounded {
-        most_forgotten: 2,
-        ..forgotten_on_route()
+    wide(BoundedModel {
+        max_wipes: 2,
+        ..wiped_on_route()
     });
 }
 
@@ -279,24 +286,24 @@ fn a_put_is_safe_though_its_route_forgets_widely() {
 #[ignore = "takes minutes"]
 fn an_answerer_returns_safely_widely() {
     let wide = |bounded| check_widely("answerer returns", bounded);
-    wide(Bounded {
-        timeouts: 3,
+    wide(BoundedModel {
+        max_timeouts: 3,
         ..answerer_returns()
     });
-    wide(Bounded {
-        in_flight: 2,
+    wide(BoundedModel {
+        max_in_flight: 2,
         ..answerer_returns()
     });
-    wide(Bounded {
-        elections: 2,
-        last_term: 4,
+    wide(BoundedModel {
+        max_elections: 2,
+        max_term: 4,
         ..answerer_returns()
     });
-    let scene = |reached| answerer_absent(&patient(), reached);
+    let scene = |reached| answerer_absent(&slow_take_over(), reached);
     let scenes = vec![scene(Reached::First), scene(Reached::Last)];
-    wide(Bounded {
+    wide(BoundedModel {
         scenes,
-        timeouts: 3,
+        max_timeouts: 3,
         ..answerer_returns()
     });
 }
@@ -305,17 +312,17 @@ fn an_answerer_returns_safely_widely() {
 #[ignore = "takes minutes"]
 fn two_answerers_return_safely_widely() {
     let wide = |bounded| check_widely("two answerers return", bounded);
-    wide(Bounded {
-        timeouts: 2,
+    wide(BoundedModel {
+        max_timeouts: 2,
         ..two_answerers_return()
     });
-    wide(Bounded {
-        in_flight: 2,
+    wide(BoundedModel {
+        max_in_flight: 2,
         ..two_answerers_return()
     });
-    wide(Bounded {
-        elections: 2,
-        last_term: 4,
+    wide(BoundedModel {
+        max_elections: 2,
+        max_term: 4,
         ..two_answerers_return()
     });
 }
@@ -324,15 +331,15 @@ fn two_answerers_return_safely_widely() {
 #[ignore = "takes minutes"]
 fn an_absent_answerer_leads_safely_widely() {
     let wide = |bounded| check_widely("absent answerer leads", bounded);
-    wide(Bounded {
-        timeouts: 2,
+    wide(BoundedModel {
+        max_timeouts: 2,
         ..absent_answerer_leads()
     });
-    wide(Bounded {
-        in_flight: 2,
+    wide(BoundedModel {
+        max_in_flight: 2,
         ..absent_answerer_leads()
     });
-    wide(Bounded {
+    wide(BoundedModel {
         electorates: electorates(2..=4),
         ..absent_answerer_leads()
     });
@@ -342,17 +349,17 @@ fn an_absent_answerer_leads_safely_widely() {
 #[ignore = "takes minutes"]
 fn a_take_over_is_overwritten_safely_widely() {
     let wide = |bounded| check_widely("take-over overwritten", bounded);
-    wide(Bounded {
-        timeouts: 2,
+    wide(BoundedModel {
+        max_timeouts: 2,
         ..take_over_is_overwritten()
     });
-    wide(Bounded {
-        in_flight: 2,
+    wide(BoundedModel {
+        max_in_flight: 2,
         ..take_over_is_overwritten()
     });
-    wide(Bounded {
-        elections: 2,
-        last_term: 4,
+    wide(BoundedModel {
+        max_elections: 2,
+        max_term: 4,
         ..take_over_is_overwritten()
     });
 }
@@ -361,20 +368,20 @@ fn a_take_over_is_overwritten_safely_widely() {
 #[ignore = "takes minutes"]
 fn a_contest_with_routes_is_safe_widely() {
     let wide = |bounded| check_widely("contest with routes", bounded);
-    let all = || Bounded {
+    let all = || BoundedModel {
         candidates: ids(&[1, 3, 4]),
-        leave: ids(&[0]),
+        may_disconnect: ids(&[0]),
         ..contest()
     };
     wide(all());
-    wide(Bounded {
-        timeouts: 1,
-        elections: 2,
+    wide(BoundedModel {
+        max_timeouts: 1,
+        max_elections: 2,
         ..all()
     });
-    wide(Bounded {
-        timeouts: 1,
-        in_flight: 2,
+    wide(BoundedModel {
+        max_timeouts: 1,
+        max_in_flight: 2,
         ..all()
     });
 }

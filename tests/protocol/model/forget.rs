@@ -9,44 +9,44 @@
 
 use leasekv::id::Id;
 
-use super::bounded::Bounded;
+use super::bounded::BoundedModel;
 use super::event::Event;
 use super::options::coarse;
-use super::scenes::three::{beginning, stored};
-use super::{check, check_widely, find};
+use super::scenes::three::{beginning, with_committed_put};
+use super::{check, check_widely, expect_violation};
 
-fn forgotten() -> Bounded {
-    Bounded {
-        last_term: 3,
-        entries: 4,
-        timeouts: 2,
-        forget: vec![Id(1)],
-        most_forgotten: 1,
-        ..Bounded::from(Vec::new())
+fn wipe_limits() -> BoundedModel {
+    BoundedModel {
+        max_term: 3,
+        max_entries: 4,
+        max_timeouts: 2,
+        may_wipe: vec![Id(1)],
+        max_wipes: 1,
+        ..BoundedModel::from(Vec::new())
     }
 }
 
 /// A scenario in which any replica may time out or be wiped. All replicas have heard from each other before, so they
 /// can recognize a wiped peer and ignore its messages.
-fn introduced() -> Bounded {
-    Bounded {
-        scenes: vec![stored(&coarse(), true)],
+fn introduced() -> BoundedModel {
+    BoundedModel {
+        scenes: vec![with_committed_put(&coarse(), true)],
         must_happen: vec![Event::Forgot, Event::Elected],
         active: vec![Id(0), Id(1), Id(2)],
-        forget: vec![Id(0), Id(1), Id(2)],
-        ..forgotten()
+        may_wipe: vec![Id(0), Id(1), Id(2)],
+        ..wipe_limits()
     }
 }
 
 /// A scenario in which replica 1 is wiped and never campaigns. Replica 2 had not heard from replica 1 before, and so
 /// cannot notice the wipe. Safety depends on replica 1 refusing to vote until it has caught up.
-fn not_introduced() -> Bounded {
-    Bounded {
-        scenes: vec![stored(&coarse(), false)],
+fn not_introduced() -> BoundedModel {
+    BoundedModel {
+        scenes: vec![with_committed_put(&coarse(), false)],
         must_happen: vec![Event::Forgot, Event::Elected],
         active: vec![Id(0), Id(2)],
-        timeouts: 3,
-        ..forgotten()
+        max_timeouts: 3,
+        ..wipe_limits()
     }
 }
 
@@ -65,11 +65,11 @@ fn a_wiped_replica_refuses_its_vote() {
 /// candidate that lacks the entry.
 #[test]
 fn a_wiped_replica_that_has_stood_for_election_votes() {
-    let bounded = Bounded {
+    let bounded = BoundedModel {
         active: vec![Id(1), Id(2)],
         ..not_introduced()
     };
-    find("forgotten, stood", bounded, "leader completeness");
+    expect_violation("forgotten, stood", bounded, "leader completeness");
 }
 
 /// A known safety violation. A wiped replica must not vote until it has caught up with the leader's commit index. But a
@@ -77,30 +77,30 @@ fn a_wiped_replica_that_has_stood_for_election_votes() {
 #[test]
 fn a_wiped_replica_believes_an_old_letter() {
     let mut old = beginning(&coarse()).elect(0, &[1, 2]);
-    let letters = old.post().filter(|it| it.to == Id(1));
-    let letters = letters.cloned().collect();
-    old = stored(&coarse(), false).with_letters(letters);
-    let bounded = Bounded {
+    let envelopes = old.in_flight().filter(|it| it.to == Id(1));
+    let envelopes = envelopes.cloned().collect();
+    old = with_committed_put(&coarse(), false).with_in_flight(envelopes);
+    let bounded = BoundedModel {
         scenes: vec![old],
         ..not_introduced()
     };
-    find("forgotten, old letter", bounded, "leader completeness");
+    expect_violation("forgotten, old letter", bounded, "leader completeness");
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn a_wiped_replica_does_no_harm_widely() {
     let wide = |bounded| check_widely("forgotten", bounded);
-    wide(Bounded {
-        timeouts: 3,
+    wide(BoundedModel {
+        max_timeouts: 3,
         ..introduced()
     });
-    wide(Bounded {
-        timeouts: 4,
+    wide(BoundedModel {
+        max_timeouts: 4,
         ..not_introduced()
     });
-    wide(Bounded {
-        in_flight: 2,
+    wide(BoundedModel {
+        max_in_flight: 2,
         ..not_introduced()
     });
 }

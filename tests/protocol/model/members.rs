@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasekv::consensus::image::Image;
+use leasekv::consensus::image::StorageImage;
 use leasekv::consensus::mistakes::Mistake;
 use leasekv::consensus::{
     self, Body, Change, Configuration, Consensus, Envelope, Index, LogId, Members, Options, Term,
@@ -17,21 +17,21 @@ use leasekv::id::Id;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use super::assert_on_page;
-use super::options::{TICK, batched, stable};
+use super::options::{TICK, batched, with_disks};
 
-const FOUNDERS: [Id; 3] = [Id(0), Id(1), Id(2)];
-const NEW: Id = Id(3);
+const INITIAL_MEMBERS: [Id; 3] = [Id(0), Id(1), Id(2)];
+const NEW_MEMBER: Id = Id(3);
 /// The simulated time that passes in one [`Step::Wait`]. All other steps take almost no time.
 const WAIT: Duration = Duration::from_secs(600);
 /// A lease duration that runs out as soon as the model advances its clock by `WAIT`.
-const SHORT: Duration = Duration::from_secs(300);
+const SHORT_LEASE: Duration = Duration::from_secs(300);
 /// A lease duration that runs out only after the model has advanced its clock by `WAIT` twice.
-const LONG: Duration = Duration::from_secs(900);
+const LONG_LEASE: Duration = Duration::from_secs(900);
 
 const ONE_LEADER: &str = "one leader in a term";
-const KEPT: &str = "committed entries are kept";
-const LEASED: &str = "no lease outlasts a later leader's commit";
-const DONE: &str = "a later leader commits the last configuration";
+const COMMITTED_KEPT: &str = "committed entries are kept";
+const LEASE_SAFE: &str = "no lease outlasts a later leader's commit";
+const CHANGE_COMPLETES: &str = "a later leader commits the last configuration";
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Put;
@@ -58,16 +58,16 @@ enum Scene {
 }
 
 impl Scene {
-    fn changes(self, present: &Configuration) -> Vec<Change> {
-        let is_promoted = present.voters().any(|id| id == NEW);
-        match (self, is_promoted, present.removed.is_empty()) {
+    fn changes(self, current: &Configuration) -> Vec<Change> {
+        let is_promoted = current.voters().any(|id| id == NEW_MEMBER);
+        match (self, is_promoted, current.removed.is_empty()) {
             (Scene::AddFirst, false, _) | (Scene::RemoveFirst, false, false) => {
-                vec![Change::Promote(NEW)]
+                vec![Change::Promote(NEW_MEMBER)]
             }
             (Scene::AddFirst | Scene::RemoveFirst, _, true) => {
                 vec![Change::Remove(Id(0)), Change::Remove(Id(1))]
             }
-            (Scene::Lease(_, to), ..) if present.lease != to => vec![Change::Lease(to)],
+            (Scene::Lease(_, to), ..) if current.lease != to => vec![Change::Lease(to)],
             _ => Vec::new(),
         }
     }
@@ -102,7 +102,7 @@ enum Step {
 #[derive(Clone, Debug)]
 struct Replica {
     consensus: Consensus<Put>,
-    disk: Image<Put>,
+    disk: StorageImage<Put>,
 }
 
 #[derive(Clone, Debug)]
@@ -115,25 +115,25 @@ struct Cluster {
     /// The entries that any replica has committed, each with the term in which it was first committed.
     committed: Vec<(LogId, Term)>,
     /// A hash of the terms, votes, logs, acknowledgements and leases. States with equal hashes are explored only once.
-    summary: u64,
+    fingerprint: u64,
 }
 
 impl Hash for Cluster {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.summary.hash(hasher);
+        self.fingerprint.hash(hasher);
     }
 }
 
 impl PartialEq for Cluster {
     fn eq(&self, other: &Cluster) -> bool {
-        self.summary == other.summary
+        self.fingerprint == other.fingerprint
     }
 }
 
-fn founders(id: Id) -> Members {
-    let peers: Vec<Id> = FOUNDERS.into_iter().filter(|it| *it != id).collect();
+fn initial_members(id: Id) -> Members {
+    let peers: Vec<Id> = INITIAL_MEMBERS.into_iter().filter(|it| *it != id).collect();
     match id {
-        NEW => Members::unknown(id),
+        NEW_MEMBER => Members::unknown(id),
         _ => Members::new(id, &peers),
     }
 }
@@ -153,12 +153,12 @@ impl Cluster {
     fn output(&mut self, id: Id) -> Vec<Envelope<Put>> {
         let now = self.now;
         let Replica { consensus, disk } = self.replica(id);
-        while let Some(write) = consensus.writes() {
+        while let Some(write) = consensus.take_write() {
             disk.store(&write);
-            consensus.durable(now, write.number);
+            consensus.on_durable(now, write.number);
         }
         consensus.flush(now);
-        consensus.outbox().collect()
+        consensus.drain_outbox().collect()
     }
 
     /// Advances the time by one tick, fires the replica's due timers, and delivers messages until none are left.
@@ -194,14 +194,14 @@ impl Cluster {
     }
 
     /// Applies one step of the model. Returns `None` to prune the step, for example after too many campaigns.
-    fn take(&mut self, step: Step) -> Option<()> {
+    fn apply(&mut self, step: Step) -> Option<()> {
         let spend = |left: &mut u8| left.checked_sub(1).map(|rest| *left = rest);
         match step {
             Step::Campaign(id, voters) => {
                 spend(&mut self.budget.campaigns)?;
                 self.campaign(id, &voters);
                 // Prune this step if the candidate lost. Other model checks cover lost elections.
-                self.replica(id).consensus.leads().then_some(())?;
+                self.replica(id).consensus.is_leader().then_some(())?;
             }
             Step::Replicate {
                 leader,
@@ -219,9 +219,9 @@ impl Cluster {
             }
             Step::Change(id, change) => {
                 let consensus = &mut self.replica(id).consensus;
-                consensus.configure(
+                consensus.propose_configuration(
                     configuration(consensus)
-                        .after(&change)
+                        .with_change(&change)
                         .expect("a possible change"),
                 );
                 self.output(id);
@@ -233,8 +233,9 @@ impl Cluster {
                     consensus.options().clone(),
                     disk.restored().expect("a state"),
                 );
-                *consensus = Consensus::restore(founders(id), options, stored, 0, consensus.now())
-                    .expect("its own state");
+                *consensus =
+                    Consensus::restore(initial_members(id), options, stored, 0, consensus.now())
+                        .expect("its own state");
             }
             Step::Wait => {
                 spend(&mut self.budget.waits)?;
@@ -254,24 +255,26 @@ impl Cluster {
     fn observe(&mut self) {
         let mut hasher = DefaultHasher::new();
         for replica in &self.replicas {
-            let (its, log) = (&replica.consensus, replica.consensus.log());
-            let leader = (its.term(), its.members().own());
-            if its.leads() && !self.leaders.contains(&leader) {
+            let (consensus, log) = (&replica.consensus, replica.consensus.log());
+            let leader = (consensus.term(), consensus.members().own_id());
+            if consensus.is_leader() && !self.leaders.contains(&leader) {
                 self.leaders.push(leader);
             }
-            for index in self.committed.len() as u64 + 1..=log.commit().0 {
+            for index in self.committed.len() as u64 + 1..=log.commit_index().0 {
                 self.committed
-                    .push((log.id_at(Index(index)).expect("an entry"), its.term()));
+                    .push((log.id_at(Index(index)).expect("an entry"), consensus.term()));
             }
             (
-                its.term(),
-                its.voted_for(),
-                its.role(),
-                log.commit(),
+                consensus.term(),
+                consensus.voted_for(),
+                consensus.role(),
+                log.commit_index(),
                 log.last(),
             )
                 .hash(&mut hasher);
-            its.matched().for_each(|receipt| receipt.hash(&mut hasher));
+            consensus
+                .match_indices()
+                .for_each(|receipt| receipt.hash(&mut hasher));
             for (index, entry) in log.entries() {
                 let waits = log
                     .held_since(index)
@@ -280,7 +283,7 @@ impl Cluster {
             }
         }
         (self.budget, &self.leaders, &self.committed).hash(&mut hasher);
-        self.summary = hasher.finish();
+        self.fingerprint = hasher.finish();
     }
 }
 
@@ -307,24 +310,30 @@ impl Model for Search {
         let options = Options {
             members_change: true,
             mistake: self.mistake,
-            ..stable(batched()).consensus
+            ..with_disks(batched()).consensus
         };
-        let first = |lease| Configuration::first(FOUNDERS.map(|id| (id, String::new())), lease);
+        let first =
+            |lease| Configuration::initial(INITIAL_MEMBERS.map(|id| (id, String::new())), lease);
         let join = Change::Join {
-            id: NEW,
+            id: NEW_MEMBER,
             address: String::new(),
             ticket: 0,
         };
         let first = match self.scene {
             Scene::Lease(from, _) => first(from),
             _ => first(options.timing.lease)
-                .after(&join)
+                .with_change(&join)
                 .expect("an unused ID"),
         };
         let start = |id| {
             Arc::new(Replica {
-                consensus: Consensus::among(founders(id), options.clone(), id.0.into(), Time::ZERO),
-                disk: Image::default(),
+                consensus: Consensus::with_members(
+                    initial_members(id),
+                    options.clone(),
+                    id.0.into(),
+                    Time::ZERO,
+                ),
+                disk: StorageImage::default(),
             })
         };
         let mut cluster = Cluster {
@@ -333,14 +342,17 @@ impl Model for Search {
             budget: self.budget,
             leaders: Vec::new(),
             committed: Vec::new(),
-            summary: 0,
+            fingerprint: 0,
         };
         first.ids().for_each(|id| drop(cluster.output(id)));
-        cluster.campaign(Id(0), &FOUNDERS);
+        cluster.campaign(Id(0), &INITIAL_MEMBERS);
         cluster.exchange(Id(0), |_| true);
-        cluster.replica(Id(0)).consensus.configure(first);
+        cluster
+            .replica(Id(0))
+            .consensus
+            .propose_configuration(first);
         (0..2).for_each(|_| cluster.exchange(Id(0), |_| true));
-        assert!(cluster.all().all(|it| it.log().commit() == Index(2)));
+        assert!(cluster.all().all(|it| it.log().commit_index() == Index(2)));
         cluster.observe();
         vec![cluster]
     }
@@ -348,7 +360,7 @@ impl Model for Search {
     fn actions(&self, cluster: &Cluster, steps: &mut Vec<Step>) {
         steps.push(Step::Wait);
         for replica in cluster.all() {
-            let (id, others) = (replica.members().own(), replica.members().other_voters());
+            let (id, others) = (replica.members().own_id(), replica.members().other_voters());
             steps.push(Step::Crash(id));
             // Add one campaign for each set of voters that is just large enough to elect this replica.
             for chosen in (0..1_u32 << others.len())
@@ -360,10 +372,10 @@ impl Model for Search {
                     .filter(|(_, bit)| chosen >> bit & 1 == 1);
                 steps.push(Step::Campaign(id, voters.map(|(id, _)| *id).collect()));
             }
-            if replica.leads() {
+            if replica.is_leader() {
                 steps.push(Step::Put(id));
             }
-            for (to, _) in replica.matched() {
+            for (to, _) in replica.match_indices() {
                 steps.extend([false, true].map(|is_receipt_lost| Step::Replicate {
                     leader: id,
                     to,
@@ -383,7 +395,7 @@ impl Model for Search {
 
     fn next_state(&self, cluster: &Cluster, step: Step) -> Option<Cluster> {
         let mut next = cluster.clone();
-        next.take(step).map(|()| next)
+        next.apply(step).map(|()| next)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -396,10 +408,11 @@ impl Model for Search {
                         .all(|other| other.0 != *term || other.1 == *id)
                 })
             }),
-            Property::always(KEPT, |_, cluster: &Cluster| {
+            Property::always(COMMITTED_KEPT, |_, cluster: &Cluster| {
                 cluster.committed.iter().all(|(entry, term)| {
                     let must_hold = |it: &&Consensus<Put>| {
-                        it.log().commit() >= entry.index || it.leads() && it.term() >= *term
+                        it.log().commit_index() >= entry.index
+                            || it.is_leader() && it.term() >= *term
                     };
                     cluster
                         .all()
@@ -407,7 +420,7 @@ impl Model for Search {
                         .all(|it| it.log().holds(*entry))
                 })
             }),
-            Property::always(LEASED, |_, cluster: &Cluster| {
+            Property::always(LEASE_SAFE, |_, cluster: &Cluster| {
                 let mut leased = cluster.all().filter(|it| cluster.has_lease(it));
                 leased.all(|it| cluster.committed.iter().all(|(_, term)| *term <= it.term()))
             }),
@@ -416,10 +429,10 @@ impl Model for Search {
                 |_, cluster: &Cluster| {
                     cluster
                         .all()
-                        .all(|it| *it.members() == configuration(it).members(it.members().own()))
+                        .all(|it| *it.members() == configuration(it).members(it.members().own_id()))
                 },
             ),
-            Property::sometimes(DONE, |search: &Search, cluster: &Cluster| {
+            Property::sometimes(CHANGE_COMPLETES, |search: &Search, cluster: &Cluster| {
                 cluster.all().any(|it| {
                     it.term() > Term(1)
                         && it.may_configure()
@@ -488,8 +501,8 @@ fn three_two_three_is_safe() {
 
 #[test]
 fn changes_of_the_lease_are_safe() {
-    let longer = check(Scene::Lease(SHORT, LONG), WAITS);
-    let shorter = check(Scene::Lease(LONG, SHORT), WAITS);
+    let longer = check(Scene::Lease(SHORT_LEASE, LONG_LEASE), WAITS);
+    let shorter = check(Scene::Lease(LONG_LEASE, SHORT_LEASE), WAITS);
     assert_on_page("leases", &format!("| {longer}; {shorter} |"));
 }
 
@@ -497,25 +510,35 @@ fn changes_of_the_lease_are_safe() {
 #[test]
 fn mistakes_about_configurations_are_found() {
     for (mistake, scene, budget, promise) in [
-        (Mistake::LearnersCount, Scene::RemoveFirst, FAULTS, KEPT),
-        (Mistake::OverlappingChanges, Scene::AddFirst, FAULTS, KEPT),
+        (
+            Mistake::LearnersCount,
+            Scene::RemoveFirst,
+            FAULTS,
+            COMMITTED_KEPT,
+        ),
+        (
+            Mistake::OverlappingChanges,
+            Scene::AddFirst,
+            FAULTS,
+            COMMITTED_KEPT,
+        ),
         (
             Mistake::ChangeBeforeOwnCommit,
             Scene::AddFirst,
             CONTEST,
-            KEPT,
+            COMMITTED_KEPT,
         ),
         (
             Mistake::LongerLeaseTooEarly,
-            Scene::Lease(SHORT, LONG),
+            Scene::Lease(SHORT_LEASE, LONG_LEASE),
             WAITS,
-            LEASED,
+            LEASE_SAFE,
         ),
         (
             Mistake::ShorterLeaseTooLate,
-            Scene::Lease(LONG, SHORT),
+            Scene::Lease(LONG_LEASE, SHORT_LEASE),
             WAITS,
-            LEASED,
+            LEASE_SAFE,
         ),
     ] {
         let search = Search {

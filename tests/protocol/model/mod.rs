@@ -12,23 +12,23 @@ mod disks;
 mod event;
 mod five;
 mod forget;
+mod history;
 mod members;
 mod options;
-mod past;
 mod scenes;
 mod state;
 mod three;
 
 use std::time::{Duration, Instant};
 
-use bounded::Bounded;
+use bounded::BoundedModel;
 use leasekv::promises::Broken;
 use stateright::{Checker, HasDiscoveries, Model};
 
 /// The maximum number of states, which limits the memory. A search that reaches it is reported as incomplete.
-const MOST_STATES: usize = 40_000_000;
+const MAX_STATES: usize = 40_000_000;
 
-struct Found {
+struct SearchResult {
     /// The search's state counts and depth, formatted for the Markdown table in `docs/model-check.md`.
     cells: String,
     is_complete: bool,
@@ -38,13 +38,16 @@ struct Found {
 /// Searches all states within the limits. Fails if a guarantee is violated, an expected event never occurs, the search
 /// is incomplete, or its counts in `docs/model-check.md` are out of date. For a violation, it prints the steps that
 /// lead there.
-fn check(name: &str, bounded: Bounded) {
+fn check(name: &str, bounded: BoundedModel) {
     let found = search(name, &bounded, 1, Duration::from_secs(600));
     if let Some(broken) = found.broken {
         panic!("{name}: {broken}");
     }
     for event in &bounded.must_happen {
-        assert!(bounded.seen.has(*event), "{name}: {event:?} never happens");
+        assert!(
+            bounded.event_counts.has(*event),
+            "{name}: {event:?} never happens"
+        );
     }
     assert!(found.is_complete, "{name}: not all was searched");
     assert_on_page(name, &found.cells);
@@ -60,7 +63,7 @@ fn assert_on_page(name: &str, cells: &str) {
 }
 
 /// Like [`check`], but for large searches, which may end before they are complete.
-fn check_widely(name: &str, bounded: Bounded) {
+fn check_widely(name: &str, bounded: BoundedModel) {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let name = format!("{name}, {}", bounded.bounds());
     let found = search(&name, &bounded, threads, Duration::from_secs(90));
@@ -70,26 +73,26 @@ fn check_widely(name: &str, bounded: Bounded) {
 }
 
 /// Fails unless the search finds a state in which the guarantee with the name `promise` is violated.
-fn find(name: &str, bounded: Bounded, promise: &str) {
+fn expect_violation(name: &str, bounded: BoundedModel, promise: &str) {
     let found = search(name, &bounded, 1, Duration::from_secs(600));
     let broken = found.broken.map(|it| it.promise);
     assert_eq!(broken, Some(promise), "{name}: mended?");
 }
 
-fn search(name: &str, bounded: &Bounded, threads: usize, most_time: Duration) -> Found {
+fn search(name: &str, bounded: &BoundedModel, threads: usize, timeout: Duration) -> SearchResult {
     let start = Instant::now();
     let checker = bounded
         .clone()
         .checker()
         .threads(threads)
-        .target_state_count(MOST_STATES)
-        .timeout(most_time)
+        .target_state_count(MAX_STATES)
+        .timeout(timeout)
         .finish_when(HasDiscoveries::AnyFailures)
         .spawn_bfs()
         .join();
     let time = start.elapsed();
     let path = checker.discoveries().into_values().next();
-    let is_complete = checker.state_count() < MOST_STATES && time < most_time;
+    let is_complete = checker.state_count() < MAX_STATES && time < timeout;
     let ended = match (&path, is_complete) {
         (Some(_), _) => "broken",
         (None, true) => "all",
@@ -102,7 +105,7 @@ fn search(name: &str, bounded: &Bounded, threads: usize, most_time: Duration) ->
         checker.max_depth(),
         time.as_secs_f64()
     );
-    println!("  {:?}", bounded.seen);
+    println!("  {:?}", bounded.event_counts);
     let broken = path.map(|path| {
         let last = path.last_state().clone();
         let steps = path.into_actions();
@@ -112,7 +115,7 @@ fn search(name: &str, bounded: &Bounded, threads: usize, most_time: Duration) ->
         last.broken.expect("that is the property")
     });
     let (states, different) = (checker.state_count(), checker.unique_state_count());
-    Found {
+    SearchResult {
         cells: format!("| {states} | {different} | {} |", checker.max_depth()),
         is_complete,
         broken,

@@ -12,32 +12,32 @@ use crate::pinned;
 /// The unit of time in the model check: all clocks advance by whole ticks.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
 /// Just under one `TICK`, so a timer with this duration fires at the next tick.
-const ALMOST: Duration = Duration::from_micros(900);
+const ALMOST_A_TICK: Duration = Duration::from_micros(900);
 /// A timeout so short that it expires at the model's next clock tick, even with random jitter added.
-const MOMENT: Duration = Duration::from_nanos(1);
+const TINY_TIMEOUT: Duration = Duration::from_nanos(1);
 
 /// Options with timeouts shorter than one `TICK`, so that random jitter cannot change when a timer fires.
 pub(crate) fn coarse() -> Options {
     let mut options = pinned::replica();
     options.consensus.timing = Timing {
-        lease: MOMENT,
+        lease: TINY_TIMEOUT,
         max_clock_drift_ppm: 0,
         heartbeat_interval: Duration::from_micros(250),
         // Random jitter stretches these 600 µs to at most 900 µs, so the timer always fires at the next 1 ms tick.
         election_timeout: Duration::from_micros(600),
-        first_election_timeout: ALMOST,
+        first_election_timeout: ALMOST_A_TICK,
         leaderless_patience: Duration::from_micros(450),
         // Allow an election at any time, even right after a message from the leader.
         leader_stickiness: Duration::ZERO,
         suspected_stickiness: Duration::ZERO,
         suspicion_patience: Duration::ZERO,
         objection_time: Duration::ZERO,
-        campaign_retry_min: MOMENT,
-        campaign_retry_max: MOMENT,
-        campaign_timeout: MOMENT,
-        retry_min: ALMOST,
-        retry_max: ALMOST,
-        quorum_doubt: ALMOST,
+        campaign_retry_min: TINY_TIMEOUT,
+        campaign_retry_max: TINY_TIMEOUT,
+        campaign_timeout: TINY_TIMEOUT,
+        retry_min: ALMOST_A_TICK,
+        retry_max: ALMOST_A_TICK,
+        quorum_doubt: ALMOST_A_TICK,
     };
     options.routes = routes::Options {
         // Treat messages as free, so that the leader never skips a retry to save messages.
@@ -52,18 +52,18 @@ pub(crate) fn coarse() -> Options {
         ..options.consensus.limits
     };
     options.kv.timing = kv::options::Timing {
-        client_hold: ALMOST,
-        client_hold_max: ALMOST,
+        client_hold: ALMOST_A_TICK,
+        client_hold_max: ALMOST_A_TICK,
         suspicion_window: Duration::ZERO,
-        answerer_patience: ALMOST,
-        answerer_doubt: ALMOST,
-        answerer_return: ALMOST,
+        answerer_patience: ALMOST_A_TICK,
+        answerer_doubt: ALMOST_A_TICK,
+        answerer_return: ALMOST_A_TICK,
     };
     options
 }
 
 /// Changes options so that each replica has a disk.
-pub(crate) fn stable(mut options: Options) -> Options {
+pub(crate) fn with_disks(mut options: Options) -> Options {
     options.consensus.storage = Storage::Stable;
     options
 }
@@ -71,7 +71,7 @@ pub(crate) fn stable(mut options: Options) -> Options {
 /// Options in which a lease (three ticks) outlasts an election (two ticks).
 pub(crate) fn leased() -> Options {
     let mut options = coarse();
-    options.consensus.timing.lease = TICK * 3 - MOMENT;
+    options.consensus.timing.lease = TICK * 3 - TINY_TIMEOUT;
     options.consensus.timing.election_timeout = Duration::from_micros(1_300);
     options.consensus.timing.heartbeat_interval = Duration::from_micros(600);
     options
@@ -86,8 +86,8 @@ pub(crate) fn batched() -> Options {
 
 /// Options that make the leader slower to stand in for a silent follower. Unlike in standard Raft, followers reply to
 /// some puts. Here, the leader waits two ticks instead of one before it replies to an earlier term's put itself.
-pub(crate) fn patient() -> Options {
+pub(crate) fn slow_take_over() -> Options {
     let mut options = batched();
-    options.kv.timing.answerer_return = TICK + ALMOST;
+    options.kv.timing.answerer_return = TICK + ALMOST_A_TICK;
     options
 }

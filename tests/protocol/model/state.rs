@@ -15,14 +15,14 @@ use leasekv::consensus::{Body, Index, Time};
 use leasekv::id::Id;
 use leasekv::kv::{Command, Operation, Put, Request};
 use leasekv::promises::{Broken, Promises, Step};
-use leasekv::replica::{Letter, Options, Output, Replica, View};
+use leasekv::replica::{Options, Output, PeerMessage, Replica, View};
 
 use super::action::{Action, Envelope, Kind};
 use super::event::{self, Event};
+use super::history::History;
 use super::options::TICK;
-use super::past::Past;
 use crate::disk::Disk;
-use crate::machine::{Machine, ask};
+use crate::machine::{Machine, submit};
 
 const KEY: &str = "k";
 const SEED: u64 = 7;
@@ -32,13 +32,13 @@ pub(crate) struct State {
     nodes: Vec<Arc<Node>>,
     options: Arc<Options>,
     /// The messages in flight, sorted by hash. They can be delivered in any order.
-    post: Vec<(u64, Arc<Envelope>)>,
+    in_flight: Vec<(u64, Arc<Envelope>)>,
     /// The current time, if all replicas share one clock; `None` if each has its own.
     now: Option<Time>,
     /// The time on the shared clock at the start of the search; `None` if each replica has its own clock.
     began: Option<Time>,
     /// The replicas that are currently cut off from all other replicas.
-    away: Vec<Id>,
+    disconnected: Vec<Id>,
     /// The replicas with slow disks. On the others, writes are durable immediately.
     slow_disks: Vec<Id>,
     /// The replicas that have crashed at least once and recovered from disk.
@@ -46,7 +46,7 @@ pub(crate) struct State {
     pub(crate) counts: Counts,
     promises: Arc<Promises>,
     promises_fingerprint: u64,
-    pub(crate) past: Past,
+    pub(crate) history: History,
     /// The guarantee that was violated in the last step, if any.
     pub(crate) broken: Option<Broken>,
     /// The events in the last step. States that differ only in these events count as equal.
@@ -62,10 +62,10 @@ pub(crate) struct Counts {
     pub(crate) duplicates: usize,
     pub(crate) puts: usize,
     pub(crate) gets: usize,
-    pub(crate) forgotten: usize,
+    pub(crate) wipes: usize,
     pub(crate) crashes: usize,
     /// The replicas that are or were cut off.
-    pub(crate) left: Vec<Id>,
+    pub(crate) ever_disconnected: Vec<Id>,
 }
 
 /// A replica and its disk, with a cached hash by which the model checker recognizes states that it has visited.
@@ -76,11 +76,11 @@ struct Node {
     disk: Disk<Command>,
     fingerprint: u64,
     /// The number of times that the replica was started.
-    lives: u64,
+    starts: u64,
 }
 
 impl Node {
-    fn new(replica: Replica, disk: Disk<Command>, now: Time, lives: u64) -> Node {
+    fn new(replica: Replica, disk: Disk<Command>, now: Time, starts: u64) -> Node {
         let mut hasher = DefaultHasher::new();
         replica.fingerprint(now, TICK, &mut hasher);
         disk.fingerprint(&mut hasher);
@@ -88,19 +88,19 @@ impl Node {
             replica,
             disk,
             fingerprint: hasher.finish(),
-            lives,
+            starts,
         }
     }
 
-    fn start(id: Id, size: u16, options: &Options, now: Time, lives: u64) -> Node {
+    fn start(id: Id, size: u16, options: &Options, now: Time, starts: u64) -> Node {
         let peers: Vec<Id> = (0..size).map(Id).filter(|&peer| peer != id).collect();
-        let replica = <Replica as Machine>::new(id, &peers, options, SEED + lives, now);
-        Node::new(replica, Disk::default(), now, lives)
+        let replica = <Replica as Machine>::new(id, &peers, options, SEED + starts, now);
+        Node::new(replica, Disk::default(), now, starts)
     }
 }
 
 enum Input {
-    Letter(Arc<Envelope>),
+    Peer(Arc<Envelope>),
     Request(Request),
     Durable(u64),
     Nothing,
@@ -118,16 +118,16 @@ impl State {
         State {
             nodes: (0..size).map(Id).map(start).collect(),
             options: Arc::new(options.clone()),
-            post: Vec::new(),
+            in_flight: Vec::new(),
             now: common_clock.then_some(now),
             began: common_clock.then_some(now),
-            away: Vec::new(),
+            disconnected: Vec::new(),
             slow_disks: Vec::new(),
             crashed: Vec::new(),
             counts: Counts::default(),
             promises_fingerprint: fingerprint(&promises),
             promises: Arc::new(promises),
-            past: Past::default(),
+            history: History::default(),
             broken: None,
             events: Vec::new(),
         }
@@ -149,17 +149,17 @@ impl State {
         self.nodes.iter().map(|node| node.replica.view())
     }
 
-    pub(crate) fn post(&self) -> impl Iterator<Item = &Arc<Envelope>> {
-        self.post.iter().map(|(_, envelope)| envelope)
+    pub(crate) fn in_flight(&self) -> impl Iterator<Item = &Arc<Envelope>> {
+        self.in_flight.iter().map(|(_, envelope)| envelope)
     }
 
-    pub(crate) fn is_away(&self, id: Id) -> bool {
-        self.away.contains(&id)
+    pub(crate) fn is_disconnected(&self, id: Id) -> bool {
+        self.disconnected.contains(&id)
     }
 
     /// The number of times that a replica has been started.
-    pub(crate) fn lives(&self, id: Id) -> u64 {
-        self.node(id).lives
+    pub(crate) fn starts(&self, id: Id) -> u64 {
+        self.node(id).starts
     }
 
     pub(crate) fn has_common_clock(&self) -> bool {
@@ -181,20 +181,20 @@ impl State {
     }
 
     /// Makes this state the starting point of a search: drops all messages, and resets the counters.
-    pub(crate) fn begin(mut self) -> State {
+    pub(crate) fn into_scene(mut self) -> State {
         assert_eq!(self.broken, None, "{self:?}");
-        self.post.clear();
+        self.in_flight.clear();
         self.counts = Counts {
-            left: self.away.clone(),
+            ever_disconnected: self.disconnected.clone(),
             ..Counts::default()
         };
         self.began = self.now;
         self
     }
 
-    pub(crate) fn with_letters(mut self, letters: Vec<Arc<Envelope>>) -> State {
-        for envelope in letters {
-            self.put_in_post(envelope);
+    pub(crate) fn with_in_flight(mut self, envelopes: Vec<Arc<Envelope>>) -> State {
+        for envelope in envelopes {
+            self.add_in_flight(envelope);
         }
         self
     }
@@ -213,12 +213,12 @@ impl State {
                 next.deliver(envelope);
             }
             Action::Lose(envelopes) => envelopes.iter().for_each(|envelope| next.lose(envelope)),
-            Action::Ask(kind, to) => next.ask(*kind, *to),
+            Action::Submit(kind, to) => next.submit(*kind, *to),
             Action::Wake(id) => {
                 next.counts.timeouts += 1;
                 next.wake(*id);
             }
-            Action::Oversleep(id) => {
+            Action::WakeLate(id) => {
                 next.counts.timeouts += 1;
                 let time = next.time_at(*id) + 2 * TICK;
                 next.call(*id, time, Input::Nothing);
@@ -228,15 +228,15 @@ impl State {
                 next.counts.elections += 1;
                 next.run_election(*id, voters)?;
             }
-            Action::Leave(id) => {
-                next.away.push(*id);
-                next.away.sort_unstable();
-                next.counts.left.push(*id);
-                next.counts.left.sort_unstable();
-                next.post.retain(|(_, envelope)| envelope.to != *id);
+            Action::Disconnect(id) => {
+                next.disconnected.push(*id);
+                next.disconnected.sort_unstable();
+                next.counts.ever_disconnected.push(*id);
+                next.counts.ever_disconnected.sort_unstable();
+                next.in_flight.retain(|(_, envelope)| envelope.to != *id);
             }
-            Action::Return(id) => next.away.retain(|away| away != id),
-            Action::Forget(id) => next.forget(*id),
+            Action::Reconnect(id) => next.disconnected.retain(|away| away != id),
+            Action::Wipe(id) => next.wipe(*id),
             Action::Sync(id) => next.sync(*id),
             Action::Crash(id, parts) => next.crash(*id, *parts),
         }
@@ -244,12 +244,12 @@ impl State {
     }
 
     fn lose(&mut self, envelope: &Envelope) {
-        self.post.retain(|(_, other)| **other != *envelope);
+        self.in_flight.retain(|(_, other)| **other != *envelope);
     }
 
     fn deliver(&mut self, envelope: &Arc<Envelope>) {
         let to = envelope.to;
-        self.call(to, self.time_at(to), Input::Letter(Arc::clone(envelope)));
+        self.call(to, self.time_at(to), Input::Peer(Arc::clone(envelope)));
     }
 
     fn wake(&mut self, id: Id) {
@@ -266,20 +266,20 @@ impl State {
             let Node {
                 replica,
                 disk,
-                lives,
+                starts,
                 fingerprint: _,
             } = Node::clone(node);
-            *node = Arc::new(Node::new(replica, disk, then, lives));
+            *node = Arc::new(Node::new(replica, disk, then, starts));
         }
         Some(())
     }
 
-    fn forget(&mut self, id: Id) {
-        self.counts.forgotten += 1;
-        let (now, lives) = (self.time_at(id), self.node(id).lives + 1);
-        let node = Node::start(id, self.nodes.len() as u16, &self.options, now, lives);
+    fn wipe(&mut self, id: Id) {
+        self.counts.wipes += 1;
+        let (now, starts) = (self.time_at(id), self.node(id).starts + 1);
+        let node = Node::start(id, self.nodes.len() as u16, &self.options, now, starts);
         self.nodes[usize::from(id.0)] = Arc::new(node);
-        Arc::make_mut(&mut self.promises).forget(id);
+        Arc::make_mut(&mut self.promises).note_state_lost(id);
         self.events.push(Event::Forgot);
     }
 
@@ -296,15 +296,15 @@ impl State {
         Time::from_epoch(Duration::from_nanos(nanos.next_multiple_of(tick)))
     }
 
-    fn ask(&mut self, kind: Kind, to: Id) {
+    fn submit(&mut self, kind: Kind, to: Id) {
         let number = match kind {
             Kind::Put => {
                 self.counts.puts += 1;
-                self.past.put()
+                self.history.note_put()
             }
             Kind::Get => {
                 self.counts.gets += 1;
-                self.past.get()
+                self.history.note_get()
             }
         };
         let request = Request {
@@ -326,9 +326,7 @@ impl State {
     /// Passes an input to a replica, and syncs the resulting writes unless the replica has a slow disk.
     fn call(&mut self, id: Id, now: Time, input: Input) {
         self.call_once(id, now, input);
-        while !self.slow_disks.contains(&id)
-            && self.parts_under_way(id) > 0
-            && self.broken.is_none()
+        while !self.slow_disks.contains(&id) && self.unsynced_parts(id) > 0 && self.broken.is_none()
         {
             self.sync(id);
         }
@@ -339,17 +337,17 @@ impl State {
         let Node {
             mut replica,
             mut disk,
-            lives,
+            starts,
             fingerprint: _,
         } = self.node(id).clone();
         let outputs = catch_unwind(AssertUnwindSafe(|| {
             replica.reseed(SEED);
             match input {
-                Input::Letter(envelope) => {
-                    let (from, letter) = (envelope.from, envelope.letter.clone());
-                    Machine::receive(&mut replica, now, from, letter);
+                Input::Peer(envelope) => {
+                    let (from, peer_message) = (envelope.from, envelope.peer_message.clone());
+                    Machine::receive(&mut replica, now, from, peer_message);
                 }
-                Input::Request(request) => ask(&mut replica, now, request),
+                Input::Request(request) => submit(&mut replica, now, request),
                 Input::Durable(number) => Machine::durable(&mut replica, now, number),
                 Input::Nothing => {}
             }
@@ -357,37 +355,37 @@ impl State {
         }));
         let outputs = match outputs {
             Ok(outputs) => outputs,
-            Err(panic) => return self.broken = Some(assertion(panic.as_ref())),
+            Err(panic) => return self.broken = Some(panic_as_violation(panic.as_ref())),
         };
         let mut events = std::mem::take(&mut self.events);
-        event::in_step(self, &replica.view(), &outputs, &mut |event| {
+        event::detect_events(self, &replica.view(), &outputs, &mut |event| {
             events.push(event)
         });
         self.events = events;
         if let Err(broken) = self.check(&replica.view(), &outputs)
-            && !self.is_forgiven(&broken)
+            && !self.is_tolerated(&broken)
         {
             self.broken.get_or_insert(broken);
         }
         while let Some(write) = Machine::writes(&mut replica) {
-            disk.hand(Duration::ZERO, write);
+            disk.start_write(Duration::ZERO, write);
         }
-        self.nodes[usize::from(id.0)] = Arc::new(Node::new(replica, disk, now, lives));
+        self.nodes[usize::from(id.0)] = Arc::new(Node::new(replica, disk, now, starts));
         for output in outputs {
-            if let Output::Send { to, letter } = output {
-                self.send(id, to, letter);
+            if let Output::Send { to, peer_message } = output {
+                self.send(id, to, peer_message);
             }
         }
     }
 
     /// Whether to tolerate a violated guarantee. A replica that loses its data forgets which puts it has answered, so
     /// duplicate answers are tolerated after such a loss.
-    fn is_forgiven(&self, broken: &Broken) -> bool {
+    fn is_tolerated(&self, broken: &Broken) -> bool {
         let answers = [
             "one answer an attempt",
             "a second ok only after a take-over",
         ];
-        self.counts.forgotten > 0 && answers.contains(&broken.promise)
+        self.counts.wipes > 0 && answers.contains(&broken.promise)
     }
 
     fn check(&mut self, view: &View<'_>, outputs: &[Output]) -> Result<(), Broken> {
@@ -404,43 +402,50 @@ impl State {
         self.promises_fingerprint = fingerprint(promises);
         for output in outputs {
             if let Output::Answer(answer) = output {
-                self.past.answered(view, answer)?;
+                self.history.check_answer(view, answer)?;
             }
         }
         // Each replica tracks the log index up to which all puts have been answered. Check that index against the
         // answers that were really sent. Answers owed by a replica that has crashed are exempt.
-        self.past.settled(view, &self.crashed)
+        self.history.check_settled(view, &self.crashed)
     }
 
-    fn send(&mut self, from: Id, to: Id, mut letter: Letter) {
-        if self.is_away(from) || self.is_away(to) {
+    fn send(&mut self, from: Id, to: Id, mut peer_message: PeerMessage) {
+        if self.is_disconnected(from) || self.is_disconnected(to) {
             return;
         }
         // Real send times would multiply the model checker's states, so replace them:
         // - In an append, by the commit index. Followers use the time only to tell which commit index is the newest.
         // - In a response, by zero. The leader uses the time only to measure round trips, which the model ignores.
-        match &mut letter.message.body {
+        match &mut peer_message.message.body {
             Body::Append(append) => {
                 append.sent_at = Time::ZERO + Duration::from_nanos(append.commit.0)
             }
             Body::AppendResponse(response) => response.sent_at = Time::ZERO,
             _ => {}
         }
-        self.put_in_post(Arc::new(Envelope { from, to, letter }));
+        self.add_in_flight(Arc::new(Envelope {
+            from,
+            to,
+            peer_message,
+        }));
     }
 
-    fn put_in_post(&mut self, envelope: Arc<Envelope>) {
+    fn add_in_flight(&mut self, envelope: Arc<Envelope>) {
         let mut hasher = DefaultHasher::new();
         envelope.hash(&mut hasher);
         let hash = hasher.finish();
-        if let Err(place) = self.post.binary_search_by_key(&hash, |(hash, _)| *hash) {
-            self.post.insert(place, (hash, envelope));
+        if let Err(position) = self
+            .in_flight
+            .binary_search_by_key(&hash, |(hash, _)| *hash)
+        {
+            self.in_flight.insert(position, (hash, envelope));
         }
     }
 }
 
 /// Turns a replica's panic, such as a failed assertion, into a violation for the model checker to report.
-fn assertion(panic: &(dyn std::any::Any + Send)) -> Broken {
+fn panic_as_violation(panic: &(dyn std::any::Any + Send)) -> Broken {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or(panic.downcast_ref::<&str>().copied());
     Broken {
@@ -465,7 +470,7 @@ pub(crate) fn puts<'a>(view: &View<'a>) -> impl Iterator<Item = (Index, &'a Put)
 }
 
 /// Converts a message ID back into the request number from which it was made.
-pub(crate) fn number(mid: &str) -> usize {
+pub(crate) fn request_number(mid: &str) -> usize {
     mid.parse().expect("as it was asked")
 }
 
@@ -474,12 +479,12 @@ impl Hash for State {
         for node in &self.nodes {
             node.fingerprint.hash(hasher);
         }
-        for (hash, _) in &self.post {
+        for (hash, _) in &self.in_flight {
             hash.hash(hasher);
         }
-        (self.now, &self.away, &self.counts).hash(hasher);
+        (self.now, &self.disconnected, &self.counts).hash(hasher);
         (&self.slow_disks, &self.crashed).hash(hasher);
-        (self.promises_fingerprint, &self.past).hash(hasher);
+        (self.promises_fingerprint, &self.history).hash(hasher);
         self.broken.is_some().hash(hasher);
     }
 }

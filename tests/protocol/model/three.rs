@@ -2,28 +2,28 @@
 
 use leasekv::id::Id;
 
-use super::bounded::Bounded;
+use super::bounded::BoundedModel;
 use super::event::Event;
 use super::options::{TICK, coarse, leased};
-use super::scenes::three::{beginning, contested, just_leased, led};
+use super::scenes::three::{beginning, contested, just_leased, with_leader};
 use super::{check, check_widely};
 
 /// Explores elections: any replica may campaign at any time. There are no clients.
-fn elections() -> Bounded {
-    Bounded {
+fn elections() -> BoundedModel {
+    BoundedModel {
         must_happen: vec![Event::Elected, Event::CommittedOnRoute],
-        last_term: 3,
-        entries: 3,
-        in_flight: 2,
-        timeouts: 2,
+        max_term: 3,
+        max_entries: 3,
+        max_in_flight: 2,
+        max_timeouts: 2,
         active: vec![Id(0), Id(1), Id(2)],
-        ..Bounded::from(vec![beginning(&coarse())])
+        ..BoundedModel::from(vec![beginning(&coarse())])
     }
 }
 
 /// A leader receives a put, and then another replica is elected. The new leader may or may not have the put.
-fn succession() -> Bounded {
-    Bounded {
+fn succession() -> BoundedModel {
+    BoundedModel {
         must_happen: vec![
             Event::StoredOnRoute,
             Event::CommittedInherited,
@@ -31,47 +31,47 @@ fn succession() -> Bounded {
             Event::StoredByAnother,
             Event::Overwritten,
         ],
-        last_term: 3,
-        entries: 3,
-        duplicates: 1,
-        timeouts: 2,
+        max_term: 3,
+        max_entries: 3,
+        max_duplicates: 1,
+        max_timeouts: 2,
         active: vec![Id(0), Id(1)],
-        puts: 1,
-        ..Bounded::from(vec![led(&coarse(), false)])
+        max_puts: 1,
+        ..BoundedModel::from(vec![with_leader(&coarse(), false)])
     }
 }
 
 /// Explores Figure 8 of the Raft paper: two replicas with conflicting log entries compete for the leadership.
-fn contest() -> Bounded {
-    Bounded {
+fn contest() -> BoundedModel {
+    BoundedModel {
         must_happen: vec![
             Event::CommittedInherited,
             Event::LostTakeOver,
             Event::KeptQuiet,
             Event::Overwritten,
         ],
-        last_term: 4,
-        entries: 4,
-        timeouts: 5,
+        max_term: 4,
+        max_entries: 4,
+        max_timeouts: 5,
         active: vec![Id(0), Id(1)],
-        ..Bounded::from(vec![contested(&coarse())])
+        ..BoundedModel::from(vec![contested(&coarse())])
     }
 }
 
 /// Looks for stale reads: a leader is deposed before its lease expires, and clients keep sending it requests. All
 /// replicas share one clock, and their timers may fire late.
-fn reads() -> Bounded {
-    Bounded {
+fn reads() -> BoundedModel {
+    BoundedModel {
         must_happen: vec![Event::Read, Event::ReadFromDeposed, Event::StoredTwice],
-        last_term: 3,
-        entries: 4,
-        timeouts: 1,
+        max_term: 3,
+        max_entries: 4,
+        max_timeouts: 1,
         active: vec![Id(0), Id(1)],
-        ask_leaders: true,
-        puts: 1,
-        gets: 1,
-        time: 2 * TICK,
-        ..Bounded::from(vec![just_leased(&leased())])
+        only_leaders_get_requests: true,
+        max_puts: 1,
+        max_gets: 1,
+        max_time: 2 * TICK,
+        ..BoundedModel::from(vec![just_leased(&leased())])
     }
 }
 
@@ -99,16 +99,16 @@ fn reads_are_safe() {
 #[ignore = "takes minutes"]
 fn elections_are_safe_widely() {
     let wide = |bounded| check_widely("elections", bounded);
-    wide(Bounded {
-        duplicates: 1,
+    wide(BoundedModel {
+        max_duplicates: 1,
         ..elections()
     });
-    wide(Bounded {
-        in_flight: 3,
+    wide(BoundedModel {
+        max_in_flight: 3,
         ..elections()
     });
-    wide(Bounded {
-        timeouts: 3,
+    wide(BoundedModel {
+        max_timeouts: 3,
         ..elections()
     });
 }
@@ -117,17 +117,17 @@ fn elections_are_safe_widely() {
 #[ignore = "takes minutes"]
 fn succession_is_safe_widely() {
     let wide = |bounded| check_widely("succession", bounded);
-    wide(Bounded {
-        timeouts: 3,
+    wide(BoundedModel {
+        max_timeouts: 3,
         ..succession()
     });
-    wide(Bounded {
-        in_flight: 2,
+    wide(BoundedModel {
+        max_in_flight: 2,
         ..succession()
     });
-    wide(Bounded {
-        puts: 2,
-        entries: 4,
+    wide(BoundedModel {
+        max_puts: 2,
+        max_entries: 4,
         ..succession()
     });
 }
@@ -136,17 +136,17 @@ fn succession_is_safe_widely() {
 #[ignore = "takes minutes"]
 fn a_contest_is_safe_widely() {
     let wide = |bounded| check_widely("contest", bounded);
-    wide(Bounded {
-        timeouts: 5,
+    wide(BoundedModel {
+        max_timeouts: 5,
         ..contest()
     });
-    wide(Bounded {
-        timeouts: 6,
-        entries: 5,
+    wide(BoundedModel {
+        max_timeouts: 6,
+        max_entries: 5,
         ..contest()
     });
-    wide(Bounded {
-        in_flight: 2,
+    wide(BoundedModel {
+        max_in_flight: 2,
         ..contest()
     });
 }
@@ -155,21 +155,24 @@ fn a_contest_is_safe_widely() {
 #[ignore = "takes minutes"]
 fn reads_are_safe_widely() {
     let wide = |bounded| check_widely("reads", bounded);
-    wide(Bounded {
-        duplicates: 1,
+    wide(BoundedModel {
+        max_duplicates: 1,
         ..reads()
     });
-    wide(Bounded { gets: 2, ..reads() });
-    wide(Bounded {
-        time: 3 * TICK,
+    wide(BoundedModel {
+        max_gets: 2,
         ..reads()
     });
-    wide(Bounded {
-        timeouts: 2,
+    wide(BoundedModel {
+        max_time: 3 * TICK,
         ..reads()
     });
-    wide(Bounded {
-        in_flight: 2,
+    wide(BoundedModel {
+        max_timeouts: 2,
+        ..reads()
+    });
+    wide(BoundedModel {
+        max_in_flight: 2,
         ..reads()
     });
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::member::{Answer, Batch, Connection, Member, Memory, Options, Request};
+use crate::member::{Answer, Batch, ConnectionId, Member, Options, Recovered, Request};
 use crate::redis::{Keyspace, Protocol, find, find_write};
 use leasekv::consensus::Time;
-use leasekv::consensus::image::Image;
+use leasekv::consensus::image::StorageImage;
 use leasekv::id::Id;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
@@ -15,7 +15,7 @@ pub(super) const HOUR: Duration = Duration::from_secs(3_600);
 /// A machine that runs one member.
 pub(super) struct Machine {
     member: Option<Member>,
-    disk: Image<Batch>,
+    disk: StorageImage<Batch>,
     /// The error of this machine's wall clock, in milliseconds. Positive if the clock is ahead.
     pub(super) wall_offset_ms: i64,
 }
@@ -31,11 +31,11 @@ pub(super) struct Machines {
     now: Duration,
     allowed_version: u32,
     /// The number of requests so far. Each request uses a new connection, numbered by this counter.
-    asked: u64,
+    request_count: u64,
 }
 
-fn id(place: usize) -> Id {
-    Id(place as u16)
+fn id(position: usize) -> Id {
+    Id(position as u16)
 }
 
 impl Machines {
@@ -43,16 +43,16 @@ impl Machines {
     pub(super) fn new(count: usize) -> Machines {
         let machine = || Machine {
             member: None,
-            disk: Image::default(),
+            disk: StorageImage::default(),
             wall_offset_ms: 0,
         };
         let mut machines = Machines {
             members: (0..count).map(|_| machine()).collect(),
             now: Duration::ZERO,
             allowed_version: 0,
-            asked: 0,
+            request_count: 0,
         };
-        (0..count).for_each(|place| machines.start(place));
+        (0..count).for_each(|position| machines.start(position));
         machines
     }
 
@@ -62,11 +62,11 @@ impl Machines {
     }
 
     /// Reads a machine's monotonic clock. Each machine's clock has a different epoch.
-    fn clock(&self, place: usize) -> Time {
-        Time::from_epoch(self.now + (place as u32 + 1) * HOUR)
+    fn clock(&self, position: usize) -> Time {
+        Time::from_epoch(self.now + (position as u32 + 1) * HOUR)
     }
 
-    pub(super) fn set_walls(&mut self, offset_ms: i64) {
+    pub(super) fn set_wall_offsets(&mut self, offset_ms: i64) {
         for machine in &mut self.members {
             machine.wall_offset_ms = offset_ms;
         }
@@ -81,55 +81,55 @@ impl Machines {
         }
     }
 
-    pub(super) fn start(&mut self, place: usize) {
+    pub(super) fn start(&mut self, position: usize) {
         let all: Vec<Id> = (0..self.members.len()).map(id).collect();
-        let memory = self.members[place].disk.restored().map(|consensus| {
+        let recovered = self.members[position].disk.restored().map(|consensus| {
             let mut store = Keyspace::new(7);
             if let Some(snapshot) = &consensus.snapshot {
-                let (items, _) = snapshot.state.part(0, usize::MAX);
-                store.take_in(&items).expect("it was frozen by a member");
+                let (items, _) = snapshot.state.encode_part(0, usize::MAX);
+                store.load_chunk(&items).expect("it was frozen by a member");
             }
-            Memory {
+            Recovered {
                 consensus,
                 store,
-                beside: Vec::new(),
+                attachment: Vec::new(),
             }
         });
         let addresses: BTreeMap<Id, String> = all.iter().map(|id| (*id, id.to_string())).collect();
-        let (seed, now) = (place as u64 + self.asked, self.clock(place));
+        let (seed, now) = (position as u64 + self.request_count, self.clock(position));
         let member = Member::start(
-            id(place),
+            id(position),
             addresses,
             7,
             Options::default(),
-            memory,
+            recovered,
             seed,
             now,
         );
         let mut member = member.expect("it has left that itself");
         member.allow_version(self.allowed_version);
-        self.members[place].member = Some(member);
+        self.members[position].member = Some(member);
     }
 
-    pub(super) fn kill(&mut self, place: usize) {
-        self.members[place].member = None;
+    pub(super) fn kill(&mut self, position: usize) {
+        self.members[position].member = None;
         for other in 0..self.members.len() {
             let now = self.clock(other);
             if let Some(member) = &mut self.members[other].member {
-                member.lost(now, id(place));
+                member.note_peer_disconnected(now, id(position));
             }
         }
     }
 
     /// Stops all members, and restarts them after a delay.
-    pub(super) fn restart_all(&mut self, later: Duration) {
-        (0..self.members.len()).for_each(|place| self.kill(place));
-        self.now += later;
-        (0..self.members.len()).for_each(|place| self.start(place));
+    pub(super) fn restart_all(&mut self, downtime: Duration) {
+        (0..self.members.len()).for_each(|position| self.kill(position));
+        self.now += downtime;
+        (0..self.members.len()).for_each(|position| self.start(position));
     }
 
     /// Advances the time without running any member, even if a member's deadline passes.
-    pub(super) fn sleep(&mut self, duration: Duration) {
+    pub(super) fn skip_time(&mut self, duration: Duration) {
         self.now += duration;
     }
 
@@ -138,9 +138,9 @@ impl Machines {
         let end = self.now + duration;
         while self.now < end {
             let is_busy = self.step(&mut Vec::new());
-            let due = (0..self.members.len()).filter_map(|place| {
-                let deadline = self.members[place].member.as_ref()?.deadline();
-                Some(deadline.since(self.clock(place)))
+            let due = (0..self.members.len()).filter_map(|position| {
+                let deadline = self.members[position].member.as_ref()?.deadline();
+                Some(deadline.since(self.clock(position)))
             });
             let next = due.min().filter(|_| !is_busy).unwrap_or_default();
             self.now = end.min(self.now + next.max(Duration::from_micros(100)));
@@ -149,28 +149,28 @@ impl Machines {
 
     /// Runs each member once. The network and the disks have no delay. Returns whether any member sent a message or
     /// wrote to its disk.
-    fn step(&mut self, replies: &mut Vec<(Connection, String)>) -> bool {
+    fn step(&mut self, replies: &mut Vec<(ConnectionId, String)>) -> bool {
         let mut is_busy = false;
         let mut messages = Vec::new();
-        for place in 0..self.members.len() {
-            let (now, wall_ms) = (self.clock(place), self.wall_ms());
-            let machine = &mut self.members[place];
+        for position in 0..self.members.len() {
+            let (now, wall_ms) = (self.clock(position), self.wall_ms());
+            let machine = &mut self.members[position];
             let Some(member) = &mut machine.member else {
                 continue;
             };
             member.advance(now, wall_ms.saturating_add_signed(machine.wall_offset_ms));
-            member.replies(|connection, answer| {
+            member.drain_replies(|connection, answer| {
                 let reply = match answer {
                     Answer::Reply(bytes) => String::from_utf8_lossy(bytes).replace("\r\n", " "),
                     Answer::Close => "closed".to_owned(),
                 };
                 replies.push((connection, reply.trim_end().to_owned()));
             });
-            messages.extend(member.messages().map(|envelope| (place, envelope)));
-            if let Some(write) = member.writes() {
+            messages.extend(member.take_messages().map(|envelope| (position, envelope)));
+            if let Some(write) = member.take_write() {
                 is_busy = true;
                 machine.disk.store(&write);
-                member.durable(now, write.number);
+                member.note_durable(now, write.number);
             }
         }
         is_busy |= !messages.is_empty();
@@ -186,12 +186,12 @@ impl Machines {
 
     /// Sends a request to a member, and returns the reply. The request is sent in Redis's `READONLY` mode, so a
     /// follower may serve a read instead of redirecting it.
-    pub(super) fn ask_at(&mut self, place: usize, line: &str) -> String {
+    pub(super) fn submit_to(&mut self, position: usize, line: &str) -> String {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        self.asked += 1;
-        let connection = Connection(self.asked);
-        let now = self.clock(place);
-        let member = self.members[place].member.as_mut().expect("it runs");
+        self.request_count += 1;
+        let connection = ConnectionId(self.request_count);
+        let now = self.clock(position);
+        let member = self.members[position].member.as_mut().expect("it runs");
         let request = Request {
             connection,
             protocol: Protocol::Resp2,
@@ -199,7 +199,7 @@ impl Machines {
             spec: find_write(args[0]).or(find(args[0])).expect("a command"),
             arrived_at: now,
         };
-        member.ask(request, &args);
+        member.submit(request, &args);
         let mut replies = Vec::new();
         for _ in 0..1_000_000 {
             self.step(&mut replies);
@@ -212,9 +212,9 @@ impl Machines {
     }
 
     /// Sends a request to the leader, and returns the reply.
-    pub(super) fn ask(&mut self, line: &str) -> String {
+    pub(super) fn submit(&mut self, line: &str) -> String {
         let leader = self.leader();
-        self.ask_at(leader, line)
+        self.submit_to(leader, line)
     }
 
     /// Runs the cluster until a leader has committed an entry in its term. Returns the leader's position in `members`.
@@ -222,7 +222,8 @@ impl Machines {
         for _ in 0..100_000 {
             let leads = |machine: &Machine| {
                 let member = machine.member.as_ref();
-                member.is_some_and(|it| it.consensus().leads() && it.consensus().is_up_to_date())
+                member
+                    .is_some_and(|it| it.consensus().is_leader() && it.consensus().is_up_to_date())
             };
             if let Some(leader) = self.members.iter().position(leads) {
                 return leader;
@@ -242,7 +243,9 @@ impl Machines {
         formats.collect()
     }
 
-    pub(super) fn age(&self, place: usize) -> Option<Duration> {
-        self.members[place].member().age(self.clock(place))
+    pub(super) fn age(&self, position: usize) -> Option<Duration> {
+        self.members[position]
+            .member()
+            .staleness(self.clock(position))
     }
 }

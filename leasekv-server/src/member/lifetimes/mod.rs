@@ -9,7 +9,7 @@ use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use machines::{HOUR, Machines, SECOND};
 
 /// Starts members, and waits until all of them have switched to the latest version of the log format.
-fn switched(count: usize) -> Machines {
+fn upgraded_cluster(count: usize) -> Machines {
     let mut machines = Machines::new(count);
     machines.allow_version(LATEST_VERSION);
     machines.leader();
@@ -19,16 +19,16 @@ fn switched(count: usize) -> Machines {
 }
 
 fn ttl(machines: &mut Machines, key: &str) -> i64 {
-    let reply = machines.ask(&format!("ttl {key}"));
+    let reply = machines.submit(&format!("ttl {key}"));
     reply[1..].parse().expect("a number")
 }
 
 #[test]
 fn a_new_cluster_accepts_newer_commands_that_arrive_before_its_first_commit() {
-    let replies = [0, 1, 2].map(|place| {
+    let replies = [0, 1, 2].map(|position| {
         let mut machines = Machines::new(3);
         machines.allow_version(LATEST_VERSION);
-        machines.ask_at(place, "hset a field 1")
+        machines.submit_to(position, "hset a field 1")
     });
     let is_served = |reply: &String| reply == ":1";
     let is_redirected = |reply: &String| reply.starts_with("-MOVED");
@@ -43,12 +43,12 @@ fn a_new_cluster_accepts_newer_commands_that_arrive_before_its_first_commit() {
 fn the_switch_waits_for_permission_and_reaches_every_member() {
     let mut machines = Machines::new(3);
     machines.run(2 * SECOND);
-    machines.ask("set a 1 ex 100");
+    machines.submit("set a 1 ex 100");
     let old = machines.members[0]
         .member()
         .keyspace()
         .freeze()
-        .part(0, 1_000)
+        .encode_chunk(0, 1_000)
         .0;
     assert!(
         old.starts_with(b"\x03\x01t\x08"),
@@ -60,12 +60,12 @@ fn the_switch_waits_for_permission_and_reaches_every_member() {
     machines.run(SECOND);
     assert_eq!(machines.versions(), [LATEST_VERSION; 3]);
     assert_eq!(machines.formats(), [5; 3]);
-    assert_eq!(machines.ask("ttl a"), ":99");
+    assert_eq!(machines.submit("ttl a"), ":99");
     // The log format is never downgraded, even if the members are now configured to allow only version 1.
     machines.allow_version(FIRST_VERSION);
     machines.restart_all(SECOND);
     assert_eq!(machines.formats(), [5; 3]);
-    assert_eq!(machines.ask("exists a"), ":1");
+    assert_eq!(machines.submit("exists a"), ":1");
     machines.run(SECOND);
     assert_eq!(machines.versions(), [LATEST_VERSION; 3]);
 }
@@ -84,14 +84,14 @@ fn writes_that_the_last_release_does_not_know_wait_for_the_switch() {
     ];
     const TRANSACTION: &str = "exec \x02\x04incr\x01n\x02\x03get\x01n";
     let mut machines = Machines::new(3);
-    machines.ask("set a 1");
+    machines.submit("set a 1");
     for line in LATER {
         for line in [line, &format!("once token {line}")] {
-            let reply = machines.ask(line);
+            let reply = machines.submit(line);
             assert!(reply.contains("needs an upgrade of all members"), "{reply}");
         }
     }
-    let reply = machines.ask(TRANSACTION);
+    let reply = machines.submit(TRANSACTION);
     let refusal = "-ERR 'exec' needs an upgrade of all members";
     assert!(reply.starts_with(refusal), "{reply}");
     let leader = machines.leader();
@@ -106,22 +106,22 @@ fn writes_that_the_last_release_does_not_know_wait_for_the_switch() {
 
     machines.allow_version(LATEST_VERSION);
     machines.run(SECOND);
-    let replies = LATER.map(|line| machines.ask(line));
+    let replies = LATER.map(|line| machines.submit(line));
     assert_eq!(replies, ["$1 1", "$3 2.5", "+OK", ":1", ":3", "+OK"]);
-    assert_eq!(machines.ask("once token incrbyfloat a 0.5"), "$1 3");
-    assert_eq!(machines.ask(TRANSACTION), "*2 :1 $1 1");
+    assert_eq!(machines.submit("once token incrbyfloat a 0.5"), "$1 3");
+    assert_eq!(machines.submit(TRANSACTION), "*2 :1 $1 1");
 }
 
 #[test]
 fn restarted_members_know_which_watched_keys_have_changed() {
     const WATCH: &str = "watch a 12345678";
     const EXEC: &str = "exec \x02\x04incr\x01n \x03\x05watch\x01a\x0812345678";
-    let mut machines = switched(3);
+    let mut machines = upgraded_cluster(3);
     for (change, reply) in [("set b 1", "*1 :1"), ("set a 1", "*-1")] {
-        assert_eq!(machines.ask(WATCH), "+OK");
-        machines.ask(change);
+        assert_eq!(machines.submit(WATCH), "+OK");
+        machines.submit(change);
         machines.restart_all(SECOND);
-        assert_eq!(machines.ask(EXEC), reply);
+        assert_eq!(machines.submit(EXEC), reply);
     }
 }
 
@@ -130,75 +130,78 @@ fn restarted_members_know_which_watched_keys_have_changed() {
 fn a_single_server_accepts_all_writes_from_the_start() {
     let mut machines = Machines::new(1);
     machines.allow_version(LATEST_VERSION);
-    assert_eq!(machines.ask_at(0, "incrbyfloat a 1.5"), "$3 1.5");
+    assert_eq!(machines.submit_to(0, "incrbyfloat a 1.5"), "$3 1.5");
 }
 
 #[test]
 fn a_wall_clock_that_was_ahead_makes_no_key_live_longer() {
     for count in [1, 3] {
-        let mut machines = switched(count);
-        machines.set_walls(3_600_000);
-        machines.ask("set a 1");
-        machines.set_walls(0);
-        machines.ask("set lock 1 ex 2");
-        assert_eq!(machines.ask("ttl lock"), ":2");
+        let mut machines = upgraded_cluster(count);
+        machines.set_wall_offsets(3_600_000);
+        machines.submit("set a 1");
+        machines.set_wall_offsets(0);
+        machines.submit("set lock 1 ex 2");
+        assert_eq!(machines.submit("ttl lock"), ":2");
         machines.run(Duration::from_millis(1_990));
-        assert_eq!(machines.ask("get lock"), "$1 1");
+        assert_eq!(machines.submit("get lock"), "$1 1");
         machines.run(Duration::from_millis(20));
-        assert_eq!(machines.ask("get lock"), "$-1");
+        assert_eq!(machines.submit("get lock"), "$-1");
     }
 }
 
 #[test]
 fn keys_from_before_the_switch_live_as_long_as_they_should_behind_it() {
     let mut machines = Machines::new(3);
-    machines.set_walls(3_600_000);
+    machines.set_wall_offsets(3_600_000);
     machines.run(2 * SECOND);
-    machines.ask("set a 1");
-    machines.set_walls(0);
-    machines.ask("set lock 1 ex 2");
+    machines.submit("set a 1");
+    machines.set_wall_offsets(0);
+    machines.submit("set lock 1 ex 2");
     // The key outlives its TTL. The wall clocks have jumped back by an hour, and in log format 1 that suspends key
     // expiry for an hour.
     machines.run(5 * SECOND);
-    assert_eq!(machines.ask("get lock"), "$1 1");
+    assert_eq!(machines.submit("get lock"), "$1 1");
     machines.allow_version(LATEST_VERSION);
     machines.run(Duration::from_millis(2_100));
-    assert_eq!(machines.ask("get lock"), "$-1");
-    assert_eq!(machines.ask("set lock 1 ex 2"), "+OK");
-    assert_eq!(machines.ask("ttl lock"), ":2");
+    assert_eq!(machines.submit("get lock"), "$-1");
+    assert_eq!(machines.submit("set lock 1 ex 2"), "+OK");
+    assert_eq!(machines.submit("ttl lock"), ":2");
 }
 
 #[test]
 fn absolute_ends_are_those_of_the_leaders_wall_clock() {
-    let mut machines = switched(3);
-    machines.set_walls(3_600_000);
-    machines.ask("set a 1");
-    machines.set_walls(0);
+    let mut machines = upgraded_cluster(3);
+    machines.set_wall_offsets(3_600_000);
+    machines.submit("set a 1");
+    machines.set_wall_offsets(0);
     let end_ms = machines.wall_ms() + 10_000;
-    machines.ask(&format!("set a 1 pxat {end_ms}"));
-    machines.ask("set b 1");
-    machines.ask(&format!("expireat b {}", end_ms / 1_000));
-    assert_eq!(machines.ask("ttl a"), ":10");
-    assert!([":9", ":10"].contains(&&*machines.ask("ttl b")));
+    machines.submit(&format!("set a 1 pxat {end_ms}"));
+    machines.submit("set b 1");
+    machines.submit(&format!("expireat b {}", end_ms / 1_000));
+    assert_eq!(machines.submit("ttl a"), ":10");
+    assert!([":9", ":10"].contains(&&*machines.submit("ttl b")));
     for member in &machines.members {
         let keyspace = member.member().keyspace();
         let (log_ms, frozen) = (keyspace.time_ms(), keyspace.freeze());
-        let told = frozen.since_1970_ms(log_ms + 10_000);
-        assert!(told.abs_diff(end_ms) < 100, "{told} for {end_ms}");
+        let reported_ms = frozen.to_unix_ms(log_ms + 10_000);
+        assert!(
+            reported_ms.abs_diff(end_ms) < 100,
+            "{reported_ms} for {end_ms}"
+        );
     }
-    machines.ask(&format!("expireat b {}", end_ms / 1_000 - 20));
-    assert_eq!(machines.ask("exists b"), ":0");
+    machines.submit(&format!("expireat b {}", end_ms / 1_000 - 20));
+    assert_eq!(machines.submit("exists b"), ":0");
 }
 
 #[test]
 fn a_new_leader_goes_on_with_the_time_whatever_its_wall_clock_shows() {
     for wrong_ms in [-7_200_000, 7_200_000] {
-        let mut machines = switched(3);
+        let mut machines = upgraded_cluster(3);
         let leader = machines.leader();
-        for place in (0..3).filter(|place| *place != leader) {
-            machines.members[place].wall_offset_ms = wrong_ms;
+        for position in (0..3).filter(|position| *position != leader) {
+            machines.members[position].wall_offset_ms = wrong_ms;
         }
-        machines.ask("set a 1 ex 7200");
+        machines.submit("set a 1 ex 7200");
         machines.run(HOUR);
         machines.kill(leader);
         let ttl = ttl(&mut machines, "a");
@@ -214,16 +217,16 @@ fn a_new_leader_goes_on_with_the_time_whatever_its_wall_clock_shows() {
 /// entries instead, so that keys do not expire early after a failover.
 #[test]
 fn a_restarted_member_with_a_wrong_clock_learns_the_time_from_the_leader() {
-    let mut machines = switched(3);
-    machines.ask("set a 1 ex 3600");
+    let mut machines = upgraded_cluster(3);
+    machines.submit("set a 1 ex 3600");
     machines.run(60 * SECOND);
-    machines.ask("set b 1");
+    machines.submit("set b 1");
     let leader = machines.leader();
-    for place in (0..3).filter(|place| *place != leader) {
-        machines.members[place].wall_offset_ms = 7_200_000;
-        machines.kill(place);
+    for position in (0..3).filter(|position| *position != leader) {
+        machines.members[position].wall_offset_ms = 7_200_000;
+        machines.kill(position);
         machines.run(SECOND);
-        machines.start(place);
+        machines.start(position);
         machines.run(SECOND);
     }
     machines.kill(leader);
@@ -234,11 +237,11 @@ fn a_restarted_member_with_a_wrong_clock_learns_the_time_from_the_leader() {
 #[test]
 fn time_in_which_no_member_ran_counts() {
     for count in [1, 3] {
-        let mut machines = switched(count);
-        machines.ask("set a 1 ex 3000");
-        machines.ask("set b 1 ex 4000");
+        let mut machines = upgraded_cluster(count);
+        machines.submit("set a 1 ex 3000");
+        machines.submit("set b 1 ex 4000");
         machines.restart_all(HOUR);
-        assert_eq!(machines.ask("get a"), "$-1");
+        assert_eq!(machines.submit("get a"), "$-1");
         let ttl = ttl(&mut machines, "b");
         assert!((390..=400).contains(&ttl), "{ttl}");
     }
@@ -250,49 +253,49 @@ fn no_read_sees_a_key_after_its_end_however_long_nothing_has_happened() {
         let mut machines = Machines::new(1);
         machines.allow_version(version);
         machines.run(SECOND);
-        machines.ask("set x v px 100");
+        machines.submit("set x v px 100");
         // Let the TTL pass without running the member, so that the log has no record of the key's expiry yet.
-        machines.sleep(Duration::from_millis(150));
-        assert_eq!(machines.ask("get x"), "$-1");
+        machines.skip_time(Duration::from_millis(150));
+        assert_eq!(machines.submit("get x"), "$-1");
     }
 }
 
 #[test]
 fn a_follower_says_that_it_has_no_current_keys_yet() {
-    let mut machines = switched(3);
-    machines.ask("set a 1");
+    let mut machines = upgraded_cluster(3);
+    machines.submit("set a 1");
     machines.run(60 * SECOND);
     let follower = (machines.leader() + 1) % 3;
     let loading = "-LOADING Redis is loading the dataset in memory";
-    assert_eq!(machines.ask_at(follower, "get a"), "$1 1");
+    assert_eq!(machines.submit_to(follower, "get a"), "$1 1");
     machines.kill(follower);
     machines.start(follower);
-    assert_eq!(machines.ask_at(follower, "get a"), loading);
+    assert_eq!(machines.submit_to(follower, "get a"), loading);
     machines.run(SECOND);
-    assert_eq!(machines.ask_at(follower, "get a"), "$1 1");
-    for place in (0..3).filter(|place| *place != follower) {
-        machines.kill(place);
+    assert_eq!(machines.submit_to(follower, "get a"), "$1 1");
+    for position in (0..3).filter(|position| *position != follower) {
+        machines.kill(position);
     }
     machines.run(SECOND);
     assert_eq!(
-        machines.ask_at(follower, "get a"),
+        machines.submit_to(follower, "get a"),
         "$1 1",
         "an election takes as long"
     );
     machines.run(10 * SECOND);
-    assert_eq!(machines.ask_at(follower, "get a"), loading);
+    assert_eq!(machines.submit_to(follower, "get a"), loading);
 }
 
 #[test]
 fn an_idle_leader_is_fresh_until_it_cannot_know_that_it_leads() {
-    let mut machines = switched(3);
+    let mut machines = upgraded_cluster(3);
     let leader = machines.leader();
     for _ in 0..100 {
         machines.run(Duration::from_millis(777));
         assert_eq!(machines.age(leader), Some(Duration::ZERO));
     }
-    for place in (0..3).filter(|place| *place != leader) {
-        machines.kill(place);
+    for position in (0..3).filter(|position| *position != leader) {
+        machines.kill(position);
     }
     machines.run(20 * SECOND);
     assert!(machines.age(leader) > Some(10 * SECOND));

@@ -21,7 +21,7 @@ struct Start {
 
 /// A version stamp for a data directory. It changes when the member restarts, and as the member writes to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Moment {
+pub struct VersionStamp {
     /// The number of times that the member has been started, including this time.
     start: u64,
     /// The random ID that was chosen when the process started.
@@ -30,9 +30,9 @@ pub struct Moment {
     count: u64,
 }
 
-impl Moment {
+impl VersionStamp {
     /// Whether `self` and `other` were recorded by the same process, with no restart in between.
-    pub fn is_of_same_start(&self, other: &Moment) -> bool {
+    pub fn is_of_same_start(&self, other: &VersionStamp) -> bool {
         (self.start, self.mark) == (other.start, other.mark)
     }
 }
@@ -48,7 +48,7 @@ pub struct History {
 
 impl History {
     /// Records that the member's process has started. `mark` is a random ID for this run.
-    pub fn begin(&mut self, mark: u32) {
+    pub fn record_start(&mut self, mark: u32) {
         if self.starts.len() == MAX_STARTS {
             self.starts.remove(0);
             self.forgotten += 1;
@@ -57,31 +57,31 @@ impl History {
     }
 
     /// Updates the counter that tracks disk writes since the latest startup.
-    pub fn count(&mut self, count: u64) {
+    pub fn set_count(&mut self, count: u64) {
         if let Some(last) = self.starts.last_mut() {
             last.count = count;
         }
     }
 
     /// The data directory's current version stamp; `None` if no startup has been recorded.
-    pub fn now(&self) -> Option<Moment> {
+    pub fn stamp(&self) -> Option<VersionStamp> {
         let last = self.starts.last()?;
-        Some(Moment {
+        Some(VersionStamp {
             start: self.forgotten.saturating_add(self.starts.len() as u64),
             mark: last.mark,
             count: last.count,
         })
     }
 
-    /// Whether `moment` is the current version of this data directory or one of its past versions. Also returns `true`
-    /// if `moment` is too old to check.
-    pub fn includes(&self, moment: &Moment) -> bool {
-        if moment.start <= self.forgotten {
+    /// Whether `stamp` is the current version of this data directory or one of its past versions. Also returns `true`
+    /// if `stamp` is too old to check.
+    pub fn includes(&self, stamp: &VersionStamp) -> bool {
+        if stamp.start <= self.forgotten {
             return true;
         }
-        let place = usize::try_from(moment.start - self.forgotten - 1);
-        let start = place.ok().and_then(|place| self.starts.get(place));
-        start.is_some_and(|it| it.mark == moment.mark && it.count >= moment.count)
+        let position = usize::try_from(stamp.start - self.forgotten - 1);
+        let start = position.ok().and_then(|position| self.starts.get(position));
+        start.is_some_and(|it| it.mark == stamp.mark && it.count >= stamp.count)
     }
 }
 
@@ -92,38 +92,38 @@ mod tests {
     #[test]
     fn a_copy_differs_once_either_of_the_two_was_used() {
         let mut original = History::default();
-        original.begin(11);
-        original.count(5);
+        original.record_start(11);
+        original.set_count(5);
         let copy = original.clone();
-        assert!(copy.includes(&original.now().expect("it has begun")));
+        assert!(copy.includes(&original.stamp().expect("it has begun")));
         // Case 1: the directory is copied while the member is running. The member then writes to the original.
-        original.count(6);
-        let heard = original.now().expect("it has begun");
+        original.set_count(6);
+        let heard = original.stamp().expect("it has begun");
         assert!(!copy.includes(&heard));
         let mut started = copy;
-        started.begin(12);
-        started.count(100);
+        started.record_start(12);
+        started.set_count(100);
         assert!(!started.includes(&heard));
         // Case 2: the directory was copied while the member was stopped. Then the member starts once from the original,
         // and once from the copy.
         let mut copy = original.clone();
-        original.begin(13);
-        let heard = original.now().expect("it has begun");
+        original.record_start(13);
+        let heard = original.stamp().expect("it has begun");
         assert!(!copy.includes(&heard), "it ends before that");
-        copy.begin(14);
+        copy.record_start(14);
         assert!(!copy.includes(&heard), "it has another mark there");
-        original.begin(15);
+        original.record_start(15);
         assert!(original.includes(&heard));
     }
 
     #[test]
     fn nobody_is_held_to_what_is_forgotten_and_all_of_it_fits_into_a_hello() {
         let mut history = History::default();
-        history.begin(1);
-        let first = history.now().expect("it has begun");
+        history.record_start(1);
+        let first = history.stamp().expect("it has begun");
         for _ in 0..MAX_STARTS {
-            history.begin(u32::MAX);
-            history.count(1 << 40);
+            history.record_start(u32::MAX);
+            history.set_count(1 << 40);
         }
         assert!(history.includes(&first));
         let bytes = postcard::to_stdvec(&history).expect("memory takes anything");

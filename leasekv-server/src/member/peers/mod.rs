@@ -7,13 +7,13 @@
 //! # Bootstrapping
 //!
 //! A member with an empty log may be new, or may have lost its data directory. So it may bootstrap a new
-//! cluster only if no other member has data ([`Peers::may_found`]).
+//! cluster only if no other member has data ([`Peers::may_bootstrap`]).
 //!
 //! # Connections
 //!
-//! Each member opens a connection to every peer. It sends a [handshake](introduction::Introduction), and later
-//! [status updates](Notice). These share one connection, so they arrive in order. The peer sends back only an
-//! [answer](Answer), which accepts or rejects the handshake.
+//! Each member opens a connection to every peer. It sends a [handshake](handshake::Handshake), and later
+//! [status updates](StatusUpdate). These share one connection, so they arrive in order. The peer sends back only an
+//! [answer](HandshakeResponse), which accepts or rejects the handshake.
 //!
 //! # Lost data
 //!
@@ -33,12 +33,12 @@
 //! # I/O
 //!
 //! This module must not use a socket, a clock or a disk. The caller transmits the messages, and stores the values that
-//! [`Peers::to_keep`] returns.
+//! [`Peers::take_metadata_to_save`] returns.
 
+pub mod handshake;
 pub mod history;
-pub mod introduction;
 mod problem;
-mod storing;
+mod save_schedule;
 #[cfg(test)]
 mod tests;
 
@@ -50,17 +50,17 @@ use serde::de::DeserializeOwned;
 
 use super::Batch;
 use crate::redis::keyspace::clock::FIRST_VERSION;
-use history::{History, Moment};
-use introduction::{Answer, Introduction, LogEnd, Notice, Refusal, State};
+use handshake::{Handshake, HandshakeResponse, LogEnd, Refusal, Status, StatusUpdate};
+use history::{History, VersionStamp};
 use leasekv::consensus::members::MAX_MEMBERS;
 use leasekv::consensus::{Consensus, Index, Members, Time};
 use leasekv::id::Id;
 pub use problem::Problem;
-use storing::Storing;
+use save_schedule::SaveSchedule;
 
 /// How long a member waits at startup for answers to its handshakes. The wait needs a limit because a peer's machine
 /// may be switched off.
-const PATIENCE: Duration = Duration::from_secs(1);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long this member may put off saving the version stamp that a peer reports for its data directory. The first
 /// stamp after a peer's restart is saved at once.
 const STORING_INTERVAL: Duration = Duration::from_secs(1);
@@ -74,7 +74,7 @@ pub struct Peers {
     /// directory is an outdated copy.
     history: History,
     /// The status that this member reports to its peers: whether it has a log, and whether its disk is nearly full.
-    state: State,
+    state: Status,
     /// This member's last log index and current term.
     log: LogEnd,
     /// The membership according to this member's log.
@@ -89,30 +89,30 @@ pub struct Peers {
     peers: BTreeMap<Id, Peer>,
     /// Whether any peer was ever seen with a non-empty log, which proves that the cluster has been bootstrapped.
     /// Survives restarts.
-    is_founded: bool,
+    is_bootstrapped: bool,
     /// The time when this member began to wait for its peers to accept it; `None` until its first disk write is done.
     started_at: Option<Time>,
     /// The schedule for saving the persistent fields of this struct to disk.
-    storing: Storing,
+    save_schedule: SaveSchedule,
     /// The last status update sent to the peers. Reset to `None` when a connection opens, to force a resend.
-    told: Option<Notice>,
+    last_sent_status: Option<StatusUpdate>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Peer {
     /// The state of the outgoing connection to the peer.
-    link: Link,
+    link: LinkState,
     /// The address at which this member last reached the peer.
-    linked_at: String,
+    reached_address: String,
     /// The address that the peer announced in its last accepted handshake.
     address: Option<String>,
     /// The highest log format version that the peer supports; `None` if the peer has sent no handshake.
     version: Option<u32>,
     /// The peer's last known status. Inferred from Raft messages if the peer's release is too old to report a status.
-    state: Option<State>,
+    state: Option<Status>,
     /// The last known version stamp of the peer's data directory. If the peer reconnects with an older stamp, it has
     /// lost data.
-    moment: Option<Moment>,
+    stamp: Option<VersionStamp>,
     /// The last log index that the peer acknowledged while this member was the leader, and the term at that time.
     acknowledged: LogEnd,
     /// Whether this member has rejected the peer's handshake.
@@ -123,37 +123,37 @@ struct Peer {
 
 impl Peer {
     fn is_reachable(&self) -> bool {
-        self.link == Link::Open && !self.is_refused
+        self.link == LinkState::Open && !self.is_refused
     }
 }
 
 /// The state of the connection to another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Link {
+pub enum LinkState {
     /// A connection attempt is in progress.
     #[default]
-    Sought,
+    Connecting,
     /// The peer cannot be reached.
-    Absent,
+    Unreachable,
     /// The peer is reachable, but has not accepted this member's handshake yet.
-    Silent,
+    Unaccepted,
     /// The peer has accepted this member's handshake, so messages can be sent.
     Open,
 }
 
 /// Metadata for the member's data directory: a map from storage key to encoded value. Saving a value overwrites the old
 /// value of its key.
-pub type Kept = BTreeMap<u8, Vec<u8>>;
+pub type Metadata = BTreeMap<u8, Vec<u8>>;
 
 /// The storage key for the list of this member's startups, and for whether the cluster has been bootstrapped.
 const HISTORY: u8 = 3;
 /// The storage key for the counter of disk writes. The counter has its own key because it changes often.
 const COUNT: u8 = 4;
 /// The storage key for the last known version of each peer's data directory, used to detect that a peer has lost data.
-const MOMENTS: u8 = 5;
+const STAMPS: u8 = 5;
 
 impl Peers {
-    /// Restores the information about the peers at startup. `kept` is the saved state from the data directory.
+    /// Restores the information about the peers at startup. `metadata` is the saved state from the data directory.
     ///
     /// # Errors
     ///
@@ -162,50 +162,51 @@ impl Peers {
         members: &Members,
         address: String,
         version: u32,
-        kept: &Kept,
+        metadata: &Metadata,
         now: Time,
     ) -> Result<Peers, String> {
-        let (mut history, is_founded): (History, bool) = read(kept, HISTORY)?;
-        history.count(read(kept, COUNT)?);
-        let moments: Vec<(Id, Moment)> = read(kept, MOMENTS)?;
+        let (mut history, is_bootstrapped): (History, bool) = read(metadata, HISTORY)?;
+        history.set_count(read(metadata, COUNT)?);
+        let stamps: Vec<(Id, VersionStamp)> = read(metadata, STAMPS)?;
         let mut peers: BTreeMap<Id, Peer> = members
             .peers()
             .iter()
             .map(|id| (*id, Peer::default()))
             .collect();
-        for (id, moment) in moments {
-            peers.entry(id).or_default().moment = Some(moment);
+        for (id, stamp) in stamps {
+            peers.entry(id).or_default().stamp = Some(stamp);
         }
         Ok(Peers {
             version,
             history,
-            state: State::default(),
+            state: Status::default(),
             log: LogEnd::default(),
             members: members.clone(),
             removed: BTreeSet::new(),
             address,
             is_configured: false,
             peers,
-            is_founded,
+            is_bootstrapped,
             started_at: None,
-            storing: Storing::new(now),
-            told: None,
+            save_schedule: SaveSchedule::new(now),
+            last_sent_status: None,
         })
     }
 
     /// Adds this startup to the member's list of startups, under the random ID `mark`. Peers use the list to detect an
     /// outdated copy of the data directory.
     ///
-    /// The caller must save the result of [`to_keep`](Self::to_keep) to disk before contacting any peer.
-    pub fn begin(&mut self, mark: u32) {
-        self.history.begin(mark);
-        self.storing.has_new_history = true;
-        self.storing.has_written = true;
+    /// The caller must save the result of [`take_metadata_to_save`](Self::take_metadata_to_save) to disk before
+    /// contacting any peer.
+    pub fn record_start(&mut self, mark: u32) {
+        self.history.record_start(mark);
+        self.save_schedule.has_new_history = true;
+        self.save_schedule.has_written = true;
     }
 
     /// Returns the handshake message that this member sends on a new connection.
-    pub fn introduction(&self) -> Introduction {
-        Introduction {
+    pub fn handshake(&self) -> Handshake {
+        Handshake {
             version: self.version,
             history: self.history.clone(),
             state: self.state,
@@ -215,16 +216,18 @@ impl Peers {
     }
 
     /// Updates this struct from the Raft state: the membership, the last log index and the followers' match indices.
-    pub(super) fn follow(&mut self, consensus: &Consensus<Batch>) {
+    pub(super) fn update_from(&mut self, consensus: &Consensus<Batch>) {
         let (log, members) = (consensus.log(), consensus.members());
         self.is_configured = log.configuration().is_some();
-        let removed = log.configuration_at(log.commit()).map(|it| &it.removed);
+        let removed = log
+            .configuration_at(log.commit_index())
+            .map(|it| &it.removed);
         let removed = removed.filter(|removed| removed.len() > self.removed.len());
         if *members != self.members || removed.is_some() {
             self.members = members.clone();
             self.removed.extend(removed.into_iter().flatten());
             self.peers.retain(|id, peer| {
-                let was_met = peer.version.is_some() || peer.moment.is_some();
+                let was_met = peer.version.is_some() || peer.stamp.is_some();
                 members.is_peer(*id) || was_met && !self.removed.contains(id)
             });
             for id in members.peers() {
@@ -237,7 +240,7 @@ impl Peers {
         };
         self.state.has_log = consensus.has_log();
         self.set_log(end(log.last_index()));
-        for (id, index) in consensus.matched() {
+        for (id, index) in consensus.match_indices() {
             self.note_acknowledged(id, end(index));
         }
     }
@@ -253,16 +256,16 @@ impl Peers {
     }
 
     /// Whether the sender `from` could be a current or former member. Check this before calling
-    /// [`greet`](Self::greet).
+    /// [`receive_handshake`](Self::receive_handshake).
     ///
     /// An unknown sender may have just joined. It passes if its handshake has an address, which shows that its log
     /// contains a cluster configuration. The number of such senders is limited.
-    pub fn may_be_member(&self, from: Id, its: Option<&Introduction>) -> bool {
-        let is_other = from != self.members.own() && !from.is_unknown();
+    pub fn may_be_member(&self, from: Id, handshake: Option<&Handshake>) -> bool {
+        let is_other = from != self.members.own_id() && !from.is_unknown();
         let has_room = self.peers.len() < 2 * MAX_MEMBERS;
         self.knows(from)
-            || its.is_some_and(|its| {
-                self.removed.contains(&from) || is_other && has_room && its.address.is_some()
+            || handshake.is_some_and(|it| {
+                self.removed.contains(&from) || is_other && has_room && it.address.is_some()
             })
     }
 
@@ -278,15 +281,15 @@ impl Peers {
             Some((
                 *id,
                 address,
-                peer.is_reachable() && peer.linked_at == address,
+                peer.is_reachable() && peer.reached_address == address,
             ))
         });
-        others.chain([(self.members.own(), self.own_address(), true)])
+        others.chain([(self.members.own_id(), self.own_address(), true)])
     }
 
     /// Whether this member was removed from the cluster. If so, the process must exit.
     pub fn is_removed(&self) -> bool {
-        self.removed.contains(&self.members.own())
+        self.removed.contains(&self.members.own_id())
             || self
                 .peers
                 .values()
@@ -294,7 +297,7 @@ impl Peers {
     }
 
     /// Sets the status that this member reports to its peers.
-    pub fn set_state(&mut self, state: State) {
+    pub fn set_state(&mut self, state: Status) {
         self.state = state;
     }
 
@@ -312,38 +315,44 @@ impl Peers {
     ///
     /// A peer that runs an old release sends no handshake. Unless it has been removed, it is accepted without an
     /// answer.
-    pub fn greet(&mut self, from: Id, its: Option<&Introduction>) -> Option<Answer> {
+    pub fn receive_handshake(
+        &mut self,
+        from: Id,
+        handshake: Option<&Handshake>,
+    ) -> Option<HandshakeResponse> {
         if self.removed.contains(&from) {
-            return Some(Answer {
+            return Some(HandshakeResponse {
                 refusal: Some(Refusal::Removed),
             });
         }
-        let refusal = its.and_then(|its| self.judge(from, its));
+        let refusal = handshake.and_then(|it| self.refusal_reason(from, it));
         let peer = self.peers.entry(from).or_default();
         if refusal.is_none() {
-            peer.address = its.and_then(|its| its.address.clone());
+            peer.address = handshake.and_then(|it| it.address.clone());
         }
         peer.is_refused = refusal.is_some();
-        peer.version = its.map(|its| its.version);
-        peer.state = its.map(|its| its.state);
-        let its = its?;
-        self.note_log(its.state.has_log);
-        Some(Answer { refusal })
+        peer.version = handshake.map(|it| it.version);
+        peer.state = handshake.map(|it| it.state);
+        let handshake = handshake?;
+        self.note_log(handshake.state.has_log);
+        Some(HandshakeResponse { refusal })
     }
 
     /// Returns the reason to refuse a member; `None` if it is accepted.
-    fn judge(&self, from: Id, its: &Introduction) -> Option<Refusal> {
+    fn refusal_reason(&self, from: Id, handshake: &Handshake) -> Option<Refusal> {
         let peer = self.peers.get(&from)?;
         // Both logs are empty, so there is no sign that the cluster ever had data that the peer could have lost.
-        if !self.state.has_log && !its.state.has_log {
+        if !self.state.has_log && !handshake.state.has_log {
             return None;
         }
-        let lacks_moment = peer.moment.is_some_and(|it| !its.history.includes(&it));
+        let lacks_stamp = peer
+            .stamp
+            .is_some_and(|it| !handshake.history.includes(&it));
         // The peer has lost data if its log lacks entries that it has acknowledged. The exception is a peer that has
         // seen a later term: a new leader may have truncated its log.
-        let lacks_entries =
-            its.log.term <= peer.acknowledged.term && its.log.index < peer.acknowledged.index;
-        (lacks_moment || lacks_entries).then_some(match its.state.has_log {
+        let lacks_entries = handshake.log.term <= peer.acknowledged.term
+            && handshake.log.index < peer.acknowledged.index;
+        (lacks_stamp || lacks_entries).then_some(match handshake.state.has_log {
             true => Refusal::OldCopy,
             false => Refusal::Emptied,
         })
@@ -355,29 +364,33 @@ impl Peers {
     /// # Errors
     ///
     /// The reason, if the peer has rejected this member.
-    pub fn hear_answer(&mut self, from: Id, answer: Option<&Answer>) -> Result<(), String> {
+    pub fn receive_response(
+        &mut self,
+        from: Id,
+        answer: Option<&HandshakeResponse>,
+    ) -> Result<(), String> {
         let refusal = answer.and_then(|answer| answer.refusal);
         self.peer(from).refusal = refusal;
         if let Some(refusal) = refusal {
             return Err(Problem::Refused(from, refusal).to_string());
         }
         // The peer has just connected, so it has missed the last status update. Force a resend.
-        self.told = None;
+        self.last_sent_status = None;
         Ok(())
     }
 
     /// Handles a status update from another member.
-    pub fn hear(&mut self, now: Time, from: Id, notice: Notice) {
-        self.peer(from).state = Some(notice.state);
-        self.note_log(notice.state.has_log);
-        let Some(moment) = notice.moment else {
+    pub fn receive_status(&mut self, now: Time, from: Id, update: StatusUpdate) {
+        self.peer(from).state = Some(update.state);
+        self.note_log(update.state.has_log);
+        let Some(stamp) = update.moment else {
             return;
         };
-        let before = self.peer(from).moment.replace(moment);
-        if before.is_none_or(|before| !before.is_of_same_start(&moment)) {
-            self.storing.store_moments_at(now);
-        } else if before != Some(moment) {
-            self.storing.store_moments_at(now + STORING_INTERVAL);
+        let before = self.peer(from).stamp.replace(stamp);
+        if before.is_none_or(|before| !before.is_of_same_start(&stamp)) {
+            self.save_schedule.schedule_stamps(now);
+        } else if before != Some(stamp) {
+            self.save_schedule.schedule_stamps(now + STORING_INTERVAL);
         }
     }
 
@@ -386,7 +399,7 @@ impl Peers {
     pub fn note_message(&mut self, from: Id, has_log: bool) {
         let peer = self.peer(from);
         if peer.version.is_none() {
-            peer.state = Some(State {
+            peer.state = Some(Status {
                 has_log,
                 lacks_room: false,
             });
@@ -394,19 +407,19 @@ impl Peers {
         }
     }
 
-    pub fn note_link(&mut self, to: Id, link: Link) {
+    pub fn note_link(&mut self, to: Id, link: LinkState) {
         self.peer(to).link = link;
     }
 
     /// Records that this member has reached the peer `to` at `address`.
-    pub fn note_linked_at(&mut self, to: Id, address: &str) {
-        address.clone_into(&mut self.peer(to).linked_at);
+    pub fn note_reached_address(&mut self, to: Id, address: &str) {
+        address.clone_into(&mut self.peer(to).reached_address);
     }
 
     fn note_log(&mut self, has_log: bool) {
-        if has_log && !self.is_founded {
-            self.is_founded = true;
-            self.storing.has_new_history = true;
+        if has_log && !self.is_bootstrapped {
+            self.is_bootstrapped = true;
+            self.save_schedule.has_new_history = true;
         }
     }
 
@@ -422,11 +435,11 @@ impl Peers {
     /// Whether this member and its reachable peers form a majority.
     pub fn reaches_majority(&self) -> bool {
         self.members
-            .is_quorum(|id| id == self.members.own() || self.is_reachable(id))
+            .is_quorum(|id| id == self.members.own_id() || self.is_reachable(id))
     }
 
     /// If no majority is reachable, returns a peer that this member has rejected, as a possible cause.
-    pub fn missed(&self) -> Option<Id> {
+    pub fn refused_peer_without_majority(&self) -> Option<Id> {
         let mut peers = self.peers.iter();
         let refused = peers.find(|(_, peer)| peer.is_refused);
         refused
@@ -435,9 +448,9 @@ impl Peers {
     }
 
     /// Whether a peer is reachable, but has not accepted this member's handshake.
-    pub fn is_silent(&self, peer: Id) -> bool {
+    pub fn is_unaccepted(&self, peer: Id) -> bool {
         let peer = self.peers.get(&peer);
-        peer.is_some_and(|peer| peer.link == Link::Silent)
+        peer.is_some_and(|peer| peer.link == LinkState::Unaccepted)
     }
 
     /// The latest version of the log format that all members are known to support.
@@ -451,32 +464,32 @@ impl Peers {
     pub(super) fn below_version(&self, version: u32) -> Option<Id> {
         let is_below = |peer: &Peer| {
             peer.version
-                .map_or(peer.is_reachable(), |its| its < version)
+                .map_or(peer.is_reachable(), |supported| supported < version)
         };
         let other = self
             .peers
             .iter()
             .find_map(|(id, peer)| is_below(peer).then_some(*id));
-        other.or((self.version < version).then_some(self.members.own()))
+        other.or((self.version < version).then_some(self.members.own_id()))
     }
 
     /// Whether members with empty logs may bootstrap a new cluster. That is safe only if no peer has data.
     ///
     /// So every reachable peer must have reported an empty log. Unreachable peers are assumed to be empty, unless this
     /// member has ever seen a peer with data.
-    pub fn may_found(&self, now: Time) -> bool {
-        self.awaited(now).is_none()
+    pub fn may_bootstrap(&self, now: Time) -> bool {
+        self.peer_with_possible_data(now).is_none()
     }
 
     /// Returns a peer that may have data. While there is one, this member must not bootstrap a new cluster.
-    fn awaited(&self, now: Time) -> Option<(Id, &Peer)> {
-        let has_patience = self.has_patience(now);
+    fn peer_with_possible_data(&self, now: Time) -> Option<(Id, &Peer)> {
+        let is_in_startup_wait = self.is_in_startup_wait(now);
         let peers = self.peers.iter().map(|(id, peer)| (*id, peer));
         let mut awaited = peers.filter(|(_, peer)| match peer.link {
-            Link::Open => peer.state.is_none_or(|state| state.has_log),
-            Link::Silent => true,
-            Link::Sought => self.is_founded || has_patience,
-            Link::Absent => self.is_founded,
+            LinkState::Open => peer.state.is_none_or(|state| state.has_log),
+            LinkState::Unaccepted => true,
+            LinkState::Connecting => self.is_bootstrapped || is_in_startup_wait,
+            LinkState::Unreachable => self.is_bootstrapped,
         });
         awaited.next()
     }
@@ -484,7 +497,7 @@ impl Peers {
     /// Whether writes must be refused because disks are nearly full. Two conditions must hold:
     /// - At least one reachable voter is short of disk space.
     /// - The reachable voters with enough space are not a majority.
-    pub fn lacks_room(&self) -> bool {
+    pub fn lacks_disk_space(&self) -> bool {
         let is_short = |id: Id| match self.peers.get(&id) {
             Some(peer) => peer
                 .is_reachable()
@@ -506,7 +519,7 @@ impl Peers {
         if self.state.has_log {
             return None;
         }
-        let (awaited, _) = self.awaited(now)?;
+        let (awaited, _) = self.peer_with_possible_data(now)?;
         let mut peers = self.peers.iter();
         let other = peers.find(|(_, peer)| peer.state.is_some_and(|state| state.has_log));
         Some(match other {
@@ -526,68 +539,73 @@ impl Peers {
     /// At startup, it must first wait a limited time for its peers to answer its handshakes. It must also stay out of
     /// Raft while a peer rejects it for having lost data or having been removed.
     pub fn takes_part(&self, now: Time) -> bool {
-        let is_awaited = |peer: &Peer| matches!(peer.link, Link::Sought | Link::Silent);
-        let awaits_answer = self.has_patience(now) && self.peers.values().any(is_awaited);
+        let is_awaited =
+            |peer: &Peer| matches!(peer.link, LinkState::Connecting | LinkState::Unaccepted);
+        let awaits_answer = self.is_in_startup_wait(now) && self.peers.values().any(is_awaited);
         !awaits_answer && self.refused().is_none()
     }
 
-    fn has_patience(&self, now: Time) -> bool {
+    fn is_in_startup_wait(&self, now: Time) -> bool {
         self.started_at
-            .is_none_or(|started| now.since(started) < PATIENCE)
+            .is_none_or(|started| now.since(started) < HANDSHAKE_TIMEOUT)
     }
 
     /// Records that Raft state is about to be written to disk. Writes are tracked so that peers can recognize an
     /// outdated copy of the data directory.
     pub fn note_write(&mut self) {
-        self.storing.has_written |= !self.peers.is_empty();
+        self.save_schedule.has_written |= !self.peers.is_empty();
     }
 
     /// Returns the metadata that the caller must now save to disk. The result is empty while the previous save is in
     /// progress; see [`note_durable`](Self::note_durable).
-    pub fn to_keep(&mut self, now: Time) -> Kept {
-        let mut kept = Kept::new();
-        let Some(due) = self.storing.due(now) else {
-            return kept;
+    pub fn take_metadata_to_save(&mut self, now: Time) -> Metadata {
+        let mut metadata = Metadata::new();
+        let Some(due) = self.save_schedule.due(now) else {
+            return metadata;
         };
         if due.history {
-            kept.insert(HISTORY, write(&(&self.history, self.is_founded)));
+            metadata.insert(HISTORY, write(&(&self.history, self.is_bootstrapped)));
         }
         if let Some(count) = due.count {
-            kept.insert(COUNT, write(&count));
+            metadata.insert(COUNT, write(&count));
         }
-        if due.moments {
-            let moments = self.peers.iter();
-            let moments = moments.filter_map(|(id, peer)| Some((*id, peer.moment?)));
-            kept.insert(MOMENTS, write(&moments.collect::<Vec<_>>()));
+        if due.stamps {
+            let stamps = self.peers.iter();
+            let stamps = stamps.filter_map(|(id, peer)| Some((*id, peer.stamp?)));
+            metadata.insert(STAMPS, write(&stamps.collect::<Vec<_>>()));
         }
-        kept
+        metadata
     }
 
-    /// Records that the last result of [`to_keep`](Self::to_keep) has reached the disk, and so may be reported to
-    /// peers.
+    /// Records that the last result of [`take_metadata_to_save`](Self::take_metadata_to_save) has reached the disk, and
+    /// so may be reported to peers.
     pub fn note_durable(&mut self, now: Time) {
         self.started_at.get_or_insert(now);
-        self.history.count(self.storing.note_durable(now));
+        self.history.set_count(self.save_schedule.note_durable(now));
     }
 
     /// Returns a status update to send to all peers, if this member's status has changed or a connection has opened
     /// since the last call.
-    pub fn notice(&mut self, now: Time) -> Option<Notice> {
-        let notice = Notice {
-            moment: self.history.now().filter(|_| self.takes_part(now)),
+    pub fn take_status_update(&mut self, now: Time) -> Option<StatusUpdate> {
+        let update = StatusUpdate {
+            moment: self.history.stamp().filter(|_| self.takes_part(now)),
             state: self.state,
         };
-        let is_news = self.told != Some(notice);
-        self.told = Some(notice);
-        is_news.then_some(notice)
+        let is_news = self.last_sent_status != Some(update);
+        self.last_sent_status = Some(update);
+        is_news.then_some(update)
     }
 
     /// The next time at which the caller must wake up, either to save metadata or to stop waiting for handshake
     /// answers.
     pub fn deadline(&self, now: Time) -> Option<Time> {
-        let patience = self.started_at.map(|started| started + PATIENCE);
-        let patience = patience.filter(|end| *end > now);
-        self.storing.deadline().into_iter().chain(patience).min()
+        let timeout_at = self.started_at.map(|started| started + HANDSHAKE_TIMEOUT);
+        let timeout_at = timeout_at.filter(|end| *end > now);
+        self.save_schedule
+            .deadline()
+            .into_iter()
+            .chain(timeout_at)
+            .min()
     }
 }
 
@@ -595,16 +613,16 @@ fn write(what: &impl Serialize) -> Vec<u8> {
     postcard::to_stdvec(what).expect("memory takes anything")
 }
 
-/// Decodes the value with the storage key `number`. Returns the default if the key is missing.
-fn read<T: DeserializeOwned + Default>(kept: &Kept, number: u8) -> Result<T, String> {
-    let read = kept.get(&number).map(|bytes| postcard::from_bytes(bytes));
+/// Decodes the value with the storage key `key`. Returns the default if the key is missing.
+fn read<T: DeserializeOwned + Default>(metadata: &Metadata, key: u8) -> Result<T, String> {
+    let read = metadata.get(&key).map(|bytes| postcard::from_bytes(bytes));
     let read = read.transpose();
-    let read = read.map_err(|error| format!("what is kept under {number}: {error}"))?;
+    let read = read.map_err(|error| format!("what is kept under {key}: {error}"))?;
     Ok(read.unwrap_or_default())
 }
 
 /// Returns a log message that explains why this member rejects the member `from`.
-pub fn refusal_of(from: Id, refusal: Refusal) -> String {
+pub fn refusal_message(from: Id, refusal: Refusal) -> String {
     match refusal {
         Refusal::OldCopy => format!(
             "member {from} runs with an older copy of its directory; see its log for the remedy"

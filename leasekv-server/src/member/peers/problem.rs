@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::introduction::Refusal;
+use super::handshake::Refusal;
 use leasekv::id::Id;
 
 const REPLACE: &str = "start it with an empty directory, with --join and without --id, and run `leasekv-server member replace`";

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::introduction::{LogEnd, Refusal, State};
-use super::{Kept, Link, Peers, Problem};
+use super::handshake::{LogEnd, Refusal, Status};
+use super::{LinkState, Metadata, Peers, Problem};
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use leasekv::consensus::Members;
 use leasekv::consensus::Time;
@@ -11,30 +11,36 @@ use leasekv::id::Id;
 
 const NOW: Time = Time::ZERO;
 
-/// A member under test. The map `kept` stands in for its data directory.
+/// A member under test. The map `metadata` stands in for its data directory.
 struct Member {
     id: Id,
     peers: Peers,
-    kept: Kept,
+    metadata: Metadata,
 }
 
 impl Member {
-    /// Starts a member of a three-member cluster. `kept` is the content of its data directory.
-    fn start(id: u16, kept: &Kept, mark: u32) -> Member {
+    /// Starts a member of a three-member cluster. `metadata` is the content of its data directory.
+    fn start(id: u16, metadata: &Metadata, mark: u32) -> Member {
         let peers: Vec<Id> = (1..=3).filter(|it| *it != id).map(Id).collect();
-        let peers = Peers::start(&Members::new(Id(id), &peers), String::new(), 2, kept, NOW);
+        let peers = Peers::start(
+            &Members::new(Id(id), &peers),
+            String::new(),
+            2,
+            metadata,
+            NOW,
+        );
         let mut member = Member {
             id: Id(id),
             peers: peers.expect("it has left that itself"),
-            kept: kept.clone(),
+            metadata: metadata.clone(),
         };
-        member.peers.begin(mark);
-        member.keep(NOW);
+        member.peers.record_start(mark);
+        member.save(NOW);
         member
     }
 
     fn with_log(mut self) -> Member {
-        let state = State {
+        let state = Status {
             has_log: true,
             lacks_room: false,
         };
@@ -43,34 +49,34 @@ impl Member {
     }
 
     /// Simulates the disk: stores whatever `Peers` wants to save, and reports it as durable.
-    fn keep(&mut self, now: Time) {
+    fn save(&mut self, now: Time) {
         loop {
-            let kept = self.peers.to_keep(now);
+            let kept = self.peers.take_metadata_to_save(now);
             if kept.is_empty() {
                 return;
             }
-            self.kept.extend(kept);
+            self.metadata.extend(kept);
             self.peers.note_durable(now);
         }
     }
 
     /// Opens a connection to another member. Returns whether the other member accepts it.
     fn link(&mut self, to: &mut Member) -> bool {
-        let introduction = self.peers.introduction();
-        let answer = to.peers.greet(self.id, Some(&introduction));
-        let heard = self.peers.hear_answer(to.id, answer.as_ref());
+        let introduction = self.peers.handshake();
+        let answer = to.peers.receive_handshake(self.id, Some(&introduction));
+        let heard = self.peers.receive_response(to.id, answer.as_ref());
         let link = match heard {
-            Ok(()) => Link::Open,
-            Err(_) => Link::Silent,
+            Ok(()) => LinkState::Open,
+            Err(_) => LinkState::Unaccepted,
         };
         self.peers.note_link(to.id, link);
         heard.is_ok()
     }
 
     /// Sends a status update to another member, if there is a new one.
-    fn tell(&mut self, now: Time, to: &mut Member) {
-        if let Some(notice) = self.peers.notice(now) {
-            to.peers.hear(now, self.id, notice);
+    fn send_status(&mut self, now: Time, to: &mut Member) {
+        if let Some(notice) = self.peers.take_status_update(now) {
+            to.peers.receive_status(now, self.id, notice);
         }
     }
 
@@ -78,7 +84,7 @@ impl Member {
     fn join(&mut self, to: &mut Member) -> bool {
         let is_accepted = self.link(to);
         if is_accepted {
-            self.tell(after(1), to);
+            self.send_status(after(1), to);
         }
         is_accepted
     }
@@ -100,19 +106,19 @@ fn after(seconds: u64) -> Time {
 
 #[test]
 fn a_version_is_used_once_all_members_have_said_that_they_read_it() {
-    let [mut one, mut two, mut three] = [1, 2, 3].map(|id| Member::start(id, &Kept::new(), 7));
+    let [mut one, mut two, mut three] = [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 7));
     assert!(meet(&mut one, &mut two));
     assert_eq!(one.peers.version(), FIRST_VERSION);
     assert!(three.link(&mut one));
     assert_eq!(one.peers.version(), 2);
     // Member 3 reconnects without a handshake, as an old release would.
-    assert_eq!(one.peers.greet(Id(3), None), None);
+    assert_eq!(one.peers.receive_handshake(Id(3), None), None);
     assert_eq!(one.peers.version(), FIRST_VERSION);
     let alone = Peers::start(
         &Members::new(Id(1), &[]),
         String::new(),
         2,
-        &Kept::new(),
+        &Metadata::new(),
         NOW,
     )
     .expect("nothing is kept");
@@ -121,30 +127,30 @@ fn a_version_is_used_once_all_members_have_said_that_they_read_it() {
 
 #[test]
 fn an_older_copy_is_refused_and_knows_why() {
-    let mut one = Member::start(1, &Kept::new(), 1).with_log();
-    let mut two = Member::start(2, &Kept::new(), 2).with_log();
+    let mut one = Member::start(1, &Metadata::new(), 1).with_log();
+    let mut two = Member::start(2, &Metadata::new(), 2).with_log();
     assert!(two.link(&mut one));
-    let copy = two.kept.clone();
+    let copy = two.metadata.clone();
     // Member 2 keeps writing after its directory was copied, so the copy becomes outdated.
     two.peers.note_write();
-    two.keep(after(1));
-    two.tell(after(1), &mut one);
+    two.save(after(1));
+    two.send_status(after(1), &mut one);
     let mut old = Member::start(2, &copy, 3).with_log();
     assert!(!old.link(&mut one));
-    one.peers.note_link(old.id, Link::Open);
+    one.peers.note_link(old.id, LinkState::Open);
     assert!(!one.peers.is_reachable(old.id));
-    assert_eq!(one.peers.missed(), Some(old.id));
-    one.peers.note_link(Id(3), Link::Open);
-    assert_eq!(one.peers.missed(), None);
+    assert_eq!(one.peers.refused_peer_without_majority(), Some(old.id));
+    one.peers.note_link(Id(3), LinkState::Open);
+    assert_eq!(one.peers.refused_peer_without_majority(), None);
     let refused = Problem::Refused(Id(1), Refusal::OldCopy);
     assert_eq!(refused_by(&old), Some(refused));
     assert!(!old.link(&mut one), "it is not forgotten");
     // Even after a restart, member 1 must refuse member 2's old backup and accept member 2's current directory.
-    one.keep(after(5));
-    let mut one = Member::start(1, &one.kept, 4).with_log();
+    one.save(after(5));
+    let mut one = Member::start(1, &one.metadata, 4).with_log();
     let mut old = Member::start(2, &copy, 5).with_log();
     assert!(!old.link(&mut one));
-    let mut two = Member::start(2, &two.kept, 6).with_log();
+    let mut two = Member::start(2, &two.metadata, 6).with_log();
     assert!(two.link(&mut one) && one.link(&mut two));
     assert_eq!(refused_by(&two), None);
 }
@@ -155,19 +161,19 @@ fn an_older_copy_is_refused_and_knows_why() {
 fn the_latest_directory_is_welcome_also_where_an_older_copy_was_accepted_before() {
     for is_refused_first in [false, true] {
         let [mut one, mut two, mut three] =
-            [1, 2, 3].map(|id| Member::start(id, &Kept::new(), 1).with_log());
+            [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
         assert!(two.join(&mut one) && two.join(&mut three));
-        let copy = two.kept.clone();
-        let mut two = Member::start(2, &two.kept, 2).with_log();
+        let copy = two.metadata.clone();
+        let mut two = Member::start(2, &two.metadata, 2).with_log();
         assert!(two.join(&mut one));
         let mut old = Member::start(2, &copy, 3).with_log();
         if is_refused_first {
             assert!(!old.link(&mut one));
         }
         assert!(old.link(&mut three));
-        old.tell(NOW, &mut three);
+        old.send_status(NOW, &mut three);
         assert!(!old.link(&mut one));
-        old.tell(after(5), &mut three);
+        old.send_status(after(5), &mut three);
         assert!(two.join(&mut three));
     }
 }
@@ -175,13 +181,13 @@ fn the_latest_directory_is_welcome_also_where_an_older_copy_was_accepted_before(
 #[test]
 fn a_member_takes_part_once_all_that_it_reaches_have_accepted_it() {
     let [mut one, mut two, mut three] =
-        [1, 2, 3].map(|id| Member::start(id, &Kept::new(), 1).with_log());
+        [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
     assert!(one.link(&mut two));
     assert!(!one.peers.takes_part(NOW));
     assert!(one.peers.takes_part(after(1)), "the other gives no answer");
-    one.peers.note_link(three.id, Link::Absent);
+    one.peers.note_link(three.id, LinkState::Unreachable);
     assert!(one.peers.takes_part(NOW));
-    one.peers.note_link(three.id, Link::Silent);
+    one.peers.note_link(three.id, LinkState::Unaccepted);
     assert!(!one.peers.takes_part(NOW));
     assert!(one.link(&mut three));
     assert!(one.peers.takes_part(NOW));
@@ -191,13 +197,13 @@ fn a_member_takes_part_once_all_that_it_reaches_have_accepted_it() {
 /// sender was restored from a backup. Here the handshake was merely delayed, so it must be accepted.
 #[test]
 fn an_introduction_that_arrives_late_is_no_older_copy() {
-    let mut one = Member::start(1, &Kept::new(), 1).with_log();
-    let mut two = Member::start(2, &Kept::new(), 2).with_log();
-    let introduction = two.peers.introduction();
+    let mut one = Member::start(1, &Metadata::new(), 1).with_log();
+    let mut two = Member::start(2, &Metadata::new(), 2).with_log();
+    let introduction = two.peers.handshake();
     two.peers.note_write();
-    two.keep(after(1));
+    two.save(after(1));
     assert!(one.link(&mut two));
-    let answer = one.peers.greet(two.id, Some(&introduction));
+    let answer = one.peers.receive_handshake(two.id, Some(&introduction));
     assert_eq!(answer.expect("it is new").refusal, None);
 }
 
@@ -205,8 +211,8 @@ fn an_introduction_that_arrives_late_is_no_older_copy() {
 /// restore from even a very recent backup.
 #[test]
 fn a_leader_refuses_a_member_that_lacks_what_it_has_acknowledged() {
-    let mut leader = Member::start(1, &Kept::new(), 1).with_log();
-    let mut two = Member::start(2, &Kept::new(), 2).with_log();
+    let mut leader = Member::start(1, &Metadata::new(), 1).with_log();
+    let mut two = Member::start(2, &Metadata::new(), 2).with_log();
     leader
         .peers
         .note_acknowledged(two.id, LogEnd { term: 3, index: 9 });
@@ -221,68 +227,68 @@ fn a_leader_refuses_a_member_that_lacks_what_it_has_acknowledged() {
 
 #[test]
 fn empty_members_do_not_found_a_cluster_beside_one_with_data() {
-    let mut one = Member::start(1, &Kept::new(), 1).with_log();
+    let mut one = Member::start(1, &Metadata::new(), 1).with_log();
     for id in [2, 3] {
-        let mut before = Member::start(id, &Kept::new(), 2).with_log();
+        let mut before = Member::start(id, &Metadata::new(), 2).with_log();
         assert!(before.join(&mut one));
     }
-    let mut two = Member::start(2, &Kept::new(), 3);
-    let mut three = Member::start(3, &Kept::new(), 4);
+    let mut two = Member::start(2, &Metadata::new(), 3);
+    let mut three = Member::start(3, &Metadata::new(), 4);
     assert!(meet(&mut two, &mut three));
     assert!(!meet(&mut two, &mut one) && !meet(&mut three, &mut one));
     let refused = Problem::Refused(Id(1), Refusal::Emptied);
     assert_eq!(refused_by(&two), Some(refused));
-    assert!(!two.peers.may_found(after(10)));
+    assert!(!two.peers.may_bootstrap(after(10)));
     // Member 2 now knows that member 1 has data. Bootstrapping a new cluster would lose that data. So member 2 must
     // not bootstrap, even after it restarts and finds member 1 unreachable.
-    two.peers.note_link(one.id, Link::Absent);
-    assert!(!two.peers.may_found(after(10)));
-    two.keep(after(10));
-    let mut two = Member::start(2, &two.kept, 5);
+    two.peers.note_link(one.id, LinkState::Unreachable);
+    assert!(!two.peers.may_bootstrap(after(10)));
+    two.save(after(10));
+    let mut two = Member::start(2, &two.metadata, 5);
     assert!(meet(&mut two, &mut three));
-    two.peers.note_link(one.id, Link::Absent);
-    assert!(!two.peers.may_found(after(10)));
+    two.peers.note_link(one.id, LinkState::Unreachable);
+    assert!(!two.peers.may_bootstrap(after(10)));
     // Member 1 comes back empty. There is no data left to lose, so member 2 may bootstrap a new cluster.
-    let mut one = Member::start(1, &Kept::new(), 6);
+    let mut one = Member::start(1, &Metadata::new(), 6);
     assert!(meet(&mut two, &mut one));
-    assert!(two.peers.may_found(NOW));
+    assert!(two.peers.may_bootstrap(NOW));
     assert_eq!(refused_by(&two), None);
 }
 
 #[test]
 fn new_members_do_not_wait_for_one_that_is_absent() {
-    let mut one = Member::start(1, &Kept::new(), 1);
-    let mut two = Member::start(2, &Kept::new(), 2);
-    assert!(!one.peers.may_found(NOW));
+    let mut one = Member::start(1, &Metadata::new(), 1);
+    let mut two = Member::start(2, &Metadata::new(), 2);
+    assert!(!one.peers.may_bootstrap(NOW));
     assert!(meet(&mut one, &mut two));
     assert_eq!(refused_by(&one), Some(Problem::Unknown(Id(3))));
-    one.peers.note_link(Id(3), Link::Absent);
-    assert!(one.peers.may_found(NOW));
+    one.peers.note_link(Id(3), LinkState::Unreachable);
+    assert!(one.peers.may_bootstrap(NOW));
     // Member 3 can be reached, but has not answered yet.
-    one.peers.note_link(Id(3), Link::Silent);
-    assert!(!one.peers.may_found(after(10)));
+    one.peers.note_link(Id(3), LinkState::Unaccepted);
+    assert!(!one.peers.may_bootstrap(after(10)));
     // If member 3 still cannot be reached after a long wait, member 1 may bootstrap the cluster without it.
-    one.peers.note_link(Id(3), Link::Sought);
-    assert!(one.peers.may_found(after(10)));
+    one.peers.note_link(Id(3), LinkState::Connecting);
+    assert!(one.peers.may_bootstrap(after(10)));
 }
 
 #[test]
 fn a_member_of_the_first_version_is_judged_by_what_it_sends() {
-    let mut one = Member::start(1, &Kept::new(), 1);
-    one.peers.note_link(Id(3), Link::Absent);
-    assert_eq!(one.peers.hear_answer(Id(2), None), Ok(()));
-    assert_eq!(one.peers.greet(Id(2), None), None);
-    one.peers.note_link(Id(2), Link::Open);
-    assert!(!one.peers.may_found(after(10)));
+    let mut one = Member::start(1, &Metadata::new(), 1);
+    one.peers.note_link(Id(3), LinkState::Unreachable);
+    assert_eq!(one.peers.receive_response(Id(2), None), Ok(()));
+    assert_eq!(one.peers.receive_handshake(Id(2), None), None);
+    one.peers.note_link(Id(2), LinkState::Open);
+    assert!(!one.peers.may_bootstrap(after(10)));
     one.peers.note_message(Id(2), false);
-    assert!(one.peers.may_found(after(10)));
+    assert!(one.peers.may_bootstrap(after(10)));
     one.peers.note_message(Id(2), true);
     assert_eq!(refused_by(&one), Some(Problem::Empty(Id(2))));
 }
 
 #[test]
 fn room_is_lacking_if_a_member_is_short_of_it_and_no_majority_has_some() {
-    let state = |lacks_room| State {
+    let state = |lacks_room| Status {
         has_log: true,
         lacks_room,
     };
@@ -298,17 +304,21 @@ fn room_is_lacking_if_a_member_is_short_of_it_and_no_majority_has_some() {
         (true, [Some(true), Some(false)], true),
         (true, [Some(true), Some(true)], true),
     ] {
-        let mut one = Member::start(1, &Kept::new(), 1);
+        let mut one = Member::start(1, &Metadata::new(), 1);
         one.peers.set_state(state(own));
         for (id, lacks_room) in [2, 3].into_iter().zip(others) {
-            let mut other = Member::start(id, &Kept::new(), 1);
+            let mut other = Member::start(id, &Metadata::new(), 1);
             other.peers.set_state(state(lacks_room.unwrap_or(true)));
             assert!(other.join(&mut one) && one.join(&mut other));
             if lacks_room.is_none() {
-                one.peers.note_link(other.id, Link::Absent);
+                one.peers.note_link(other.id, LinkState::Unreachable);
             }
         }
-        assert_eq!(one.peers.lacks_room(), is_lacking, "{own}, {others:?}");
+        assert_eq!(
+            one.peers.lacks_disk_space(),
+            is_lacking,
+            "{own}, {others:?}"
+        );
     }
 }
 
@@ -316,12 +326,12 @@ fn room_is_lacking_if_a_member_is_short_of_it_and_no_majority_has_some() {
 /// was restored. On a slow disk the increments must be rarer, to leave time for other writes.
 #[test]
 fn the_counter_goes_up_while_the_member_writes_and_more_rarely_on_a_slow_disk() {
-    let mut one = Member::start(1, &Kept::new(), 1);
+    let mut one = Member::start(1, &Metadata::new(), 1);
     let counts = |one: &mut Member, sync: Duration| {
         let (mut now, mut counts) = (after(100), 0);
         while now < after(110) {
             one.peers.note_write();
-            if !one.peers.to_keep(now).is_empty() {
+            if !one.peers.take_metadata_to_save(now).is_empty() {
                 counts += 1;
                 now = now + sync;
                 one.peers.note_durable(now);
@@ -331,6 +341,6 @@ fn the_counter_goes_up_while_the_member_writes_and_more_rarely_on_a_slow_disk() 
         counts
     };
     assert!((90..=100).contains(&counts(&mut one, Duration::from_millis(1))));
-    let mut two = Member::start(2, &Kept::new(), 2);
+    let mut two = Member::start(2, &Metadata::new(), 2);
     assert!((9..=11).contains(&counts(&mut two, Duration::from_millis(100))));
 }

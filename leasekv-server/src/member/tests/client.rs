@@ -10,9 +10,9 @@ use rand::RngExt;
 use super::cluster::Cluster;
 use super::event::{Event, Request};
 use super::locks::{self, Locker};
-use super::things::{Look, Thing};
+use super::once_keys::{KeyRead, OnceKey};
 use super::world::Plan;
-use crate::member::Connection;
+use crate::member::ConnectionId;
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use crate::redis::pack;
 use leasekv::id::Id;
@@ -28,7 +28,7 @@ pub(super) const PAIR: (&str, &str) = ("pair0", "pair1");
 
 /// The key of the list for testing `WATCH`. Clients watch the list, read its length, and append that length. If `WATCH`
 /// works, the list is always 0, 1, 2, and so on.
-pub(super) const COUNTED: &str = "counted";
+pub(super) const WATCHED_LIST: &str = "counted";
 
 /// Returns the transaction that appends an element to both lists of the [`PAIR`].
 fn push_to_pair(element: &str) -> Request {
@@ -51,7 +51,7 @@ fn packed(requests: &[Request]) -> Vec<u8> {
 
 /// A request that was sent and not answered yet.
 #[derive(Clone, Debug)]
-pub(super) enum Act {
+pub(super) enum PendingRequest {
     /// Sets a key to a unique value, or reads a key. Checked for linearizability.
     Register(Operation),
     /// Appends a unique element to a list.
@@ -60,21 +60,21 @@ pub(super) enum Act {
         element: String,
     },
     /// Creates a new key that is never overwritten. Holds the key's position in the list of all such keys.
-    Make(usize),
-    Look(Look),
+    WriteOnce(usize),
+    ReadOnce(KeyRead),
     /// Sends `WATCH` for a list, in preparation for a transaction on that list.
     Watch,
     /// Reads the length of the watched list. Holds the `WATCH` request, because the member expects a copy of it with
     /// the later `EXEC`.
-    Count(Request),
+    ReadLength(Request),
     /// Runs a transaction on the watched list. It appends the list's length, as the client last read it.
-    PushCount,
-    Take,
-    Release,
+    PushLength,
+    AcquireLock,
+    ReleaseLock,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum WriteOutcome {
     Done,
     NotDone,
     Unknown,
@@ -84,26 +84,26 @@ pub(super) enum Fate {
 pub(super) struct Pushed {
     pub(super) list: String,
     pub(super) element: String,
-    pub(super) connection: Connection,
-    pub(super) fate: Fate,
+    pub(super) connection: ConnectionId,
+    pub(super) outcome: WriteOutcome,
 }
 
 impl Pushed {
     pub(super) fn was_refused(&self) -> bool {
-        self.fate == Fate::NotDone
+        self.outcome == WriteOutcome::NotDone
     }
 }
 
 pub(super) struct Client {
     id: Id,
-    connection: Connection,
+    connection: ConnectionId,
     /// Whether the client uses Redis's `READONLY` mode, in which followers serve reads. Such a client sends only reads,
     /// except at the very start of a run.
     pub(super) is_readonly: bool,
-    waiting: VecDeque<Act>,
+    waiting: VecDeque<PendingRequest>,
     /// The inputs for the client's next transaction: the length of the list that it watches, and its `WATCH` request.
-    counted: Option<(String, Request)>,
-    made: u32,
+    watched: Option<(String, Request)>,
+    unique_count: u32,
     /// The time of the last successful reply.
     pub(super) served_at: Duration,
     pub(super) operations: Vec<Operation>,
@@ -115,11 +115,11 @@ impl Client {
     pub(super) fn new(number: usize, is_readonly: bool) -> Client {
         Client {
             id: Id(0x100 + number as u16),
-            connection: Connection(0),
+            connection: ConnectionId(0),
             is_readonly,
             waiting: VecDeque::new(),
-            counted: None,
-            made: 0,
+            watched: None,
+            unique_count: 0,
             served_at: Duration::ZERO,
             operations: Vec::new(),
             pushed: Vec::new(),
@@ -128,25 +128,25 @@ impl Client {
     }
 
     /// Returns a string that is unique across all clients.
-    pub(super) fn unique(&mut self) -> String {
-        self.made += 1;
-        format!("{}:{}", self.id, self.made)
+    pub(super) fn unique_string(&mut self) -> String {
+        self.unique_count += 1;
+        format!("{}:{}", self.id, self.unique_count)
     }
 
     /// Records a sent request as waiting for its reply.
-    pub(super) fn expect(&mut self, act: Act) {
-        self.waiting.push_back(act);
+    pub(super) fn add_pending(&mut self, pending: PendingRequest) {
+        self.waiting.push_back(pending);
     }
 
     fn operation(&mut self, kind: Kind, key: u32, now: Duration) -> Operation {
-        let unique = self.unique();
+        let unique = self.unique_string();
         let value = match kind {
             Kind::Put => unique,
             Kind::Get => String::new(),
         };
         Operation {
             client: self.id,
-            request: self.made,
+            request: self.unique_count,
             kind,
             key: Arc::from(format!("key{key}")),
             value: Arc::from(value),
@@ -157,22 +157,26 @@ impl Client {
 
     /// Handles a broken connection. Requests without a reply may or may not have taken effect.
     pub(super) fn lose_connection(&mut self) {
-        for act in std::mem::take(&mut self.waiting) {
-            self.end(act, Fate::Unknown);
+        for pending in std::mem::take(&mut self.waiting) {
+            self.record_outcome(pending, WriteOutcome::Unknown);
         }
     }
 
-    fn end(&mut self, act: Act, fate: Fate) {
-        match act {
-            Act::Register(operation) if fate != Fate::NotDone => self.operations.push(operation),
-            Act::Take | Act::Release => self.locker.is_waiting = false,
-            Act::Push { list, element } => {
+    fn record_outcome(&mut self, pending: PendingRequest, outcome: WriteOutcome) {
+        match pending {
+            PendingRequest::Register(operation) if outcome != WriteOutcome::NotDone => {
+                self.operations.push(operation)
+            }
+            PendingRequest::AcquireLock | PendingRequest::ReleaseLock => {
+                self.locker.is_waiting = false
+            }
+            PendingRequest::Push { list, element } => {
                 let connection = self.connection;
                 self.pushed.push(Pushed {
                     list,
                     element,
                     connection,
-                    fate,
+                    outcome,
                 });
             }
             _ => {}
@@ -182,7 +186,7 @@ impl Client {
 
 /// Whether the client is connected to a member that uses log format 2 or later. Transactions and scripts need that
 /// format.
-fn has_second_version(cluster: &Cluster, client: usize) -> bool {
+fn supports_transactions(cluster: &Cluster, client: usize) -> bool {
     let node = &cluster.nodes[cluster.client_links[client].member];
     node.member
         .as_ref()
@@ -192,12 +196,12 @@ fn has_second_version(cluster: &Cluster, client: usize) -> bool {
 /// All clients of a run, and the keys that they have written.
 pub(super) struct Clients {
     pub(super) all: Vec<Client>,
-    pub(super) things: Vec<Thing>,
+    pub(super) once_keys: Vec<OnceKey>,
     /// Whether the clients have stopped sending requests.
     pub(super) is_idle: bool,
     /// Whether the workload includes values of several megabytes.
     has_large: bool,
-    judges_followers: bool,
+    checks_follower_reads: bool,
     has_locks: bool,
 }
 
@@ -206,28 +210,29 @@ impl Clients {
         let client = |number| Client::new(number, number == 0 && !plan.has_locks);
         Clients {
             all: (0..CLIENTS).map(client).collect(),
-            things: Vec::new(),
+            once_keys: Vec::new(),
             is_idle: false,
             has_large,
-            judges_followers: plan.judges_followers,
+            checks_follower_reads: plan.checks_follower_reads,
             has_locks: plan.has_locks,
         }
     }
 
     /// The number of write-once keys whose write was sent at `since` or later, and was acknowledged.
     pub(super) fn written_since(&self, since: Duration) -> usize {
-        let things = self.things.iter();
-        let written = things.filter(|it| it.asked_at >= since && it.fate == Fate::Done);
+        let once_keys = self.once_keys.iter();
+        let written =
+            once_keys.filter(|it| it.sent_at >= since && it.outcome == WriteOutcome::Done);
         written.count()
     }
 
     fn connect(&mut self, cluster: &mut Cluster, client: usize, member: usize) {
-        let connection = Connection(cluster.number());
+        let connection = ConnectionId(cluster.next_number());
         let link = &mut cluster.client_links[client];
         (link.member, link.connection) = (member, connection);
         let client = &mut self.all[client];
         client.connection = connection;
-        client.counted = None;
+        client.watched = None;
     }
 
     /// Sends a pipeline of random requests, unless the client is still waiting for replies.
@@ -235,14 +240,14 @@ impl Clients {
         // In runs that test locks, clients pause longer between requests, so that some locks expire while held.
         let longest = if self.has_locks { 200_000 } else { 40_000 };
         let next = Duration::from_micros(cluster.rng.random_range(1_000..longest));
-        cluster.after(next, Event::Acts { client });
+        cluster.schedule(next, Event::ClientTurn { client });
         if !self.all[client].waiting.is_empty() {
             return;
         }
         let member = cluster.client_links[client].member;
         // Clients open a new connection now and then.
-        let begins = self.all[client].connection.0 == 0 || cluster.rng.random_bool(0.05);
-        if cluster.nodes[member].member.is_none() || begins {
+        let reconnects = self.all[client].connection.0 == 0 || cluster.rng.random_bool(0.05);
+        if cluster.nodes[member].member.is_none() || reconnects {
             let member = cluster.ready_member();
             self.connect(cluster, client, member);
         }
@@ -253,24 +258,24 @@ impl Clients {
         let mut requests: Vec<Request> = (0..length)
             .map(|_| self.make_request(cluster, client))
             .collect();
-        requests.extend(self.count(cluster, client));
-        let (at, connection) = (
+        requests.extend(self.watch_requests(cluster, client));
+        let (index, connection) = (
             cluster.client_links[client].member,
             self.all[client].connection,
         );
-        let life = cluster.nodes[at].life;
-        if cluster.nodes[at].member.is_none() {
+        let life = cluster.nodes[index].life;
+        if cluster.nodes[index].member.is_none() {
             return self.on_answer(cluster, client, connection, None);
         }
-        let asked = Event::Asked {
-            at,
+        let asked = Event::Requests {
+            index,
             life,
             connection,
             is_readonly: self.all[client].is_readonly,
             requests,
         };
-        let delay = cluster.travel();
-        cluster.after(delay, asked);
+        let delay = cluster.network_delay();
+        cluster.schedule(delay, asked);
     }
 
     /// Returns the client's next requests for testing `WATCH`. Calls alternate between two steps:
@@ -278,28 +283,30 @@ impl Clients {
     /// 2. Append that length to the list, in a transaction.
     ///
     /// Returns no requests if this run or this client does not test `WATCH`.
-    fn count(&mut self, cluster: &mut Cluster, client: usize) -> Vec<Request> {
+    fn watch_requests(&mut self, cluster: &mut Cluster, client: usize) -> Vec<Request> {
         let is_readonly = self.all[client].is_readonly;
-        if !cluster.has_faults || is_readonly || !has_second_version(cluster, client) {
+        if !cluster.has_faults || is_readonly || !supports_transactions(cluster, client) {
             return Vec::new();
         }
-        let number = cluster.number().to_le_bytes().to_vec();
+        let number = cluster.next_number().to_le_bytes().to_vec();
         let client = &mut self.all[client];
-        if let Some((length, watch)) = client.counted.take() {
-            client.waiting.push_back(Act::PushCount);
-            let push = request(&["RPUSH", COUNTED, &length]);
+        if let Some((length, watch)) = client.watched.take() {
+            client.waiting.push_back(PendingRequest::PushLength);
+            let push = request(&["RPUSH", WATCHED_LIST, &length]);
             return vec![vec![b"exec".to_vec(), packed(&[push]), packed(&[watch])]];
         }
-        let mut watch = request(&["watch", COUNTED]);
+        let mut watch = request(&["watch", WATCHED_LIST]);
         watch.push(number);
-        client.waiting.push_back(Act::Watch);
-        client.waiting.push_back(Act::Count(watch.clone()));
-        vec![watch, request(&["LLEN", COUNTED])]
+        client.waiting.push_back(PendingRequest::Watch);
+        client
+            .waiting
+            .push_back(PendingRequest::ReadLength(watch.clone()));
+        vec![watch, request(&["LLEN", WATCHED_LIST])]
     }
 
     fn make_request(&mut self, cluster: &mut Cluster, client: usize) -> Request {
         if self.has_locks
-            && has_second_version(cluster, client)
+            && supports_transactions(cluster, client)
             && let Some(request) = locks::next_request(&mut self.all[client], cluster)
         {
             return request;
@@ -309,60 +316,66 @@ impl Clients {
         let key = cluster.rng.random_range(0..KEYS);
         let kind = cluster.rng.random_range(0..kinds);
         let (now, is_readonly) = (cluster.now, self.all[client].is_readonly);
-        if (kind > 2 || is_readonly) && !self.things.is_empty() {
+        if (kind > 2 || is_readonly) && !self.once_keys.is_empty() {
             // Most reads are for keys that were written recently.
-            let ago = cluster.rng.random_range(0..self.things.len().min(40));
-            let thing = match cluster.rng.random_bool(0.9) {
-                true => self.things.len() - 1 - ago,
-                false => cluster.rng.random_range(0..self.things.len()),
+            let ago = cluster.rng.random_range(0..self.once_keys.len().min(40));
+            let position = match cluster.rng.random_bool(0.9) {
+                true => self.once_keys.len() - 1 - ago,
+                false => cluster.rng.random_range(0..self.once_keys.len()),
             };
-            self.all[client].waiting.push_back(Act::Look(Look {
-                thing,
-                asked_at: now,
-                is_readonly,
-            }));
-            return self.things[thing].read();
+            self.all[client]
+                .waiting
+                .push_back(PendingRequest::ReadOnce(KeyRead {
+                    position,
+                    sent_at: now,
+                    is_readonly,
+                }));
+            return self.once_keys[position].read_request();
         }
         if kind > 1 && cluster.rng.random() {
-            let number = self.things.len();
-            let thing = Thing::draw(
+            let number = self.once_keys.len();
+            let once_key = OnceKey::random(
                 format!("thing{number}"),
                 now,
                 self.has_large,
                 &mut cluster.rng,
             );
-            let request = thing.request();
-            self.things.push(thing);
-            self.all[client].waiting.push_back(Act::Make(number));
+            let request = once_key.write_request();
+            self.once_keys.push(once_key);
+            self.all[client]
+                .waiting
+                .push_back(PendingRequest::WriteOnce(number));
             return request;
         }
-        let has_transactions = has_second_version(cluster, client);
+        let has_transactions = supports_transactions(cluster, client);
         let client = &mut self.all[client];
-        let (act, request) = match kind {
+        let (pending, request) = match kind {
             0 => {
                 let put = client.operation(Kind::Put, key, now);
                 let request = ["SET", &*put.key, &*put.value].map(str::to_owned).to_vec();
-                (Act::Register(put), request)
+                (PendingRequest::Register(put), request)
             }
             1 => {
                 let get = client.operation(Kind::Get, key, now);
                 let request = ["GET", &*get.key].map(str::to_owned).to_vec();
-                (Act::Register(get), request)
+                (PendingRequest::Register(get), request)
             }
             _ => {
                 let list = format!("list{key}");
-                let element = client.unique();
+                let element = client.unique_string();
                 if key == 0 && has_transactions {
                     let request = push_to_pair(&element);
                     let list = PAIR.0.to_owned();
-                    client.waiting.push_back(Act::Push { list, element });
+                    client
+                        .waiting
+                        .push_back(PendingRequest::Push { list, element });
                     return request;
                 }
                 let request = ["RPUSH", &*list, &*element].map(str::to_owned).to_vec();
-                (Act::Push { list, element }, request)
+                (PendingRequest::Push { list, element }, request)
             }
         };
-        client.waiting.push_back(act);
+        client.waiting.push_back(pending);
         request.into_iter().map(String::into_bytes).collect()
     }
 
@@ -371,7 +384,7 @@ impl Clients {
         &mut self,
         cluster: &mut Cluster,
         client: usize,
-        connection: Connection,
+        connection: ConnectionId,
         reply: Option<Vec<u8>>,
     ) {
         if self.all[client].connection != connection {
@@ -384,13 +397,13 @@ impl Clients {
         };
         let now = cluster.now;
         let it = &mut self.all[client];
-        let mut act = it.waiting.pop_front().expect("one answer a request");
+        let mut pending = it.waiting.pop_front().expect("one answer a request");
         if let Some(error) = reply.strip_prefix(b"-") {
             let error = String::from_utf8_lossy(error);
-            if let Act::Make(thing) = act {
-                self.things[thing].fate = Fate::NotDone;
+            if let PendingRequest::WriteOnce(position) = pending {
+                self.once_keys[position].outcome = WriteOutcome::NotDone;
             }
-            it.end(act, Fate::NotDone);
+            it.record_outcome(pending, WriteOutcome::NotDone);
             if let Some(moved) = error.strip_prefix("MOVED ") {
                 let (_, address) = moved.trim_end().split_once(' ').expect("an address");
                 let leader: Id = address.parse().expect("addresses are IDs here");
@@ -399,7 +412,7 @@ impl Clients {
                 }
             } else if !error.starts_with("CLUSTERDOWN") && !error.starts_with("LOADING") {
                 let error = format!("client {client} got {error:?}");
-                cluster.break_promise(error);
+                cluster.record_violation(error);
             } else if it.waiting.is_empty() {
                 let member = cluster.ready_member();
                 self.connect(cluster, client, member);
@@ -407,8 +420,8 @@ impl Clients {
             return;
         }
         it.served_at = now;
-        match &mut act {
-            Act::Register(operation) => {
+        match &mut pending {
+            PendingRequest::Register(operation) => {
                 operation.returned_ns = Some(now.as_nanos() as u64);
                 if operation.kind == Kind::Get {
                     let reply = String::from_utf8_lossy(&reply);
@@ -416,41 +429,41 @@ impl Clients {
                     operation.value = Arc::from(value);
                 }
             }
-            Act::Make(thing) => {
-                let thing = &mut self.things[*thing];
-                thing.fate = Fate::Done;
-                thing.made_at.get_or_insert(now);
+            PendingRequest::WriteOnce(position) => {
+                let once_key = &mut self.once_keys[*position];
+                once_key.outcome = WriteOutcome::Done;
+                once_key.exists_since.get_or_insert(now);
             }
-            Act::Look(look) => {
-                let thing = &mut self.things[look.thing];
-                let checked = thing.check(*look, &reply, now, cluster.trusted_since);
-                let is_judged = self.judges_followers || !look.is_readonly;
+            PendingRequest::ReadOnce(look) => {
+                let once_key = &mut self.once_keys[look.position];
+                let checked = once_key.check(*look, &reply, now, cluster.trusted_since);
+                let is_judged = self.checks_follower_reads || !look.is_readonly;
                 if let Err(what) = checked
                     && is_judged
                 {
                     let member = cluster.client_links[client].member;
-                    cluster.break_promise(format!("{member} answers {look:?}: {what}"));
+                    cluster.record_violation(format!("{member} answers {look:?}: {what}"));
                 }
             }
-            Act::Count(watch) => {
+            PendingRequest::ReadLength(watch) => {
                 let length = String::from_utf8_lossy(&reply[1..]).trim_end().to_owned();
-                self.all[client].counted = Some((length, std::mem::take(watch)));
+                self.all[client].watched = Some((length, std::mem::take(watch)));
             }
-            Act::Take => {
+            PendingRequest::AcquireLock => {
                 if let Err(what) = it.locker.note_reply(&reply, now, cluster.trusted_since) {
-                    cluster.break_promise(what);
+                    cluster.record_violation(what);
                 }
             }
-            Act::Release => it.locker.note_release(),
-            Act::Push { .. } | Act::Watch | Act::PushCount => {}
+            PendingRequest::ReleaseLock => it.locker.note_release(),
+            PendingRequest::Push { .. } | PendingRequest::Watch | PendingRequest::PushLength => {}
         }
         // Lock tests use a script that appends to a list only if the client still holds its lock. The script returns 0
         // if it did not append.
-        let fate = match reply == b":0\r\n" {
-            true => Fate::NotDone,
-            false => Fate::Done,
+        let outcome = match reply == b":0\r\n" {
+            true => WriteOutcome::NotDone,
+            false => WriteOutcome::Done,
         };
         let it = &mut self.all[client];
-        it.end(act, fate);
+        it.record_outcome(pending, outcome);
     }
 }

@@ -10,15 +10,15 @@ use super::client::CLIENTS;
 use super::event::{Event, Request};
 use super::node::{KEYSPACE_SEED, Node, start_peers};
 use super::world::Plan;
-use crate::member::peers::Link as Contact;
-use crate::member::peers::introduction::{self, Introduction};
-use crate::member::{self, Answer, Batch, Connection, Member, Options};
+use crate::member::peers::LinkState as Contact;
+use crate::member::peers::handshake::{self, Handshake};
+use crate::member::{self, Answer, Batch, ConnectionId, Member, Options};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::redis::{Protocol, find, find_write};
 use leasekv::consensus::{Body, Configuration, Index, Members, RoleName};
 use leasekv::id::Id;
-use leasekv::machine::disk::{Found, Work};
-use leasekv::promises::raft::{Checked, Raft, Step};
+use leasekv::machine::disk::{DiskOp, StartOutcome};
+use leasekv::promises::raft::{CheckResult, RaftChecker, Step};
 
 /// The maximum number of machines in a run, including those of removed members.
 pub(super) const MAX_MACHINES: usize = 16;
@@ -26,27 +26,27 @@ pub(super) const MAX_MACHINES: usize = 16;
 /// A connection from one member to another.
 #[derive(Clone, Copy)]
 struct Link {
-    connected: u64,
+    link_id: u64,
     /// Whether the other member has accepted the connection.
     is_open: bool,
     /// The arrival time of the last message on the connection.
-    arrives: Duration,
+    last_arrival: Duration,
 }
 
 /// A client's connection to a member.
 #[derive(Clone, Copy)]
 pub(super) struct ClientLink {
     pub(super) member: usize,
-    pub(super) connection: Connection,
+    pub(super) connection: ConnectionId,
     /// The arrival time of the latest reply that was sent to the client.
-    arrives: Duration,
+    last_arrival: Duration,
 }
 
 impl ClientLink {
     const NONE: ClientLink = ClientLink {
         member: 0,
-        connection: Connection(0),
-        arrives: Duration::ZERO,
+        connection: ConnectionId(0),
+        last_arrival: Duration::ZERO,
     };
 }
 
@@ -56,17 +56,17 @@ pub(super) struct Cluster {
     pub(super) rng: Xoshiro256PlusPlus,
     events: BTreeMap<(Duration, u64), Event>,
     /// A counter that generates unique IDs for events, connections and partitions.
-    numbers: u64,
+    last_number: u64,
     /// The machines. A machine's index is also its member ID.
     pub(super) nodes: Vec<Node>,
     /// The number of founding members.
-    pub(super) founders: usize,
+    pub(super) initial_members: usize,
     /// The start of the current period in which the clock for key expiry is reliable; `None` while it may be wrong.
     /// Leaders pass that clock on in log entries. A leader that has not learned it falls back on its own wall clock,
     /// which the simulation sets wrong. The tests check expiry times only for keys written in this period.
     pub(super) trusted_since: Option<Duration>,
     /// The time at which members are allowed to use the latest version of the log format.
-    switches_at: Duration,
+    upgrades_at: Duration,
     pub(super) options: Options,
     /// The bytes of snapshot data that a connection between members carries in a second; `None` if there is no limit.
     pub(super) bandwidth: Option<u32>,
@@ -78,15 +78,15 @@ pub(super) struct Cluster {
     /// For each member, its side of the network partition. All are `true` if there is no partition.
     pub(super) sides: Vec<bool>,
     /// The ID of the latest network partition. Events that would heal an earlier partition are ignored.
-    pub(super) cut: u64,
+    pub(super) partition_id: u64,
     pub(super) has_faults: bool,
     pub(super) is_calm: bool,
     /// The number of events handled since simulated time last advanced. Used to detect a livelock.
-    steps_at_once: u32,
-    promises: Raft<Batch>,
+    events_this_instant: u32,
+    promises: RaftChecker<Batch>,
     /// A description of the first failed check, including when it failed.
     pub(super) violation: Option<String>,
-    is_told: bool,
+    is_verbose: bool,
 }
 
 impl Cluster {
@@ -108,15 +108,20 @@ impl Cluster {
         Cluster {
             now: Duration::ZERO,
             events: BTreeMap::new(),
-            numbers: 0,
+            last_number: 0,
             nodes: (0..plan.members)
-                .map(|at| Node::new(Members::new(id(at), &peers(at, plan.members)), &mut rng))
+                .map(|index| {
+                    Node::new(
+                        Members::new(id(index), &peers(index, plan.members)),
+                        &mut rng,
+                    )
+                })
                 .collect(),
             client_links: [ClientLink::NONE; CLIENTS],
-            founders: plan.members,
+            initial_members: plan.members,
             trusted_since: None,
             // Most clusters use the latest version of the log format from the beginning.
-            switches_at: match rng.random_bool(0.8) || plan.has_changes {
+            upgrades_at: match rng.random_bool(0.8) || plan.has_changes {
                 true => Duration::ZERO,
                 false => Duration::from_millis(rng.random_range(0..8_000)),
             },
@@ -125,13 +130,13 @@ impl Cluster {
             snapshot_bytes: 0,
             links: BTreeMap::new(),
             sides: vec![true; MAX_MACHINES],
-            cut: 0,
+            partition_id: 0,
             has_faults: plan.has_faults,
             is_calm: false,
-            steps_at_once: 0,
-            promises: Raft::with_disks(MAX_MACHINES),
+            events_this_instant: 0,
+            promises: RaftChecker::with_disks(MAX_MACHINES),
             violation: None,
-            is_told: plan.is_told,
+            is_verbose: plan.is_verbose,
             rng,
         }
     }
@@ -142,8 +147,8 @@ impl Cluster {
 
     /// The latest committed membership, as seen from outside the cluster: every member counts as a peer.
     pub(super) fn members(&self) -> Members {
-        let founders = (0..self.founders).map(|at| (id(at), String::new()));
-        let first = Configuration::first(founders, Duration::ZERO);
+        let initial_members = (0..self.initial_members).map(|index| (id(index), String::new()));
+        let first = Configuration::initial(initial_members, Duration::ZERO);
         self.promises
             .configuration()
             .unwrap_or(&first)
@@ -157,18 +162,18 @@ impl Cluster {
             .is_some_and(|it| it.removed.contains(&id))
     }
 
-    pub(super) fn number(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
     }
 
-    pub(super) fn after(&mut self, delay: Duration, event: Event) {
-        let number = self.number();
+    pub(super) fn schedule(&mut self, delay: Duration, event: Event) {
+        let number = self.next_number();
         self.events.insert((self.now + delay, number), event);
     }
 
     /// Returns a random network delay for a message.
-    pub(super) fn travel(&mut self) -> Duration {
+    pub(super) fn network_delay(&mut self) -> Duration {
         Duration::from_micros(self.rng.random_range(50..400))
     }
 
@@ -180,20 +185,25 @@ impl Cluster {
             && self.violation.is_none()
         {
             let ((at, number), event) = first.remove_entry();
-            self.steps_at_once = if at > self.now {
+            self.events_this_instant = if at > self.now {
                 0
             } else {
-                self.steps_at_once + 1
+                self.events_this_instant + 1
             };
-            assert!(self.steps_at_once < 10_000, "time stands still at {at:?}");
+            assert!(
+                self.events_this_instant < 10_000,
+                "time stands still at {at:?}"
+            );
             self.now = at;
             // Events for a paused process are delayed until the pause ends, as if they waited in its sockets.
-            let paused_until = event.place().map(|it| self.nodes[it].paused_until);
+            let paused_until = event
+                .handling_member()
+                .map(|it| self.nodes[it].paused_until);
             match paused_until.filter(|until| *until > at) {
                 Some(until) => {
                     // When the pause ends, the process should handle its waiting input before its timer fires. So delay
                     // the timer by an extra microsecond.
-                    let is_due = matches!(event, Event::Due { .. });
+                    let is_due = matches!(event, Event::Timer { .. });
                     let at = until + Duration::from_micros(u64::from(is_due));
                     self.events.insert((at, number), event);
                 }
@@ -204,201 +214,214 @@ impl Cluster {
         None
     }
 
-    pub(super) fn happen(&mut self, event: Event) {
+    pub(super) fn handle_event(&mut self, event: Event) {
         match event {
             Event::Message {
                 from,
                 to,
-                connected,
+                link_id,
                 message,
-            } if self.reaches(from, to, connected) && self.nodes[to].takes_part(self.now) => {
-                self.act(to, |member, now| member.receive(now, id(from), message));
+            } if self.reaches(from, to, link_id) && self.nodes[to].takes_part(self.now) => {
+                self.with_member(to, |member, now| member.receive(now, id(from), message));
             }
             Event::Message { .. } => {}
-            Event::Seeks {
+            Event::Connect { from, to, link_id } => self.send_handshake(from, to, link_id),
+            Event::Handshake {
                 from,
                 to,
-                connected,
-            } => self.seek(from, to, connected),
-            Event::Introduced {
+                link_id,
+                handshake,
+            } => self.receive_handshake(from, to, link_id, &handshake),
+            Event::HandshakeAnswer {
                 from,
                 to,
-                connected,
-                introduction,
-            } => self.greet(from, to, connected, &introduction),
-            Event::Greeted {
-                from,
-                to,
-                connected,
+                link_id,
                 answer,
-            } => self.hear_answer(from, to, connected, &answer),
+            } => self.receive_handshake_answer(from, to, link_id, &answer),
             Event::Notice {
                 from,
                 to,
-                connected,
+                link_id,
                 notice,
-            } if self.reaches(from, to, connected) => {
+            } if self.reaches(from, to, link_id) => {
                 let node = &mut self.nodes[to];
                 match node.peers.knows(id(from)) {
                     true => node
                         .peers
-                        .hear(node.clock.shows(self.now), id(from), notice),
+                        .receive_status(node.clock.read(self.now), id(from), notice),
                     // The sender has been removed from the cluster. Drop its connection, as the real server does. The
                     // sender then tries to reconnect.
                     false => self.connect_members(from, to),
                 }
-                self.act(to, |_, _| {});
+                self.with_member(to, |_, _| {});
             }
-            Event::Lost { at, life, peer } if self.nodes[at].life == life => {
-                self.act(at, |member, now| member.lost(now, id(peer)));
+            Event::ConnectionLost { index, life, peer } if self.nodes[index].life == life => {
+                self.with_member(index, |member, now| {
+                    member.note_peer_disconnected(now, id(peer))
+                });
             }
-            Event::Disk { at } if self.nodes[at].disk.next_at() == self.now => self.on_disk(at),
-            Event::Durable { at, life, number } if self.nodes[at].life == life => {
-                self.act(at, |member, now| member.durable(now, number));
+            Event::Disk { index } if self.nodes[index].disk.next_event_at() == self.now => {
+                self.on_disk(index)
             }
-            Event::Due { at, alarm } if self.nodes[at].alarm.1 == alarm => self.step(at),
-            Event::Asked {
-                at,
+            Event::Durable {
+                index,
+                life,
+                number,
+            } if self.nodes[index].life == life => {
+                self.with_member(index, |member, now| member.note_durable(now, number));
+            }
+            Event::Timer { index, alarm } if self.nodes[index].alarm.1 == alarm => self.step(index),
+            Event::Requests {
+                index,
                 life,
                 connection,
                 is_readonly,
                 requests,
-            } if self.nodes[at].life == life => self.ask(at, connection, is_readonly, &requests),
-            Event::Starts { at, life } if self.nodes[at].life == life => self.start(at),
-            Event::Heals { cut } if self.cut == cut => self.sides.fill(true),
+            } if self.nodes[index].life == life => {
+                self.submit(index, connection, is_readonly, &requests)
+            }
+            Event::Start { index, life } if self.nodes[index].life == life => self.start(index),
+            Event::Heal { partition_id } if self.partition_id == partition_id => {
+                self.sides.fill(true)
+            }
             _ => {}
         }
     }
 
-    pub(super) fn start(&mut self, at: usize) {
-        if self.nodes[at].member.is_some() || self.nodes[at].is_off {
+    pub(super) fn start(&mut self, index: usize) {
+        if self.nodes[index].member.is_some() || self.nodes[index].is_off {
             return;
         }
         let (size, now) = (self.nodes.len(), self.now);
-        let founders = if at < self.founders { self.founders } else { 0 };
-        let addresses = (0..founders)
-            .map(|at| (id(at), id(at).to_string()))
+        let initial_members = if index < self.initial_members {
+            self.initial_members
+        } else {
+            0
+        };
+        let addresses = (0..initial_members)
+            .map(|index| (id(index), id(index).to_string()))
             .collect();
         let seed = self.rng.random();
-        let node = &mut self.nodes[at];
-        let found = node.open(now, &mut self.rng);
-        let (memory, kept) = match found {
-            Found::Memory(memory, kept) => (memory.map(|memory| *memory), kept),
-            Found::Refused(_) => return self.await_disk(at),
-            Found::Broken(what) => {
-                return self.break_promise(what);
+        let node = &mut self.nodes[index];
+        let found = node.recover(now, &mut self.rng);
+        let (recovered, kept) = match found {
+            StartOutcome::Recovered(recovered, kept) => (recovered.map(|memory| *memory), kept),
+            StartOutcome::Refused(_) => return self.schedule_disk(index),
+            StartOutcome::Broken(what) => {
+                return self.record_violation(what);
             }
         };
-        let restored = memory.as_ref().map(|memory| memory.consensus.clone());
+        let restored = recovered.as_ref().map(|memory| memory.consensus.clone());
         let (clock, options) = (node.now(now), self.options.clone());
         let member = Member::start(
-            id(at),
+            id(index),
             addresses,
             KEYSPACE_SEED,
             options,
-            memory,
+            recovered,
             seed,
             clock,
         );
         let member = member.expect("it has left that itself");
-        if node.has_forgotten {
-            self.promises.forget(id(at));
+        if node.has_lost_data {
+            self.promises.note_state_lost(id(index));
         }
         let checked = match restored {
             Some(restored) => self.promises.restarted(member.consensus(), &restored),
             None => {
                 if node.life > 0 {
-                    self.promises.forget(id(at));
+                    self.promises.note_state_lost(id(index));
                 }
                 Ok(())
             }
         };
-        let version = match self.switches_at <= now {
+        let version = match self.upgrades_at <= now {
             true => LATEST_VERSION,
             false => FIRST_VERSION,
         };
         let mut peers = start_peers(member.consensus().members(), version, &kept, clock);
-        peers.begin(self.rng.random());
-        self.nodes[at].begin(member, peers, kept);
-        self.nodes[at].linked = self.nodes[at].wanted_links();
-        self.note(checked);
-        for peer in (0..size).filter(|peer| *peer != at) {
-            self.connect_members(at, peer);
-            self.connect_members(peer, at);
+        peers.record_start(self.rng.random());
+        self.nodes[index].start_process(member, peers, kept);
+        self.nodes[index].linked = self.nodes[index].wanted_links();
+        self.note_check(checked);
+        for peer in (0..size).filter(|peer| *peer != index) {
+            self.connect_members(index, peer);
+            self.connect_members(peer, index);
         }
-        self.tell(|| format!("{at} starts"));
-        self.step(at);
+        self.log(|| format!("{index} starts"));
+        self.step(index);
     }
 
     /// Crashes a member's process or its whole machine.
-    pub(super) fn crash(&mut self, at: usize) {
-        self.nodes[at].disk.crash(&mut self.rng);
-        self.end(at);
+    pub(super) fn crash(&mut self, index: usize) {
+        self.nodes[index].disk.crash(&mut self.rng);
+        self.end_process(index);
     }
 
     /// Crashes a machine, which then stays out of use.
-    pub(super) fn switch_off(&mut self, at: usize) {
-        self.crash(at);
-        self.nodes[at].is_off = true;
+    pub(super) fn switch_off(&mut self, index: usize) {
+        self.crash(index);
+        self.nodes[index].is_off = true;
     }
 
     /// Ends a member's process, which breaks all its connections.
-    fn end(&mut self, at: usize) {
-        self.tell(|| format!("{at} ends"));
-        self.nodes[at].end();
+    fn end_process(&mut self, index: usize) {
+        self.log(|| format!("{index} ends"));
+        self.nodes[index].end_process();
         if self.nodes.iter().all(|node| !node.knows_time) {
             // Members learn the time for key expiry from new log entries, and no running member has received one. The
             // next leader must fall back on its wall clock, which may be wrong.
             self.trusted_since = None;
         }
-        self.break_connections(at);
-        self.links.retain(|(from, to), _| *from != at && *to != at);
+        self.break_connections(index);
+        self.links
+            .retain(|(from, to), _| *from != index && *to != index);
         for client in 0..self.client_links.len() {
-            if self.client_links[client].member == at {
+            if self.client_links[client].member == index {
                 let connection = self.client_links[client].connection;
-                let delay = self.travel();
-                let closed = Event::Answered {
+                let delay = self.network_delay();
+                let closed = Event::Reply {
                     client,
                     connection,
                     reply: None,
                 };
-                self.after(delay, closed);
+                self.schedule(delay, closed);
             }
         }
     }
 
     /// Breaks all connections between a member and the others. Running members open new connections immediately.
-    pub(super) fn break_connections(&mut self, at: usize) {
-        for peer in (0..self.nodes.len()).filter(|peer| *peer != at) {
-            for (at, peer) in [(at, peer), (peer, at)] {
-                self.connect_members(at, peer);
-                let life = self.nodes[at].life;
-                let delay = self.travel();
-                self.after(delay, Event::Lost { at, life, peer });
+    pub(super) fn break_connections(&mut self, index: usize) {
+        for peer in (0..self.nodes.len()).filter(|peer| *peer != index) {
+            for (index, peer) in [(index, peer), (peer, index)] {
+                self.connect_members(index, peer);
+                let life = self.nodes[index].life;
+                let delay = self.network_delay();
+                self.schedule(delay, Event::ConnectionLost { index, life, peer });
             }
         }
     }
 
     /// Opens and closes a member's connections as its peers change.
-    fn follow_links(&mut self, at: usize) {
-        let wanted = self.nodes[at].wanted_links();
-        if wanted == self.nodes[at].linked {
+    fn update_links(&mut self, index: usize) {
+        let wanted = self.nodes[index].wanted_links();
+        if wanted == self.nodes[index].linked {
             return;
         }
-        let before = std::mem::replace(&mut self.nodes[at].linked, wanted.clone());
+        let before = std::mem::replace(&mut self.nodes[index].linked, wanted.clone());
         for peer in 0..self.nodes.len() {
             match (before.contains(&id(peer)), wanted.contains(&id(peer))) {
-                (false, true) => self.connect_members(at, peer),
+                (false, true) => self.connect_members(index, peer),
                 (true, false) => {
-                    self.links.remove(&(at, peer));
-                    self.connect_members(peer, at);
-                    let (life, delay) = (self.nodes[peer].life, self.travel());
-                    self.after(
+                    self.links.remove(&(index, peer));
+                    self.connect_members(peer, index);
+                    let (life, delay) = (self.nodes[peer].life, self.network_delay());
+                    self.schedule(
                         delay,
-                        Event::Lost {
-                            at: peer,
+                        Event::ConnectionLost {
+                            index: peer,
                             life,
-                            peer: at,
+                            peer: index,
                         },
                     );
                 }
@@ -409,172 +432,179 @@ impl Cluster {
 
     /// Replaces the connection from one member to another by a new one, which opens after a delay.
     fn connect_members(&mut self, from: usize, to: usize) {
-        let connected = self.number();
+        let link_id = self.next_number();
         let link = Link {
-            connected,
+            link_id,
             is_open: false,
-            arrives: self.now,
+            last_arrival: self.now,
         };
         self.links.insert((from, to), link);
         if self.nodes[from].linked.contains(&id(to)) {
-            self.nodes[from].peers.note_link(id(to), Contact::Sought);
+            self.nodes[from]
+                .peers
+                .note_link(id(to), Contact::Connecting);
         }
-        let delay = self.travel();
-        let seeks = Event::Seeks {
-            from,
-            to,
-            connected,
-        };
-        self.after(delay, seeks);
+        let delay = self.network_delay();
+        let seeks = Event::Connect { from, to, link_id };
+        self.schedule(delay, seeks);
     }
 
     /// Whether a message on the given connection arrives: the connection still exists, and no partition separates the
     /// members.
-    fn reaches(&self, from: usize, to: usize, connected: u64) -> bool {
+    fn reaches(&self, from: usize, to: usize, link_id: u64) -> bool {
         let link = self.links.get(&(from, to));
-        link.is_some_and(|link| link.connected == connected) && self.sides[from] == self.sides[to]
+        link.is_some_and(|link| link.link_id == link_id) && self.sides[from] == self.sides[to]
     }
 
     /// Sends a handshake on a new connection, and schedules retries until the receiver accepts it.
-    fn seek(&mut self, from: usize, to: usize, connected: u64) {
+    fn send_handshake(&mut self, from: usize, to: usize, link_id: u64) {
         let link = self.links.get(&(from, to)).copied();
-        let is_wanted = link.is_some_and(|link| link.connected == connected && !link.is_open);
+        let is_wanted = link.is_some_and(|link| link.link_id == link_id && !link.is_open);
         if !is_wanted || !self.nodes[from].linked.contains(&id(to)) {
             return;
         }
-        let is_there = self.nodes[to].may_speak && self.sides[from] == self.sides[to];
+        let is_there = self.nodes[to].may_send && self.sides[from] == self.sides[to];
         let node = &mut self.nodes[from];
         if !is_there {
-            node.peers.note_link(id(to), Contact::Absent);
-        } else if node.may_speak {
-            node.peers.note_link(id(to), Contact::Silent);
-            let introduction = node.peers.introduction();
-            let delay = self.travel();
-            let introduced = Event::Introduced {
+            node.peers.note_link(id(to), Contact::Unreachable);
+        } else if node.may_send {
+            node.peers.note_link(id(to), Contact::Unaccepted);
+            let handshake = node.peers.handshake();
+            let delay = self.network_delay();
+            let introduced = Event::Handshake {
                 from,
                 to,
-                connected,
-                introduction,
+                link_id,
+                handshake,
             };
-            self.after(delay, introduced);
+            self.schedule(delay, introduced);
         }
-        self.act(from, |_, _| {});
+        self.with_member(from, |_, _| {});
         let again = Duration::from_millis(self.rng.random_range(20..200));
-        let seeks = Event::Seeks {
-            from,
-            to,
-            connected,
-        };
-        self.after(again, seeks);
+        let seeks = Event::Connect { from, to, link_id };
+        self.schedule(again, seeks);
     }
 
-    fn greet(&mut self, from: usize, to: usize, connected: u64, introduction: &Introduction) {
-        if !self.reaches(from, to, connected) || !self.nodes[to].may_speak {
+    fn receive_handshake(&mut self, from: usize, to: usize, link_id: u64, handshake: &Handshake) {
+        if !self.reaches(from, to, link_id) || !self.nodes[to].may_send {
             return;
         }
         let node = &mut self.nodes[to];
-        if !node.peers.may_be_member(id(from), Some(introduction)) {
+        if !node.peers.may_be_member(id(from), Some(handshake)) {
             return;
         }
-        let answer = node.peers.greet(id(from), Some(introduction));
-        let answer = answer.expect("an introduction is answered");
+        let answer = node.peers.receive_handshake(id(from), Some(handshake));
+        let answer = answer.expect("a handshake is answered");
         if let Some(refusal) = answer.refusal {
-            self.tell(|| format!("{to} refuses {from}: {refusal:?}"));
+            self.log(|| format!("{to} refuses {from}: {refusal:?}"));
         }
-        self.act(to, |_, _| {});
-        let delay = self.travel();
-        let greeted = Event::Greeted {
+        self.with_member(to, |_, _| {});
+        let delay = self.network_delay();
+        let greeted = Event::HandshakeAnswer {
             from,
             to,
-            connected,
+            link_id,
             answer,
         };
-        self.after(delay, greeted);
+        self.schedule(delay, greeted);
     }
 
-    fn hear_answer(
+    fn receive_handshake_answer(
         &mut self,
         from: usize,
         to: usize,
-        connected: u64,
-        answer: &introduction::Answer,
+        link_id: u64,
+        answer: &handshake::HandshakeResponse,
     ) {
-        if !self.reaches(from, to, connected) {
+        if !self.reaches(from, to, link_id) {
             return;
         }
         let node = &mut self.nodes[from];
-        if node.peers.hear_answer(id(to), Some(answer)).is_ok() {
+        if node.peers.receive_response(id(to), Some(answer)).is_ok() {
             node.peers.note_link(id(to), Contact::Open);
-            node.peers.note_linked_at(id(to), &id(to).to_string());
+            node.peers.note_reached_address(id(to), &id(to).to_string());
             let link = self.links.get_mut(&(from, to));
             link.expect("it reaches the other").is_open = true;
         }
-        self.act(from, |_, _| {});
+        self.with_member(from, |_, _| {});
     }
 
     /// Passes an input to a member through a closure, and wakes the member shortly afterwards. The delay lets it
     /// process several inputs as a batch. With an empty closure, this only wakes the member.
-    pub(super) fn act(
+    pub(super) fn with_member(
         &mut self,
-        at: usize,
+        index: usize,
         act: impl FnOnce(&mut Member, leasekv::consensus::Time),
     ) {
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[index];
         let now = node.now(self.now);
         if let Some(member) = &mut node.member {
             act(member, now);
             let soon = self.now + Duration::from_micros(self.rng.random_range(0..40));
-            if soon < self.nodes[at].alarm.0 {
-                self.wake_at(at, soon);
+            if soon < self.nodes[index].alarm.0 {
+                self.wake_at(index, soon);
             }
         }
     }
 
     /// Schedules the disk's next event.
-    fn await_disk(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
-        let next = node.disk.next_at();
+    fn schedule_disk(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        let next = node.disk.next_event_at();
         if next != std::mem::replace(&mut node.disk_at, next) && next < Duration::MAX {
-            self.after(next - self.now, Event::Disk { at });
+            self.schedule(next - self.now, Event::Disk { index });
         }
     }
 
-    fn on_disk(&mut self, at: usize) {
-        let disk = &mut self.nodes[at].disk;
-        if disk.is_to_start() {
-            return self.start(at);
+    fn on_disk(&mut self, index: usize) {
+        let disk = &mut self.nodes[index].disk;
+        if disk.is_awaiting_restart() {
+            return self.start(index);
         }
         let Ok(works) = disk.end_sync(self.now, &mut self.rng) else {
-            self.end(at);
-            return self.await_disk(at);
+            self.end_process(index);
+            return self.schedule_disk(index);
         };
         let mut last = None;
         for work in &works {
             match work {
-                Work::Write(write, _) => {
-                    self.promises.synced(id(at), write);
+                DiskOp::Write(write, _) => {
+                    self.promises.synced(id(index), write);
                     last = Some(write.number);
                 }
-                Work::Copy(snapshot) => self.promises.snapshot_synced(id(at), snapshot),
-                Work::Keep(kept) => self.nodes[at].note_kept(self.now, kept),
-                Work::Raise(_) => {}
+                DiskOp::Snapshot(snapshot) => self.promises.snapshot_synced(id(index), snapshot),
+                DiskOp::Metadata(kept) => self.nodes[index].note_metadata_durable(self.now, kept),
+                DiskOp::RaiseFormat(_) => {}
             }
         }
-        self.await_disk(at);
+        self.schedule_disk(index);
         if let Some(number) = last {
-            let life = self.nodes[at].life;
-            self.after(Duration::ZERO, Event::Durable { at, life, number });
+            let life = self.nodes[index].life;
+            self.schedule(
+                Duration::ZERO,
+                Event::Durable {
+                    index,
+                    life,
+                    number,
+                },
+            );
         }
     }
 
-    fn wake_at(&mut self, at: usize, time: Duration) {
-        let alarm = self.number();
-        self.nodes[at].alarm = (time, alarm);
-        self.after(time - self.now, Event::Due { at, alarm });
+    fn wake_at(&mut self, index: usize, time: Duration) {
+        let alarm = self.next_number();
+        self.nodes[index].alarm = (time, alarm);
+        self.schedule(time - self.now, Event::Timer { index, alarm });
     }
 
-    fn ask(&mut self, at: usize, connection: Connection, is_readonly: bool, requests: &[Request]) {
-        self.act(at, |member, now| {
+    fn submit(
+        &mut self,
+        index: usize,
+        connection: ConnectionId,
+        is_readonly: bool,
+        requests: &[Request],
+    ) {
+        self.with_member(index, |member, now| {
             for request in requests {
                 let args: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
                 let request = member::Request {
@@ -584,32 +614,32 @@ impl Cluster {
                     spec: find_write(args[0]).or(find(args[0])).expect("a command"),
                     arrived_at: now,
                 };
-                member.ask(request, &args);
+                member.submit(request, &args);
             }
         });
     }
 
-    fn step(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
-        let (clock, wall_ms) = (node.clock, node.day.shows(self.now));
-        let now = clock.shows(self.now);
+    fn step(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        let (clock, wall_ms) = (node.clock, node.wall_clock.read(self.now));
+        let now = clock.read(self.now);
         let Some(member) = &mut node.member else {
             return;
         };
-        member.consult(now, &mut node.peers);
+        member.sync_with_peers(now, &mut node.peers);
         member.advance(now, wall_ms);
         let consensus = member.consensus();
         let present = (consensus.role(), member.version(), consensus.leader());
-        let before = std::mem::replace(&mut node.told, present);
+        let before = std::mem::replace(&mut node.last_logged, present);
         let mut answers = Vec::new();
-        member.replies(|connection, answer| {
+        member.drain_replies(|connection, answer| {
             let reply = match answer {
                 Answer::Reply(bytes) => Some(bytes.to_vec()),
                 Answer::Close => None,
             };
             answers.push((connection, reply));
         });
-        let mut messages: Vec<_> = member.messages().collect();
+        let mut messages: Vec<_> = member.take_messages().collect();
         if !node.peers.takes_part(now) {
             messages.clear();
         }
@@ -618,8 +648,8 @@ impl Cluster {
         let mut checked = self.promises.check(&Step {
             time: self.now,
             consensus,
-            applied: member.numbers().applied,
-            lease_end: lease_left.map(|left| clock.reached(now + left)),
+            applied: member.stats().applied,
+            lease_end: lease_left.map(|left| clock.true_time_at(now + left)),
         });
         for envelope in &messages {
             let (to, message) = (envelope.to, &envelope.message);
@@ -628,53 +658,53 @@ impl Cluster {
         let due = member.deadline();
         node.store(self.now, &mut self.rng);
         let due = due.min(node.peers.deadline(now).unwrap_or(due));
-        let due = clock.reached(due).max(self.now);
-        let notice = node.peers.notice(now).filter(|_| node.may_speak);
-        self.await_disk(at);
-        self.note(checked);
+        let due = clock.true_time_at(due).max(self.now);
+        let notice = node.peers.take_status_update(now).filter(|_| node.may_send);
+        self.schedule_disk(index);
+        self.note_check(checked);
         if before != present {
             let (role, version, leader) = present;
-            self.tell(|| format!("{at} is {role:?} below {leader:?}, with version {version}"));
+            self.log(|| format!("{index} is {role:?} below {leader:?}, with version {version}"));
         }
         let leads_anew = present.0 == RoleName::Leader && before.0 != RoleName::Leader;
-        if leads_anew && !self.nodes[at].knows_time {
+        if leads_anew && !self.nodes[index].knows_time {
             // Members learn the time for key expiry from new log entries, and this leader has received none since its
             // startup. It must fall back on its wall clock, which may be wrong.
             self.trusted_since = None;
         }
-        self.follow_links(at);
-        self.nodes[at].note_voters();
-        self.nodes[at].note_time();
+        self.update_links(index);
+        self.nodes[index].note_voters();
+        self.nodes[index].note_time();
         if present.0 == RoleName::Leader && present.1 == LATEST_VERSION {
             self.trusted_since.get_or_insert(self.now);
         }
-        self.wake_at(at, due);
+        self.wake_at(index, due);
         for (connection, reply) in answers {
             let client = self
                 .client_links
                 .iter()
                 .position(|it| it.connection == connection);
             if let Some(client) = client {
-                let arrives = self.arrival_at_client(client);
-                let answered = Event::Answered {
+                let arrives = self.reply_delay(client);
+                let answered = Event::Reply {
                     client,
                     connection,
                     reply,
                 };
-                self.after(arrives, answered);
+                self.schedule(arrives, answered);
             }
         }
-        for to in (0..self.nodes.len()).filter(|to| *to != at) {
+        for to in (0..self.nodes.len()).filter(|to| *to != index) {
             if let Some(notice) = notice
-                && let Some((delay, connected)) = self.send(at, to, 0)
+                && let Some((delay, link_id)) = self.send(index, to, 0)
             {
                 let notice = Event::Notice {
-                    from: at,
+                    from: index,
                     to,
-                    connected,
+                    link_id,
                     notice,
                 };
-                self.after(delay, notice);
+                self.schedule(delay, notice);
             }
         }
         for envelope in messages {
@@ -684,58 +714,58 @@ impl Cluster {
                 _ => 0,
             };
             self.snapshot_bytes += bytes;
-            if let Some((delay, connected)) = self.send(at, to, bytes) {
+            if let Some((delay, link_id)) = self.send(index, to, bytes) {
                 let message = Event::Message {
-                    from: at,
+                    from: index,
                     to,
-                    connected,
+                    link_id,
                     message: envelope.message,
                 };
-                self.after(delay, message);
+                self.schedule(delay, message);
             }
         }
-        if self.nodes[at].peers.is_removed() {
-            self.end_removed(at);
+        if self.nodes[index].peers.is_removed() {
+            self.end_removed(index);
         }
     }
 
     /// Computes how long a message of size `bytes` takes to arrive. Returns that delay and the connection's ID, or
     /// `None` if no connection is open.
     fn send(&mut self, from: usize, to: usize, bytes: usize) -> Option<(Duration, u64)> {
-        let travel = self.travel();
+        let travel = self.network_delay();
         let bandwidth = self.bandwidth.map_or(f64::INFINITY, f64::from);
         let link = self.links.get_mut(&(from, to))?;
-        let begins = (self.now + travel).max(link.arrives);
-        link.arrives = begins + Duration::from_secs_f64(bytes as f64 / bandwidth);
+        let begins = (self.now + travel).max(link.last_arrival);
+        link.last_arrival = begins + Duration::from_secs_f64(bytes as f64 / bandwidth);
         link.is_open
-            .then_some((link.arrives - self.now, link.connected))
+            .then_some((link.last_arrival - self.now, link.link_id))
     }
 
     /// Records a violation if a Raft safety check has failed.
-    fn note(&mut self, checked: Checked) {
+    fn note_check(&mut self, checked: CheckResult) {
         if let Err(broken) = checked {
-            self.break_promise(broken.to_string());
+            self.record_violation(broken.to_string());
         }
     }
 
-    pub(super) fn break_promise(&mut self, what: String) {
+    pub(super) fn record_violation(&mut self, what: String) {
         let now = self.now;
         self.violation.get_or_insert(format!("at {now:?}, {what}"));
     }
 
     /// Prints an event with its time, if verbose output is on.
-    pub(super) fn tell(&self, what: impl FnOnce() -> String) {
-        if self.is_told {
+    pub(super) fn log(&self, what: impl FnOnce() -> String) {
+        if self.is_verbose {
             println!("{:>12.3} ms  {}", self.now.as_secs_f64() * 1e3, what());
         }
     }
 
     /// The delay until a reply that is sent now reaches the client. Replies arrive in order.
-    fn arrival_at_client(&mut self, client: usize) -> Duration {
-        let travel = self.travel();
+    fn reply_delay(&mut self, client: usize) -> Duration {
+        let travel = self.network_delay();
         let client = &mut self.client_links[client];
-        client.arrives = client.arrives.max(self.now + travel);
-        client.arrives - self.now
+        client.last_arrival = client.last_arrival.max(self.now + travel);
+        client.last_arrival - self.now
     }
 
     /// Picks a member for a client to connect to. Prefers one that is running and takes part in Raft, as a real client
@@ -743,16 +773,16 @@ impl Cluster {
     pub(super) fn ready_member(&mut self) -> usize {
         let size = self.nodes.len();
         let first = self.rng.random_range(0..size);
-        let mut members = (first..first + size).map(|at| at % size);
-        let ready = members.find(|at| self.nodes[*at].takes_part(self.now));
+        let mut members = (first..first + size).map(|index| index % size);
+        let ready = members.find(|index| self.nodes[*index].takes_part(self.now));
         ready.unwrap_or(first)
     }
 
-    pub(super) fn crash_for(&mut self, at: usize, down: Duration) {
-        if self.nodes[at].member.is_some() {
-            self.crash(at);
-            let life = self.nodes[at].life;
-            self.after(down, Event::Starts { at, life });
+    pub(super) fn crash_for(&mut self, index: usize, down: Duration) {
+        if self.nodes[index].member.is_some() {
+            self.crash(index);
+            let life = self.nodes[index].life;
+            self.schedule(down, Event::Start { index, life });
         }
     }
 
@@ -760,7 +790,7 @@ impl Cluster {
     pub(super) fn leader(&mut self) -> usize {
         let leads = |node: &Node| {
             let member = node.member.as_ref();
-            member.is_some_and(|member| member.consensus().leads())
+            member.is_some_and(|member| member.consensus().is_leader())
         };
         let leader = self.nodes.iter().position(leads);
         leader.unwrap_or(self.any_machine())
@@ -769,69 +799,71 @@ impl Cluster {
     /// Returns a random machine that is in use.
     pub(super) fn any_machine(&mut self) -> usize {
         let used: Vec<usize> = (0..self.nodes.len())
-            .filter(|at| !self.nodes[*at].is_off)
+            .filter(|index| !self.nodes[*index].is_off)
             .collect();
         used[self.rng.random_range(0..used.len())]
     }
 
     /// Stops a member that has learned of its removal, and sometimes restarts it.
-    fn end_removed(&mut self, at: usize) {
-        if !self.is_removed(id(at)) {
-            self.break_promise(format!("{at} ends, but its removal is not committed"));
+    fn end_removed(&mut self, index: usize) {
+        if !self.is_removed(id(index)) {
+            self.record_violation(format!("{index} ends, but its removal is not committed"));
         }
         if self.has_faults && !self.is_calm && self.rng.random_bool(0.4) {
             let down = Duration::from_millis(self.rng.random_range(1..3_000));
-            self.crash_for(at, down);
+            self.crash_for(index, down);
         } else {
-            self.switch_off(at);
+            self.switch_off(index);
         }
     }
 
     /// The last entry that a member has applied.
-    pub(super) fn applied(&self, at: usize) -> Index {
-        let member = self.nodes[at].member.as_ref();
-        member.expect("it runs").numbers().applied
+    pub(super) fn applied(&self, index: usize) -> Index {
+        let member = self.nodes[index].member.as_ref();
+        member.expect("it runs").stats().applied
     }
 
     /// Whether a member's data is recent enough to serve reads on `READONLY` connections.
-    pub(super) fn is_fresh(&self, at: usize) -> bool {
-        let node = &self.nodes[at];
+    pub(super) fn is_fresh(&self, index: usize) -> bool {
+        let node = &self.nodes[index];
         let member = node.member.as_ref().expect("it runs");
-        member.is_fresh(node.clock.shows(self.now))
+        member.is_fresh(node.clock.read(self.now))
     }
 
-    pub(super) fn leaders(&self) -> usize {
+    pub(super) fn leader_count(&self) -> usize {
         let members = self.nodes.iter().filter_map(|node| node.member.as_ref());
-        members.filter(|member| member.consensus().leads()).count()
+        members
+            .filter(|member| member.consensus().is_leader())
+            .count()
     }
 
     /// Ends all faults, and starts all members that do not run. In 30 % of the runs, all members crash once more first.
-    pub(super) fn calm(&mut self) {
+    pub(super) fn end_faults(&mut self) {
         self.is_calm = true;
         self.sides.fill(true);
         let lose_power = self.rng.random_bool(0.3);
-        self.tell(|| format!("nothing breaks any more; all lose power first: {lose_power}"));
-        for at in 0..self.nodes.len() {
-            self.nodes[at].disk.calm();
+        self.log(|| format!("nothing breaks any more; all lose power first: {lose_power}"));
+        for index in 0..self.nodes.len() {
+            self.nodes[index].disk.clear_faults();
             // A member that is shutting down accepts no writes as leader, and only a fault would restart it. Crash it
             // now, so that the loop below restarts it.
-            let member = self.nodes[at].member.as_ref();
+            let member = self.nodes[index].member.as_ref();
             if member.is_some_and(|member| {
                 lose_power || member.resigns_at.is_some() && member.steps_down_at.is_none()
             }) {
-                self.crash(at);
+                self.crash(index);
             }
         }
-        for at in 0..self.nodes.len() {
-            self.start(at);
+        for index in 0..self.nodes.len() {
+            self.start(index);
         }
     }
 }
 
-pub(super) fn id(at: usize) -> Id {
-    Id(at as u16)
+pub(super) fn id(index: usize) -> Id {
+    Id(index as u16)
 }
 
-fn peers(at: usize, size: usize) -> Vec<Id> {
-    (0..size).filter(|peer| *peer != at).map(id).collect()
+fn peers(index: usize, size: usize) -> Vec<Id> {
+    (0..size).filter(|peer| *peer != index).map(id).collect()
 }

@@ -14,14 +14,14 @@ fn cluster(seed: u64) -> World {
             ..Plan::default()
         },
     );
-    set_syncs(&mut world, 1);
+    set_sync_time(&mut world, 1);
     world.run_for(SECOND);
     world
 }
 
-fn set_syncs(world: &mut World, ms: u64) {
+fn set_sync_time(world: &mut World, ms: u64) {
     for node in &mut world.cluster.nodes {
-        node.disk.slow_down(Duration::from_millis(ms));
+        node.disk.set_sync_duration(Duration::from_millis(ms));
     }
 }
 
@@ -53,7 +53,7 @@ fn a_frozen_leader_is_replaced_within_a_second() {
             .iter()
             .filter_map(|it| Some(it.member.as_ref()?.consensus()));
         assert!(
-            all.any(|it| it.leads() && it.term().0 > before && it.is_up_to_date()),
+            all.any(|it| it.is_leader() && it.term().0 > before && it.is_up_to_date()),
             "seed {seed}"
         );
     }
@@ -65,13 +65,16 @@ fn slow_disks_lengthen_the_lease_and_cause_no_election() {
         let mut world = cluster(seed);
         let (leader, before) = (world.cluster.leader(), term(&mut world));
         for (sync_ms, lease_ms) in [(1, 80), (100, 350), (200, 350), (1, 80)] {
-            set_syncs(&mut world, sync_ms);
+            set_sync_time(&mut world, sync_ms);
             world.run_for(4 * SECOND);
             let member = world.cluster.nodes[leader]
                 .member
                 .as_ref()
                 .expect("it runs");
-            let found = (member.consensus().lease().as_millis(), term(&mut world));
+            let found = (
+                member.consensus().lease_duration().as_millis(),
+                term(&mut world),
+            );
             assert_eq!(
                 found,
                 (lease_ms, before),

@@ -10,68 +10,71 @@ use super::operators::Operators;
 use leasekv::machine::disk::DiskFaults;
 
 /// Durations of a sync in microseconds: on fast disks, on busy ones, and on nearly unusable ones.
-const SYNCS: [u64; 8] = [
+const SYNC_TIMES_US: [u64; 8] = [
     300, 300, 1_000, 20_000, 80_000, 100_000, 1_000_000, 3_000_000,
 ];
 
 /// Causes a random fault, and schedules the next one.
-pub(super) fn break_something(cluster: &mut Cluster, operators: &mut Operators) {
-    let at = match cluster.rng.random_bool(0.5) {
+pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
+    let index = match cluster.rng.random_bool(0.5) {
         true => cluster.leader(),
         false => cluster.any_machine(),
     };
     let for_a_while = Duration::from_millis(cluster.rng.random_range(1..1_500));
     match cluster.rng.random_range(0..11) {
-        0 | 1 => cluster.crash_for(at, for_a_while),
+        0 | 1 => cluster.crash_for(index, for_a_while),
         2 => {
-            cluster.tell(|| "all lose power".to_owned());
-            for at in 0..cluster.nodes.len() {
-                cluster.crash_for(at, for_a_while);
+            cluster.log(|| "all lose power".to_owned());
+            for index in 0..cluster.nodes.len() {
+                cluster.crash_for(index, for_a_while);
             }
         }
         3 => {
-            cluster.tell(|| format!("{at} is cut off for {for_a_while:?}"));
-            cluster.cut = cluster.number();
-            let cut = cluster.cut;
+            cluster.log(|| format!("{index} is cut off for {for_a_while:?}"));
+            cluster.partition_id = cluster.next_number();
+            let partition_id = cluster.partition_id;
             cluster.sides.fill(true);
-            cluster.sides[at] = false;
-            // Each member that joined after the cluster's creation has a 30 % chance of being cut off along with `at`.
-            for new in cluster.founders..cluster.nodes.len() {
+            cluster.sides[index] = false;
+            // Each member that joined after the cluster's creation has a 30 % chance of being cut off along with
+            // `index`.
+            for new in cluster.initial_members..cluster.nodes.len() {
                 cluster.sides[new] &= cluster.rng.random_bool(0.7);
             }
-            cluster.after(for_a_while, Event::Heals { cut });
+            cluster.schedule(for_a_while, Event::Heal { partition_id });
             if cluster.rng.random() {
-                cluster.break_connections(at);
+                cluster.break_connections(index);
             }
         }
         4 => {
-            cluster.tell(|| format!("{at} stands still for {for_a_while:?}"));
+            cluster.log(|| format!("{index} stands still for {for_a_while:?}"));
             // Never shorten an ongoing pause. Events have already been postponed to its end, and newer events would
             // overtake them.
-            let node = &mut cluster.nodes[at];
+            let node = &mut cluster.nodes[index];
             node.paused_until = node.paused_until.max(cluster.now + for_a_while);
         }
         5 => {
-            let sync = Duration::from_micros(SYNCS[cluster.rng.random_range(0..SYNCS.len())]);
+            let sync = Duration::from_micros(
+                SYNC_TIMES_US[cluster.rng.random_range(0..SYNC_TIMES_US.len())],
+            );
             let disks = match cluster.rng.random_bool(0.3) {
                 true => 0..cluster.nodes.len(),
-                false => at..at + 1,
+                false => index..index + 1,
             };
-            cluster.tell(|| format!("syncs take {sync:?} at {disks:?}"));
-            for at in disks {
-                cluster.nodes[at].disk.slow_down(sync);
+            cluster.log(|| format!("syncs take {sync:?} at {disks:?}"));
+            for index in disks {
+                cluster.nodes[index].disk.set_sync_duration(sync);
             }
         }
         6 => {
             let Cluster { nodes, rng, .. } = cluster;
-            nodes[at].set_day(rng);
-            let ahead_ms = cluster.nodes[at].day.ahead_ms;
-            cluster.tell(|| format!("{at}'s time of day is {ahead_ms} ms ahead"));
+            nodes[index].skew_wall_clock(rng);
+            let ahead_ms = cluster.nodes[index].wall_clock.ahead_ms;
+            cluster.log(|| format!("{index}'s time of day is {ahead_ms} ms ahead"));
         }
         7 => {
             let share = cluster.rng.random_range(0.0..0.1);
-            cluster.tell(|| format!("{at}'s disk fails in {share:.3} of its syncs"));
-            cluster.nodes[at].disk.set_faults(DiskFaults {
+            cluster.log(|| format!("{index}'s disk fails in {share:.3} of its syncs"));
+            cluster.nodes[index].disk.set_faults(DiskFaults {
                 fail: share,
                 full: share,
                 ..DiskFaults::default()
@@ -80,25 +83,25 @@ pub(super) fn break_something(cluster: &mut Cluster, operators: &mut Operators) 
         8 => {
             // Crash the member and back up its directory. A later fault may restore this backup, which is stale by
             // then.
-            cluster.crash_for(at, for_a_while);
+            cluster.crash_for(index, for_a_while);
             let Cluster { nodes, rng, .. } = cluster;
-            let node = &mut nodes[at];
-            node.copy = Some((node.disk.copy(rng), node.kept.clone()));
-            cluster.tell(|| format!("somebody copies {at}'s directory"));
+            let node = &mut nodes[index];
+            node.backup = Some((node.disk.copy(rng), node.metadata.clone()));
+            cluster.log(|| format!("somebody copies {index}'s directory"));
         }
-        9 => replace_directory(cluster, operators, at, for_a_while),
+        9 => replace_directory(cluster, operators, index, for_a_while),
         _ => {
-            cluster.tell(|| format!("{at} resigns"));
-            cluster.act(at, |member, now| member.resign(now));
+            cluster.log(|| format!("{index} resigns"));
+            cluster.with_member(index, |member, now| member.resign(now));
         }
     }
     let next = Duration::from_millis(cluster.rng.random_range(50..1_500));
-    cluster.after(next, Event::Fault);
+    cluster.schedule(next, Event::Fault);
     // A real server exits once its orderly shutdown is complete. Simulate that with a crash.
-    for at in 0..cluster.nodes.len() {
-        let member = cluster.nodes[at].member.as_ref();
+    for index in 0..cluster.nodes.len() {
+        let member = cluster.nodes[index].member.as_ref();
         if member.is_some_and(|member| member.has_resigned()) {
-            cluster.crash_for(at, for_a_while);
+            cluster.crash_for(index, for_a_while);
         }
     }
 }
@@ -108,38 +111,43 @@ pub(super) fn break_something(cluster: &mut Cluster, operators: &mut Operators) 
 fn replace_directory(
     cluster: &mut Cluster,
     operators: &mut Operators,
-    at: usize,
+    index: usize,
     for_a_while: Duration,
 ) {
     let members = cluster.members();
     let others = cluster.nodes.iter().enumerate();
-    let others = others.filter(|(other, node)| *other != at && node.has_forgotten);
+    let others = others.filter(|(other, node)| *other != index && node.has_lost_data);
     // The cluster cannot recover unless a majority of the voters keep their data. During a membership change, members
     // can disagree on the number of voters, so use the lowest number.
-    let voters = members.voters().iter().map(|id| cluster.node(*id).voters);
+    let voters = members
+        .voters()
+        .iter()
+        .map(|id| cluster.node(*id).voter_count);
     let voters = voters.fold(members.voters().len(), usize::min);
-    if 2 * (others.count() + 1) >= voters || !members.is_voter(id(at)) {
+    if 2 * (others.count() + 1) >= voters || !members.is_voter(id(index)) {
         return;
     }
     operators.cancel_goals();
-    cluster.crash_for(at, for_a_while);
+    cluster.crash_for(index, for_a_while);
     // Restore the backup only if every peer can tell that it is stale. A very recent backup may pass as current,
     // because the peers' records of this member's progress lag behind.
-    let copy = cluster.nodes[at].copy.take();
-    let mut others = members.peers().iter().filter(|other| **other != id(at));
-    let copy = copy.filter(|(_, kept)| others.all(|it| cluster.node(*it).refuses(id(at), kept)));
+    let copy = cluster.nodes[index].backup.take();
+    let mut others = members.peers().iter().filter(|other| **other != id(index));
+    let copy = copy.filter(|(_, kept)| others.all(|it| cluster.node(*it).refuses(id(index), kept)));
     // Do not restore the backup if this member was ever the only voter. With a backup from that time, the member would
     // elect itself and serve stale data, and no peer could stop it.
-    let copy = copy.filter(|_| !cluster.nodes[at].was_alone);
+    let copy = copy.filter(|_| !cluster.nodes[index].was_sole_voter);
     let is_empty = copy.is_none();
-    cluster.tell(|| format!("{at}'s directory is replaced; by an empty one: {is_empty}"));
+    cluster.log(|| format!("{index}'s directory is replaced; by an empty one: {is_empty}"));
     let Cluster { nodes, rng, .. } = cluster;
-    nodes[at].has_forgotten = true;
+    nodes[index].has_lost_data = true;
     match copy {
-        Some((copy, _)) => nodes[at].disk.put_back(copy),
+        Some((copy, _)) => nodes[index].disk.restore(copy),
         // A server that was started with `--join` takes a new ID after losing its data. The old ID never returns, so
         // switch this member off for good.
-        None if at >= cluster.founders || cluster.founders == 1 => cluster.switch_off(at),
-        None => nodes[at].disk.wipe(rng),
+        None if index >= cluster.initial_members || cluster.initial_members == 1 => {
+            cluster.switch_off(index)
+        }
+        None => nodes[index].disk.wipe(rng),
     }
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use std::time::Duration;
 
-use super::client::{COUNTED, Fate, PAIR, Pushed};
+use super::client::{PAIR, Pushed, WATCHED_LIST, WriteOutcome};
 use super::cluster::id;
 use super::locks;
-use super::things::Look;
+use super::once_keys::KeyRead;
 use super::world::World;
-use crate::member::{Connection, Member};
+use crate::member::{ConnectionId, Member};
 use crate::redis::{Protocol, Reply, find};
 use leasekv::linearizability::{Outcome, check};
 
@@ -35,10 +35,10 @@ pub(super) fn judge(world: &mut World) -> Result<(), String> {
             ));
         }
     }
-    members_agree(world)?;
-    things_are_there(world)?;
-    locks::locks_are_exclusive(world)?;
-    lists_are_right(world)
+    check_members_agree(world)?;
+    check_once_keys(world)?;
+    locks::check_locks_exclusive(world)?;
+    check_lists(world)
 }
 
 /// Returns the member that has applied the most entries.
@@ -49,50 +49,52 @@ fn most_advanced(world: &World) -> Result<&Member, String> {
         .iter()
         .filter(|node| node.takes_part(world.cluster.now));
     let members = accepted.filter_map(|it| it.member.as_ref());
-    let member = members.max_by_key(|member| member.numbers().applied);
+    let member = members.max_by_key(|member| member.stats().applied);
     member.ok_or_else(|| "nobody is there".to_owned())
 }
 
 /// Reads back every write-once key, and checks that no acknowledged write is lost.
-fn things_are_there(world: &World) -> Result<(), String> {
+fn check_once_keys(world: &World) -> Result<(), String> {
     let keyspace = most_advanced(world)?.keyspace();
-    for (number, thing) in world.clients.things.iter().enumerate() {
-        let request = thing.read();
+    for (position, once_key) in world.clients.once_keys.iter().enumerate() {
+        let request = once_key.read_request();
         let args: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
         let spec = find(args[0]).expect("a command");
         let mut reply = Vec::new();
         keyspace.read(spec, &args, 0, &mut Reply::new(Protocol::Resp2, &mut reply));
-        let look = Look {
-            thing: number,
-            asked_at: world.cluster.now,
+        let look = KeyRead {
+            position,
+            sent_at: world.cluster.now,
             is_readonly: false,
         };
         // Pass `None` to skip checking that the key expires on time. The clients checked expiry during the run.
-        thing.clone().check(look, &reply, world.cluster.now, None)?;
+        once_key
+            .clone()
+            .check(look, &reply, world.cluster.now, None)?;
     }
     Ok(())
 }
 
 /// Checks that all members have applied nearly the same number of entries, and that members which have applied the
 /// same number have equal keyspaces.
-fn members_agree(world: &World) -> Result<(), String> {
+fn check_members_agree(world: &World) -> Result<(), String> {
     let mut states = BTreeMap::new();
     let mut applied = Vec::new();
-    for (at, node) in world.cluster.nodes.iter().enumerate() {
-        if node.is_off && (node.has_forgotten || !world.cluster.members().is_peer(id(at))) {
+    for (index, node) in world.cluster.nodes.iter().enumerate() {
+        if node.is_off && (node.has_lost_data || !world.cluster.members().is_peer(id(index))) {
             continue;
         }
         let member = node.member.as_ref().ok_or("a member is down")?;
-        match (node.takes_part(world.cluster.now), node.has_forgotten) {
+        match (node.takes_part(world.cluster.now), node.has_lost_data) {
             (true, _) => {}
             (false, true) => continue,
-            (false, false) => return Err(format!("{at} is refused, and has forgotten nothing")),
+            (false, false) => return Err(format!("{index} is refused, and has forgotten nothing")),
         }
-        let through = member.numbers().applied;
+        let through = member.stats().applied;
         let frozen = member.keyspace().freeze();
         let (mut state, mut start) = (Vec::new(), 0);
-        while start < frozen.items() {
-            let (part, end) = frozen.part(start, 1 << 20);
+        while start < frozen.end_number() {
+            let (part, end) = frozen.encode_chunk(start, 1 << 20);
             state.extend(part);
             start = end;
         }
@@ -100,7 +102,7 @@ fn members_agree(world: &World) -> Result<(), String> {
             return Err(format!("different keyspaces through {through}"));
         }
         // A member that has lost data may lag, because peers that detect the loss stop replicating to it.
-        if !node.has_forgotten {
+        if !node.has_lost_data {
             applied.push(through.0);
         }
     }
@@ -114,9 +116,9 @@ fn members_agree(world: &World) -> Result<(), String> {
 /// Checks the lists that the clients have pushed to:
 /// - An acknowledged push appears exactly once, and a refused push does not appear.
 /// - Each connection's pushes were executed in the order sent, and none was skipped.
-fn lists_are_right(world: &World) -> Result<(), String> {
+fn check_lists(world: &World) -> Result<(), String> {
     let keyspace = most_advanced(world)?.keyspace();
-    let mut places: BTreeMap<(String, String), usize> = BTreeMap::new();
+    let mut positions: BTreeMap<(String, String), usize> = BTreeMap::new();
     let spec = find(b"LRANGE").expect("a command");
     let pushed = || world.clients.all.iter().flat_map(|client| &client.pushed);
     let mut lists: Vec<&str> = pushed().map(|it| &*it.list).collect();
@@ -131,54 +133,58 @@ fn lists_are_right(world: &World) -> Result<(), String> {
     if read(PAIR.0) != read(PAIR.1) {
         return Err("a transaction was run in part".to_owned());
     }
-    for (place, element) in read(COUNTED).lines().skip(2).step_by(2).enumerate() {
-        if element != place.to_string() {
-            return Err(format!("{element} is element {place} of a watched list"));
+    for (position, element) in read(WATCHED_LIST).lines().skip(2).step_by(2).enumerate() {
+        if element != position.to_string() {
+            return Err(format!("{element} is element {position} of a watched list"));
         }
     }
     for list in lists {
         let reply = read(list);
-        locks::holders_are_in_order(list, reply.lines().skip(2).step_by(2))?;
-        for (place, element) in reply.lines().skip(2).step_by(2).enumerate() {
-            let before = places.insert((list.to_owned(), element.to_owned()), place);
+        locks::check_fencing_order(list, reply.lines().skip(2).step_by(2))?;
+        for (position, element) in reply.lines().skip(2).step_by(2).enumerate() {
+            let before = positions.insert((list.to_owned(), element.to_owned()), position);
             if before.is_some() {
                 return Err(format!("{element} is in {list} twice"));
             }
         }
     }
     // For each connection and list: the position of the latest element that was appended.
-    let mut last: BTreeMap<(Connection, &str), usize> = BTreeMap::new();
+    let mut last: BTreeMap<(ConnectionId, &str), usize> = BTreeMap::new();
     // For each connection: the first push that was lost (no reply, and not in the list). No later push on that
     // connection may take effect.
-    let mut ended: BTreeMap<Connection, &str> = BTreeMap::new();
+    let mut ended: BTreeMap<ConnectionId, &str> = BTreeMap::new();
     for it in pushed() {
         let Pushed {
             list,
             element,
             connection,
-            fate,
+            outcome,
         } = it;
-        let place = places.get(&(list.clone(), element.clone())).copied();
-        match (fate, place) {
-            (Fate::Done, None) => return Err(format!("{element} was acknowledged and is gone")),
-            (Fate::NotDone, Some(_)) => return Err(format!("{element} was refused and is there")),
+        let position = positions.get(&(list.clone(), element.clone())).copied();
+        match (outcome, position) {
+            (WriteOutcome::Done, None) => {
+                return Err(format!("{element} was acknowledged and is gone"));
+            }
+            (WriteOutcome::NotDone, Some(_)) => {
+                return Err(format!("{element} was refused and is there"));
+            }
             // A push to this list does nothing unless the client holds a lock. So a missing element does not prove that
             // the server skipped the request.
-            (Fate::Unknown, None) if locks::is_guarded(list) => {}
-            (Fate::Unknown, None) => {
+            (WriteOutcome::Unknown, None) if locks::is_guarded(list) => {}
+            (WriteOutcome::Unknown, None) => {
                 ended.entry(*connection).or_insert(element);
             }
-            (_, Some(place)) => {
+            (_, Some(position)) => {
                 if let Some(missing) = ended.get(connection) {
                     return Err(format!("{element} was done, and {missing} before it not"));
                 }
-                if let Some(before) = last.insert((*connection, list), place)
-                    && before > place
+                if let Some(before) = last.insert((*connection, list), position)
+                    && before > position
                 {
                     return Err(format!("{element} is in {list} before an earlier one"));
                 }
             }
-            (Fate::NotDone, None) => {}
+            (WriteOutcome::NotDone, None) => {}
         }
     }
     Ok(())

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use super::client::{Act, Client};
+use super::client::{Client, PendingRequest};
 use super::cluster::Cluster;
 use super::event::Request;
 use super::world::{Plan, World};
-use super::{find, seeds};
+use super::{find_failures, seeds_from_env};
 
 /// The number of different locks.
 const LOCKS: u32 = 2;
@@ -20,7 +20,7 @@ const GUARDED: &str = "guarded";
 
 /// A script that takes the lock `KEYS[1]` for `ARGV[2]` milliseconds. Returns the fencing number, or nil if the lock is
 /// already held.
-const TAKE: &str = "\
+const ACQUIRE: &str = "\
 if redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then
   return redis.call('INCR', KEYS[2])
 end
@@ -45,13 +45,13 @@ return redis.call('RPUSH', KEYS[2], ARGV[2])
 #[derive(Clone, Debug)]
 pub(super) struct Lock {
     /// The lock's ID, in the range `0..LOCKS`.
-    name: u32,
+    id: u32,
     token: String,
-    lives: Duration,
+    ttl: Duration,
     /// The time of the first request for the lock.
-    asked_at: Duration,
+    requested_at: Duration,
     /// The fencing number, and the time at which the client received it. `None` until the lock is granted.
-    number: Option<(u64, Duration)>,
+    grant: Option<(u64, Duration)>,
     /// When the clock for key expiry last became reliable, as of this lock's grant; `None` if the clock was unreliable.
     /// Locks requested before that time may have expired early.
     trusted_since: Option<Duration>,
@@ -88,9 +88,9 @@ impl Locker {
         let reply = String::from_utf8_lossy(reply);
         let number = reply.strip_prefix(':').map(str::trim_end);
         let number = number.and_then(|number| number.parse().ok());
-        match (lock.number, number) {
+        match (lock.grant, number) {
             (None, Some(number)) => {
-                lock.number = Some((number, now));
+                lock.grant = Some((number, now));
                 lock.trusted_since = trusted_since;
                 self.taken.push(lock.clone());
             }
@@ -119,41 +119,41 @@ pub(super) fn next_request(client: &mut Client, cluster: &mut Cluster) -> Option
     if client.locker.is_waiting {
         return None;
     }
-    let unique = client.unique();
+    let unique = client.unique_string();
     let lock = client.locker.lock.get_or_insert_with(|| Lock {
-        name: rng.random_range(0..LOCKS),
+        id: rng.random_range(0..LOCKS),
         token: unique.clone(),
-        lives: Duration::from_millis(rng.random_range(1..1_500)),
-        asked_at: now,
-        number: None,
+        ttl: Duration::from_millis(rng.random_range(1..1_500)),
+        requested_at: now,
+        grant: None,
         trusted_since: None,
         released_at: None,
     });
-    let name = lock.name;
+    let name = lock.id;
     let (key, fence) = (format!("lock{name}"), format!("fence{name}"));
-    let (act, request) = match (lock.number, rng.random_range(0..10)) {
+    let (pending, request) = match (lock.grant, rng.random_range(0..10)) {
         (Some((number, _)), 3..) => {
             let (list, element) = (format!("{GUARDED}{name}"), format!("{unique}:{number}"));
             let request = eval(WRITE, [&fence, &list], [&number.to_string(), &element]);
-            (Act::Push { list, element }, request)
+            (PendingRequest::Push { list, element }, request)
         }
         (Some(_), 1..) => {
             let request = eval(RELEASE, [&key, &fence], [&lock.token, ""]);
             let taken = client.locker.taken.last_mut().expect("it has a number");
             taken.released_at.get_or_insert(now);
-            (Act::Release, request)
+            (PendingRequest::ReleaseLock, request)
         }
         // Acquire the lock. A client that already holds it sometimes gets here too, to simulate a retry. `ONCE` makes
         // the server repeat its first reply instead of running the script again.
         _ => {
-            let lives = lock.lives.as_millis().to_string();
+            let ttl = lock.ttl.as_millis().to_string();
             let mut request = vec![b"ONCE".to_vec(), lock.token.clone().into_bytes()];
-            request.extend(eval(TAKE, [&key, &fence], [&lock.token, &lives]));
-            (Act::Take, request)
+            request.extend(eval(ACQUIRE, [&key, &fence], [&lock.token, &ttl]));
+            (PendingRequest::AcquireLock, request)
         }
     };
-    client.locker.is_waiting = !matches!(act, Act::Push { .. });
-    client.expect(act);
+    client.locker.is_waiting = !matches!(pending, PendingRequest::Push { .. });
+    client.add_pending(pending);
     Some(request)
 }
 
@@ -164,12 +164,12 @@ pub(super) fn is_guarded(list: &str) -> bool {
 
 impl Lock {
     /// Whether two grants of the same lock certainly overlapped: `self` was still held when `next` was granted.
-    fn lasts_until(&self, next: &Lock) -> bool {
-        let Some((_, taken_at)) = next.number else {
+    fn overlaps(&self, next: &Lock) -> bool {
+        let Some((_, taken_at)) = next.grant else {
             return false;
         };
-        let is_trusted = next.trusted_since.is_some_and(|it| self.asked_at >= it);
-        let ends = self.asked_at + self.lives;
+        let is_trusted = next.trusted_since.is_some_and(|it| self.requested_at >= it);
+        let ends = self.requested_at + self.ttl;
         let ends = self.released_at.map_or(ends, |released| released.min(ends));
         is_trusted && taken_at + CLOCK_ERROR < ends
     }
@@ -177,21 +177,21 @@ impl Lock {
 
 /// Checks that no two clients held a lock at the same time, and that each lock's fencing numbers are unique and
 /// increasing.
-pub(super) fn locks_are_exclusive(world: &World) -> Result<(), String> {
+pub(super) fn check_locks_exclusive(world: &World) -> Result<(), String> {
     let taken = world
         .clients
         .all
         .iter()
         .flat_map(|client| &client.locker.taken);
     let mut taken: Vec<(u64, Duration, &Lock)> = taken
-        .filter_map(|lock| lock.number.map(|(number, at)| (number, at, lock)))
+        .filter_map(|lock| lock.grant.map(|(number, at)| (number, at, lock)))
         .collect();
     taken.sort_unstable_by_key(|(number, ..)| *number);
-    for (place, (number, _, lock)) in taken.iter().enumerate() {
-        let mut higher = taken[place + 1..].iter();
+    for (position, (number, _, lock)) in taken.iter().enumerate() {
+        let mut higher = taken[position + 1..].iter();
         let wrong = higher.find(|(other, arrived_at, it)| {
-            let is_older = other == number || *arrived_at < lock.asked_at;
-            it.name == lock.name && (is_older || lock.lasts_until(it))
+            let is_older = other == number || *arrived_at < lock.requested_at;
+            it.id == lock.id && (is_older || lock.overlaps(it))
         });
         if let Some((_, _, other)) = wrong {
             return Err(format!("{lock:?} was taken, and {other:?}"));
@@ -202,7 +202,7 @@ pub(super) fn locks_are_exclusive(world: &World) -> Result<(), String> {
 
 /// Checks that no former lock holder appended to `list` after a newer holder did. Each element ends with its writer's
 /// fencing number, so these numbers must never decrease. Lists that need no lock always pass.
-pub(super) fn holders_are_in_order<'e>(
+pub(super) fn check_fencing_order<'e>(
     list: &str,
     elements: impl Iterator<Item = &'e str>,
 ) -> Result<(), String> {
@@ -227,20 +227,23 @@ fn plan() -> Plan {
 
 #[test]
 fn no_two_holders_of_a_lock_have_the_same_number() {
-    assert_eq!(find(0..40, 3, &plan()), []);
+    assert_eq!(find_failures(0..40, 3, &plan()), []);
 }
 
 /// In this run, one member is lost, and the other two split their votes while a sync takes 3 s.
 #[test]
 fn a_split_vote_on_stalled_disks_ends_in_time() {
-    assert_eq!(find(492..493, 1, &plan()), []);
+    assert_eq!(find_failures(492..493, 1, &plan()), []);
 }
 
 /// Runs the lock simulation with 10,000 seeds. Set the environment variable `SEEDS=A..B` to choose other seeds.
 #[test]
 #[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
 fn thousands_of_seeds() {
-    assert_eq!(find(seeds().unwrap_or(0..10_000), 3, &plan()), []);
+    assert_eq!(
+        find_failures(seeds_from_env().unwrap_or(0..10_000), 3, &plan()),
+        []
+    );
 }
 
 /// Checks that the simulation exercises fencing: clients must often try to write after they have lost their lock.
@@ -260,7 +263,7 @@ fn writes_of_earlier_holders_are_refused() {
 #[test]
 fn the_page_for_users_has_the_same_scripts() {
     let page = include_str!("../../../../docs/locks.md");
-    for script in [TAKE, RELEASE] {
+    for script in [ACQUIRE, RELEASE] {
         assert!(page.contains(script), "{script}");
     }
 }

@@ -13,11 +13,11 @@ mod faults;
 mod judge;
 mod locks;
 mod node;
+mod once_keys;
 mod operators;
 mod scenarios;
 mod slow_disks;
 mod snapshots;
-mod things;
 mod world;
 
 use std::env;
@@ -36,7 +36,7 @@ fn play(seed: u64, plan: &Plan) -> Result<(), String> {
     let played = catch_unwind(AssertUnwindSafe(|| {
         let mut world = World::new(seed, plan);
         world.run_until(Duration::from_secs(6));
-        world.cluster.calm();
+        world.cluster.end_faults();
         world.run_until(Duration::from_secs(14));
         if plan.has_changes {
             world.operators.finish_changes(&mut world.cluster);
@@ -54,14 +54,14 @@ fn play(seed: u64, plan: &Plan) -> Result<(), String> {
     })
 }
 
-/// Simulates the seeds in parallel, and stops early once `most` of them have failed. Returns each failed seed with a
-/// description of its violation.
-fn find(seeds: Range<u64>, most: usize, plan: &Plan) -> Vec<(u64, String)> {
+/// Simulates the seeds in parallel, and stops early once `max_failures` of them have failed. Returns each failed seed
+/// with a description of its violation.
+fn find_failures(seeds: Range<u64>, max_failures: usize, plan: &Plan) -> Vec<(u64, String)> {
     let (next, broken) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
     let work = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            let has_enough = || broken.lock().expect("no panic").len() >= most;
+            let has_enough = || broken.lock().expect("no panic").len() >= max_failures;
             if seed >= seeds.end || has_enough() {
                 return;
             }
@@ -86,13 +86,13 @@ fn play_all(members: usize, seeds: Range<u64>) {
         members,
         ..Plan::default()
     };
-    assert_kept(seeds, &plan);
+    assert_no_violations(seeds, &plan);
 }
 
 /// Runs the simulation with each seed, and asserts that no run has a violation.
-fn assert_kept(seeds: Range<u64>, plan: &Plan) {
+fn assert_no_violations(seeds: Range<u64>, plan: &Plan) {
     let members = plan.members;
-    let broken = find(seeds, usize::MAX, plan).into_iter();
+    let broken = find_failures(seeds, usize::MAX, plan).into_iter();
     let broken: Vec<String> = broken
         .map(|(seed, what)| format!("{members} members, seed {seed}: {what}"))
         .collect();
@@ -120,8 +120,8 @@ fn a_cluster_of_five_and_a_single_member_keep_it_too() {
 #[test]
 #[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
 fn thousands_of_seeds() {
-    if let Some(seeds) = seeds() {
-        return play_all(members(), seeds);
+    if let Some(seeds) = seeds_from_env() {
+        return play_all(members_from_env(), seeds);
     }
     play_all(1, 0..1_000);
     play_all(3, 0..7_000);
@@ -138,8 +138,8 @@ fn thousands_of_seeds() {
 fn one_seed() {
     let seed = env::var("SEED").ok().and_then(|seed| seed.parse().ok());
     let mut plan = Plan {
-        members: members(),
-        is_told: true,
+        members: members_from_env(),
+        is_verbose: true,
         has_changes: env::var("CHANGES").is_ok(),
         has_locks: env::var("LOCKS").is_ok(),
         ..Plan::default()
@@ -151,14 +151,14 @@ fn one_seed() {
 }
 
 /// Parses the environment variable `SEEDS=A..B`, if it is set.
-fn seeds() -> Option<Range<u64>> {
+fn seeds_from_env() -> Option<Range<u64>> {
     let seeds = env::var("SEEDS").ok()?;
     let (start, end) = seeds.split_once("..").expect("SEEDS=A..B");
     let number = |it: &str| it.parse().expect("SEEDS=A..B");
     Some(number(start)..number(end))
 }
 
-fn members() -> usize {
+fn members_from_env() -> usize {
     let members = env::var("MEMBERS").ok();
     members.map_or(3, |members| members.parse().expect("MEMBERS=N"))
 }
@@ -166,10 +166,10 @@ fn members() -> usize {
 #[test]
 fn followers_show_what_the_leader_had_some_seconds_ago() {
     let plan = Plan {
-        judges_followers: true,
+        checks_follower_reads: true,
         ..Plan::default()
     };
-    assert_eq!(find(0..40, 3, &plan), []);
+    assert_eq!(find_failures(0..40, 3, &plan), []);
 }
 
 /// Tests that the simulation detects bugs that are deliberately injected into consensus.
@@ -181,7 +181,7 @@ fn mistakes_are_found() {
         Mistake::LeaderCountsUnsynced,
     ];
     for mistake in mistakes {
-        assert_found(mistake, 1_000);
+        assert_mistake_found(mistake, 1_000);
     }
 }
 
@@ -198,7 +198,7 @@ fn rare_mistakes_are_found() {
         Mistake::NoPreVoteRefusal,
     ];
     for mistake in mistakes {
-        assert_found(mistake, 2_000);
+        assert_mistake_found(mistake, 2_000);
     }
 }
 
@@ -216,7 +216,7 @@ fn search_for_the_rarest_mistakes() {
         Mistake::RestoredTooOld,
     ];
     for mistake in mistakes {
-        if catch_unwind(|| assert_found(mistake, 3_000)).is_err() {
+        if catch_unwind(|| assert_mistake_found(mistake, 3_000)).is_err() {
             println!("{mistake:?} NOT FOUND");
         }
     }
@@ -224,17 +224,17 @@ fn search_for_the_rarest_mistakes() {
 
 /// Injects the bug `mistake`, and asserts that the simulation fails for at least one seed. That seed must pass without
 /// the bug. The runs use a long leader lease, which makes bugs more likely to show.
-fn assert_found(mistake: Mistake, seeds: u64) {
+fn assert_mistake_found(mistake: Mistake, seeds: u64) {
     let plan = Plan {
         lease: Some(Duration::from_millis(1_500)),
         ..Plan::default()
     };
-    assert_found_in(plan, mistake, seeds);
+    assert_mistake_found_in(plan, mistake, seeds);
 }
 
-fn assert_found_in(plan: Plan, mistake: Mistake, seeds: u64) {
+fn assert_mistake_found_in(plan: Plan, mistake: Mistake, seeds: u64) {
     let plan = |mistake| Plan { mistake, ..plan };
-    let found = find(0..seeds, 1, &plan(Some(mistake)));
+    let found = find_failures(0..seeds, 1, &plan(Some(mistake)));
     let (seed, what) = found
         .first()
         .unwrap_or_else(|| panic!("{mistake:?} was not found"));

@@ -9,14 +9,14 @@ use rand::seq::IndexedRandom;
 use super::cluster::{Cluster, MAX_MACHINES, id};
 use super::event::Event;
 use super::node::Node;
-use crate::member::goal::{Goal, Unreached};
+use crate::member::goal::{Goal, GoalError};
 use leasekv::consensus::Members;
 use leasekv::id::Id;
 
 /// The number of operators who work at the same time.
 pub(super) const OPERATORS: usize = 2;
 /// The longest pause before an operator resends a membership request.
-pub(super) const PAUSE: Duration = Duration::from_millis(40);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(40);
 
 #[derive(Default)]
 struct Operator {
@@ -41,57 +41,57 @@ impl Operators {
             None => choose_goal(cluster),
         };
         let pause = match self.attempt(cluster, &goal) {
-            Err(Unreached::Waiting(reason)) => {
+            Err(GoalError::Waiting(reason)) => {
                 if reason != self.all[operator].reason {
-                    cluster.tell(|| format!("{goal:?} waits: {reason}"));
+                    cluster.log(|| format!("{goal:?} waits: {reason}"));
                 }
                 self.all[operator] = Operator {
                     goal: Some(goal),
                     reason,
                 };
-                PAUSE
+                RETRY_PAUSE
             }
             outcome => {
-                cluster.tell(|| format!("{goal:?} ends: {outcome:?}"));
-                15 * PAUSE
+                cluster.log(|| format!("{goal:?} ends: {outcome:?}"));
+                15 * RETRY_PAUSE
             }
         };
         let pause = pause.mul_f64(cluster.rng.random());
-        cluster.after(pause, Event::Operates { operator });
+        cluster.schedule(pause, Event::OperatorTurn { operator });
     }
 
     /// Sends a membership request to the leader. The leader's ID comes from a random member, so it may be outdated.
-    pub(super) fn attempt(&mut self, cluster: &mut Cluster, goal: &Goal) -> Result<Id, Unreached> {
+    pub(super) fn attempt(&mut self, cluster: &mut Cluster, goal: &Goal) -> Result<Id, GoalError> {
         let first = cluster.ready_member();
         let leader = cluster.nodes[first]
             .member
             .as_ref()
             .and_then(|it| it.consensus().leader());
-        let at = leader.map_or(first, |id| usize::from(id.0));
-        let node = &mut cluster.nodes[at];
-        let responds = node.may_speak && node.paused_until <= cluster.now;
+        let index = leader.map_or(first, |id| usize::from(id.0));
+        let node = &mut cluster.nodes[index];
+        let responds = node.may_send && node.paused_until <= cluster.now;
         let Some(member) = node.member.as_mut().filter(|_| responds) else {
-            return Err(Unreached::Waiting(format!("{at} cannot be reached")));
+            return Err(GoalError::Waiting(format!("{index} cannot be reached")));
         };
         let (term, log) = (member.consensus().term(), member.consensus().log());
-        let (before, commit) = (log.configured_at(), log.commit());
+        let (before, commit) = (log.configuration_index(), log.commit_index());
         let has_committed = log.id_at(commit).is_some_and(|it| it.term == term);
         let outcome = member.pursue(goal, &node.peers);
         // If the leader has just appended a membership change, check Raft's two preconditions: the leader has committed
         // an entry of its term, and the previous change is committed. Violating them rarely causes visible damage, so
         // no other check would notice.
-        if member.consensus().log().configured_at() != before {
+        if member.consensus().log().configuration_index() != before {
             if !has_committed {
-                cluster.break_promise(format!(
-                    "{at} changes the members before a commit in term {term}"
+                cluster.record_violation(format!(
+                    "{index} changes the members before a commit in term {term}"
                 ));
             } else if before > commit {
-                cluster.break_promise(format!(
-                    "{at} changes the members before change {before} is committed"
+                cluster.record_violation(format!(
+                    "{index} changes the members before change {before} is committed"
                 ));
             }
         }
-        cluster.act(at, |_, _| {});
+        cluster.with_member(index, |_, _| {});
         if let Ok(id) = outcome {
             self.reached.push(goal.clone());
             if matches!(goal, Goal::Join { .. }) {
@@ -121,7 +121,7 @@ impl Operators {
     /// stops the member.
     pub(super) fn finish_changes(&mut self, cluster: &mut Cluster) {
         if let Some(Operator { goal, reason }) = self.all.iter().find(|it| it.goal.is_some()) {
-            cluster.break_promise(format!("all is well, but {goal:?} waits: {reason}"));
+            cluster.record_violation(format!("all is well, but {goal:?} waits: {reason}"));
         }
         let members = cluster.members();
         let has_voted = |id| members.is_voter(id) || cluster.is_removed(id);
@@ -134,15 +134,15 @@ impl Operators {
             Goal::Replace { old, new } => cluster.is_removed(old) && has_voted(new),
         };
         if let Some(goal) = self.reached.iter().find(|goal| !holds(goal)) {
-            cluster.break_promise(format!("{goal:?} was reached, and is undone"));
+            cluster.record_violation(format!("{goal:?} was reached, and is undone"));
         }
-        for at in 0..cluster.nodes.len() {
-            if cluster.is_removed(id(at)) && cluster.nodes[at].member.is_some() {
-                let informs = |id: &Id| members.is_peer(*id) && !cluster.node(*id).has_forgotten;
-                if cluster.nodes[at].linked.iter().any(informs) {
-                    cluster.break_promise(format!("{at} was removed, and still runs"));
+        for index in 0..cluster.nodes.len() {
+            if cluster.is_removed(id(index)) && cluster.nodes[index].member.is_some() {
+                let informs = |id: &Id| members.is_peer(*id) && !cluster.node(*id).has_lost_data;
+                if cluster.nodes[index].linked.iter().any(informs) {
+                    cluster.record_violation(format!("{index} was removed, and still runs"));
                 }
-                cluster.switch_off(at);
+                cluster.switch_off(index);
             }
         }
     }
@@ -154,7 +154,7 @@ fn choose_goal(cluster: &mut Cluster) -> Goal {
     let (voters, all) = (members.voters(), members.peers());
     let mut learners = all.to_vec();
     learners.retain(|id| !members.is_voter(*id));
-    let lost = voters.iter().find(|id| cluster.node(**id).has_forgotten);
+    let lost = voters.iter().find(|id| cluster.node(**id).has_lost_data);
     let old = match lost {
         Some(lost) if cluster.rng.random_bool(0.8) => *lost,
         _ if cluster.rng.random_bool(0.4) => id(cluster.leader()),
@@ -165,14 +165,14 @@ fn choose_goal(cluster: &mut Cluster) -> Goal {
     match learners.choose(&mut cluster.rng) {
         _ if cluster.is_removed(any) && cluster.rng.random_bool(0.1) => join_as(cluster, any),
         _ if is_shrinking || cluster.nodes.len() == MAX_MACHINES => Goal::Remove(old),
-        None => new_machine(cluster),
+        None => add_machine(cluster),
         Some(&new) if voters.len() < cluster.rng.random_range(1..6) => Goal::Add(new),
         Some(&new) => Goal::Replace { old, new },
     }
 }
 
 /// Adds a machine, and returns its request to join the cluster. The machine stays off until the request succeeds.
-pub(super) fn new_machine(cluster: &mut Cluster) -> Goal {
+pub(super) fn add_machine(cluster: &mut Cluster) -> Goal {
     let new = id(cluster.nodes.len());
     let mut node = Node::new(Members::unknown(new), &mut cluster.rng);
     node.is_off = true;
@@ -184,6 +184,6 @@ fn join_as(cluster: &mut Cluster, id: Id) -> Goal {
     Goal::Join {
         id: Some(id),
         address: id.to_string(),
-        ticket: cluster.number(),
+        ticket: cluster.next_number(),
     }
 }

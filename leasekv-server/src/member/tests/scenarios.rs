@@ -37,8 +37,8 @@ fn an_old_copy_of_a_directory_is_refused() {
     world.cluster.start(old);
     world.run_for(3 * SECOND);
     world.cluster.crash(old);
-    world.cluster.nodes[old].disk.put_back(copy);
-    world.cluster.nodes[old].has_forgotten = true;
+    world.cluster.nodes[old].disk.restore(copy);
+    world.cluster.nodes[old].has_lost_data = true;
     world.cluster.start(old);
     world.run_for(2 * SECOND);
     assert!(!world.cluster.nodes[old].takes_part(world.cluster.now));
@@ -47,7 +47,7 @@ fn an_old_copy_of_a_directory_is_refused() {
     let leader = world.cluster.leader();
     world.cluster.crash(leader);
     world.run_for(3 * SECOND);
-    assert_eq!(world.cluster.leaders(), 0);
+    assert_eq!(world.cluster.leader_count(), 0);
 }
 
 #[test]
@@ -72,10 +72,10 @@ fn assert_refused_after_power_loss(seed: u64, ran: Duration) {
         world.run_for(SECOND / 1_000);
     }
     world.run_for(ran);
-    (0..3).for_each(|at| world.cluster.crash(at));
-    world.cluster.nodes[old].disk.put_back(copy);
-    world.cluster.nodes[old].has_forgotten = true;
-    (0..3).for_each(|at| world.cluster.start(at));
+    (0..3).for_each(|index| world.cluster.crash(index));
+    world.cluster.nodes[old].disk.restore(copy);
+    world.cluster.nodes[old].has_lost_data = true;
+    (0..3).for_each(|index| world.cluster.start(index));
     world.run_for(2 * SECOND);
     assert!(
         !world.cluster.nodes[old].takes_part(world.cluster.now),
@@ -90,14 +90,16 @@ fn a_follower_that_restarts_before_its_receipt_arrives_delays_writes_only_for_a_
         let leader = world.cluster.leader();
         let follower = (leader + 1) % 3;
         world.cluster.crash((leader + 2) % 3);
-        world.cluster.nodes[follower].disk.slow_down(SECOND / 2);
+        world.cluster.nodes[follower]
+            .disk
+            .set_sync_duration(SECOND / 2);
         world.run_for(SECOND * 3 / 4);
         // Stop right after the follower's last disk sync, before its acknowledgement reaches the leader.
-        while world.cluster.nodes[follower].disk.next_at() < Duration::MAX {
+        while world.cluster.nodes[follower].disk.next_event_at() < Duration::MAX {
             world.run_for(SECOND / 100_000);
         }
         world.cluster.crash(follower);
-        world.cluster.nodes[follower].disk.calm();
+        world.cluster.nodes[follower].disk.clear_faults();
         world.cluster.start(follower);
         world.run_for(2 * SECOND);
         let since = world.cluster.now;
@@ -115,11 +117,11 @@ fn two_empty_members_beside_one_with_data_elect_nobody() {
             true => leader,
             false => (leader + 1) % 3,
         };
-        for at in (0..3).filter(|at| *at != survivor) {
-            world.cluster.crash(at);
-            world.cluster.nodes[at].disk.wipe(&mut world.cluster.rng);
-            world.cluster.nodes[at].has_forgotten = true;
-            world.cluster.start(at);
+        for index in (0..3).filter(|at| *at != survivor) {
+            world.cluster.crash(index);
+            world.cluster.nodes[index].disk.wipe(&mut world.cluster.rng);
+            world.cluster.nodes[index].has_lost_data = true;
+            world.cluster.start(index);
             world.run_for(SECOND);
         }
         world.run_for(5 * SECOND);
@@ -138,7 +140,7 @@ fn a_restarted_follower_serves_no_keys_before_it_hears_a_leader() {
     let mut world = calm_world(3);
     let follower = (world.cluster.leader() + 1) % 3;
     assert!(world.cluster.is_fresh(follower));
-    (0..3).for_each(|at| world.cluster.crash(at));
+    (0..3).for_each(|index| world.cluster.crash(index));
     world.cluster.start(follower);
     world.run_for(SECOND);
     assert!(!world.cluster.is_fresh(follower));
@@ -152,17 +154,19 @@ fn an_idle_leader_hands_over_to_members_that_have_restarted() {
     let mut world = calm_world(3);
     world.clients.is_idle = true;
     let leader = world.cluster.leader();
-    for at in (0..3).filter(|at| *at != leader) {
-        world.cluster.crash(at);
-        world.cluster.start(at);
+    for index in (0..3).filter(|at| *at != leader) {
+        world.cluster.crash(index);
+        world.cluster.start(index);
         world.run_for(SECOND / 4);
     }
-    world.cluster.act(leader, |member, now| member.resign(now));
+    world
+        .cluster
+        .with_member(leader, |member, now| member.resign(now));
     world.run_for(SECOND);
     let member = world.cluster.nodes[leader]
         .member
         .as_ref()
         .expect("it runs");
     assert!(member.has_resigned());
-    assert_eq!(world.cluster.leaders(), 1);
+    assert_eq!(world.cluster.leader_count(), 1);
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::client::Fate;
+use super::client::WriteOutcome;
 use super::event::Event;
 use super::world::{Plan, World};
 use leasekv::linearizability::Kind;
@@ -13,7 +13,7 @@ use leasekv::linearizability::Kind;
 /// A failover syncs four times in a row: to save the candidate's vote, the other votes, the new leader's first entry,
 /// and a client's write. Each of these may first wait for a sync in progress, which makes eight. Four more allow for
 /// one failed election.
-const LONGEST_OUTAGE: u32 = 12;
+const MAX_OUTAGE_SYNCS: u32 = 12;
 
 /// Creates a cluster without faults. `syncs` has the duration of a sync for each member, in milliseconds.
 fn cluster(seed: u64, syncs: &[u64]) -> World {
@@ -25,7 +25,7 @@ fn cluster(seed: u64, syncs: &[u64]) -> World {
     let mut world = World::new(seed, &plan);
     for (node, &sync) in world.cluster.nodes.iter_mut().zip(syncs) {
         node.disk
-            .slow_down(Duration::from_micros(1_000 * sync + 300));
+            .set_sync_duration(Duration::from_micros(1_000 * sync + 300));
     }
     world
 }
@@ -36,12 +36,12 @@ pub(super) fn await_write(world: &mut World) {
         let values = world.clients.all.iter().flat_map(|it| &it.operations);
         let values = values.filter(|it| it.kind == Kind::Put && it.returned_ns.is_some());
         let elements = world.clients.all.iter().flat_map(|it| &it.pushed);
-        let elements = elements.filter(|it| it.fate == Fate::Done);
+        let elements = elements.filter(|it| it.outcome == WriteOutcome::Done);
         let things = world
             .clients
-            .things
+            .once_keys
             .iter()
-            .filter(|it| it.fate == Fate::Done);
+            .filter(|it| it.outcome == WriteOutcome::Done);
         values.count() + elements.count() + things.count()
     };
     // Let replies that are already in flight arrive, so that a reply from the previous leader does not end the wait.
@@ -54,20 +54,20 @@ pub(super) fn await_write(world: &mut World) {
     }
 }
 
-/// Asserts that the cluster soon acknowledges a write. `present` holds each running member's sync time, in
+/// Asserts that the cluster soon acknowledges a write. `running_sync_ms` holds each running member's sync time, in
 /// milliseconds.
 ///
 /// A write needs only a majority, so the slowest disks do not count. With five members, for example, the third fastest
 /// disk determines the time limit.
-fn assert_short_outage(world: &mut World, present: &[u64], what: &str) {
-    let mut syncs = present.to_vec();
+fn assert_short_outage(world: &mut World, running_sync_ms: &[u64], what: &str) {
+    let mut syncs = running_sync_ms.to_vec();
     syncs.sort_unstable();
     let needed = Duration::from_millis(syncs[world.cluster.nodes.len() / 2]);
     let began = world.cluster.now;
     await_write(world);
     let outage = world.cluster.now - began;
     println!("{syncs:?}, {what}: {outage:?}");
-    let longest = Duration::from_secs(1) + LONGEST_OUTAGE * needed;
+    let longest = Duration::from_secs(1) + MAX_OUTAGE_SYNCS * needed;
     assert!(outage <= longest, "{syncs:?}, {what}: {outage:?}");
 }
 
@@ -93,14 +93,14 @@ fn assert_serves(syncs: &[u64]) {
         others.remove(leader);
         assert_short_outage(&mut world, &others, "leader's crash");
 
-        for at in 0..syncs.len() {
-            if world.cluster.nodes[at].member.is_some() {
-                world.cluster.crash(at);
+        for index in 0..syncs.len() {
+            if world.cluster.nodes[index].member.is_some() {
+                world.cluster.crash(index);
             }
-            let life = world.cluster.nodes[at].life;
+            let life = world.cluster.nodes[index].life;
             world
                 .cluster
-                .after(Duration::from_millis(10), Event::Starts { at, life });
+                .schedule(Duration::from_millis(10), Event::Start { index, life });
         }
         assert_short_outage(&mut world, syncs, "power loss");
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::event::Event;
 use super::world::{Plan, World};
-use crate::member::{Connection, Options};
+use crate::member::{ConnectionId, Options};
 
 const SECOND: Duration = Duration::from_secs(1);
 const VALUES: usize = 12;
@@ -30,19 +30,19 @@ fn assert_sent_once(sync: Duration, bandwidth: Option<u32>) {
     world.cluster.crash(follower);
     for number in 0..VALUES {
         let key = format!("large{number}").into_bytes();
-        let asked = Event::Asked {
-            at: leader,
+        let asked = Event::Requests {
+            index: leader,
             life: world.cluster.nodes[leader].life,
-            connection: Connection(0),
+            connection: ConnectionId(0),
             is_readonly: false,
             requests: vec![vec![b"SET".to_vec(), key, vec![b'v'; VALUE_BYTES]]],
         };
-        world.cluster.after(Duration::ZERO, asked);
+        world.cluster.schedule(Duration::ZERO, asked);
         world.run_until(world.cluster.now + SECOND / 10);
     }
     world.cluster.snapshot_bytes = 0;
     world.cluster.bandwidth = bandwidth;
-    world.cluster.nodes[follower].disk.slow_down(sync);
+    world.cluster.nodes[follower].disk.set_sync_duration(sync);
     world.cluster.start(follower);
     let began = world.cluster.now;
     while world.cluster.applied(follower) < world.cluster.applied(leader) {

@@ -25,11 +25,11 @@ pub(super) struct Plan {
     /// at random.
     pub(super) has_changes: bool,
     /// Whether a wrong reply to a follower read (on a `READONLY` connection) fails the test.
-    pub(super) judges_followers: bool,
+    pub(super) checks_follower_reads: bool,
     /// Whether clients also use keys as distributed locks.
     pub(super) has_locks: bool,
     /// Whether events are printed.
-    pub(super) is_told: bool,
+    pub(super) is_verbose: bool,
 }
 
 impl Default for Plan {
@@ -40,9 +40,9 @@ impl Default for Plan {
             lease: None,
             has_faults: true,
             has_changes: false,
-            judges_followers: false,
+            checks_follower_reads: false,
             has_locks: false,
-            is_told: false,
+            is_verbose: false,
         }
     }
 }
@@ -58,19 +58,19 @@ impl World {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let has_large = rng.random_bool(0.04);
         let mut cluster = Cluster::new(plan, has_large, rng);
-        for at in 0..plan.members {
-            cluster.after(Duration::ZERO, Event::Starts { at, life: 0 });
+        for index in 0..plan.members {
+            cluster.schedule(Duration::ZERO, Event::Start { index, life: 0 });
         }
         for client in 0..CLIENTS {
             let begins = Duration::from_millis(cluster.rng.random_range(0..50));
-            cluster.after(begins, Event::Acts { client });
+            cluster.schedule(begins, Event::ClientTurn { client });
         }
         if plan.has_faults {
-            cluster.after(Duration::from_secs(1), Event::Fault);
+            cluster.schedule(Duration::from_secs(1), Event::Fault);
         }
         if plan.has_faults && plan.has_changes {
             for operator in 0..OPERATORS {
-                cluster.after(Duration::from_millis(300), Event::Operates { operator });
+                cluster.schedule(Duration::from_millis(300), Event::OperatorTurn { operator });
             }
         }
         World {
@@ -84,17 +84,17 @@ impl World {
         let cluster = &mut self.cluster;
         while let Some(event) = cluster.next_event(end) {
             match event {
-                Event::Answered {
+                Event::Reply {
                     client,
                     connection,
                     reply,
                 } => self.clients.on_answer(cluster, client, connection, reply),
-                Event::Acts { .. } if self.clients.is_idle => {}
-                Event::Acts { client } => self.clients.send_requests(cluster, client),
-                Event::Operates { operator } => self.operators.operate(cluster, operator),
+                Event::ClientTurn { .. } if self.clients.is_idle => {}
+                Event::ClientTurn { client } => self.clients.send_requests(cluster, client),
+                Event::OperatorTurn { operator } => self.operators.operate(cluster, operator),
                 Event::Fault if cluster.is_calm => {}
-                Event::Fault => faults::break_something(cluster, &mut self.operators),
-                _ => cluster.happen(event),
+                Event::Fault => faults::inject_fault(cluster, &mut self.operators),
+                _ => cluster.handle_event(event),
             }
         }
     }

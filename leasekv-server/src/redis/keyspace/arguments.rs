@@ -34,7 +34,7 @@ pub(super) fn at_least(least: usize, arg: &[u8], text: &'static str) -> Result<u
 }
 
 /// Converts a limit of 0, which means unlimited, to `usize::MAX`.
-pub(super) fn or_all(limit: usize) -> usize {
+pub(super) fn zero_as_unlimited(limit: usize) -> usize {
     if limit == 0 { usize::MAX } else { limit }
 }
 
@@ -55,7 +55,7 @@ pub(super) fn signed(arg: &[u8]) -> Result<i64, Error> {
 }
 
 /// Parses a choice between two keywords: `false` for the first, `true` for the second.
-pub(super) fn is_second(arg: &[u8], words: [&str; 2]) -> Result<bool, Error> {
+pub(super) fn is_second_keyword(arg: &[u8], words: [&str; 2]) -> Result<bool, Error> {
     words
         .iter()
         .position(|word| is(arg, word))
@@ -64,7 +64,7 @@ pub(super) fn is_second(arg: &[u8], words: [&str; 2]) -> Result<bool, Error> {
 }
 
 /// Consumes an option's value, such as the `5` in `COUNT 5`. Fails if `rest` is empty.
-pub(super) fn value<'a>(rest: &mut &[&'a [u8]]) -> Result<&'a [u8], Error> {
+pub(super) fn next_value<'a>(rest: &mut &[&'a [u8]]) -> Result<&'a [u8], Error> {
     rest.split_off_first().copied().ok_or(Error::SYNTAX)
 }
 
@@ -77,7 +77,7 @@ pub(super) fn positions(start: i64, stop: i64, len: usize) -> Range<usize> {
 }
 
 /// The first `count` positions of `all`, or the last `count` if `is_at_end`. Fewer if `all` is shorter.
-pub(super) fn outermost(all: Range<usize>, count: usize, is_at_end: bool) -> Range<usize> {
+pub(super) fn first_or_last(all: Range<usize>, count: usize, is_at_end: bool) -> Range<usize> {
     let count = count.min(all.len());
     match is_at_end {
         true => all.end - count..all.end,
@@ -99,27 +99,27 @@ pub(super) fn timeout(arg: &[u8]) -> Result<Duration, Error> {
 }
 
 /// The arguments of LMPOP, ZMPOP and their blocking variants.
-pub(super) struct Pops<'a> {
+pub(super) struct MpopArgs<'a> {
     pub keys: &'a [&'a [u8]],
     pub is_at_end: bool,
     pub count: usize,
 }
 
-impl<'a> Pops<'a> {
+impl<'a> MpopArgs<'a> {
     /// Parses the request. `ends` are the keywords for the two ends of the collection, such as LEFT and RIGHT.
-    pub(super) fn read(args: &'a [&'a [u8]], ends: [&str; 2]) -> Result<Pops<'a>, Error> {
+    pub(super) fn parse(args: &'a [&'a [u8]], ends: [&str; 2]) -> Result<MpopArgs<'a>, Error> {
         let blocks = is(&args[0][..1], "b");
         let rest = &args[1 + usize::from(blocks)..];
         let keys = at_least(1, rest[0], "ERR numkeys should be greater than 0")?;
         let (keys, mut rest) = rest[1..].split_at_checked(keys).ok_or(Error::SYNTAX)?;
-        let is_at_end = is_second(value(&mut rest)?, ends)?;
+        let is_at_end = is_second_keyword(next_value(&mut rest)?, ends)?;
         let mut count = 1;
-        if let [word, number, behind @ ..] = rest
+        if let [word, number, after @ ..] = rest
             && is(word, "count")
         {
             (count, rest) = (
                 at_least(1, number, "ERR count should be greater than 0")?,
-                behind,
+                after,
             );
         }
         if !rest.is_empty() {
@@ -128,7 +128,7 @@ impl<'a> Pops<'a> {
         if blocks {
             timeout(args[1])?;
         }
-        Ok(Pops {
+        Ok(MpopArgs {
             keys,
             is_at_end,
             count,

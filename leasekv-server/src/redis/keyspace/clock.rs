@@ -7,7 +7,7 @@
 /// versions, it is independent of wall clocks.
 pub const FIRST_VERSION: u32 = 1;
 /// The first log format version that stores the cluster's configuration in the log.
-pub const CONFIGURED_VERSION: u32 = 3;
+pub const MEMBERSHIP_VERSION: u32 = 3;
 /// The log format version that adds hashes, sets, sorted sets, streams and channels. It also lifts the size limit on
 /// lists.
 pub const TYPES_VERSION: u32 = 3;
@@ -24,7 +24,7 @@ pub struct Clock {
     pub(super) ms: u64,
     /// How far the leader's wall clock is ahead of this clock, in milliseconds. Always 0 in version 1 of the log
     /// format.
-    ahead_ms: i64,
+    unix_offset_ms: i64,
     version: u32,
 }
 
@@ -32,7 +32,7 @@ impl Default for Clock {
     fn default() -> Clock {
         Clock {
             ms: 0,
-            ahead_ms: 0,
+            unix_offset_ms: 0,
             version: FIRST_VERSION,
         }
     }
@@ -49,42 +49,44 @@ impl Clock {
     }
 
     /// The current reading of this clock, as Unix time in milliseconds.
-    pub fn day_ms(&self) -> u64 {
-        self.since_1970(self.ms)
+    pub fn unix_ms(&self) -> u64 {
+        self.to_unix_ms(self.ms)
     }
 
     /// Advances the clock to `ms`. An earlier time has no effect.
-    pub fn go_on(&mut self, ms: u64) {
+    pub fn advance_to(&mut self, ms: u64) {
         self.ms = self.ms.max(ms);
     }
 
-    /// Records the offset between this clock and the leader's wall clock, which now shows `day_ms` (Unix time in
+    /// Records the offset between this clock and the leader's wall clock, which now shows `unix_ms` (Unix time in
     /// milliseconds).
-    pub fn set_day(&mut self, day_ms: u64) {
-        self.ahead_ms = day_ms.cast_signed().wrapping_sub(self.ms.cast_signed());
+    pub fn set_unix_time(&mut self, unix_ms: u64) {
+        self.unix_offset_ms = unix_ms.cast_signed().wrapping_sub(self.ms.cast_signed());
     }
 
     /// Switches to a later version of the log format. Does nothing if `version` is not later than the present one.
-    pub fn switch(&mut self, version: u32) {
+    pub fn upgrade_to(&mut self, version: u32) {
         self.version = self.version.max(version);
     }
 
     /// Converts a reading of this clock to Unix time in milliseconds.
-    pub fn since_1970(&self, ms: u64) -> u64 {
-        ms.saturating_add_signed(self.ahead_ms)
+    pub fn to_unix_ms(&self, ms: u64) -> u64 {
+        ms.saturating_add_signed(self.unix_offset_ms)
     }
 
     /// Converts Unix time to a reading of this clock, both in milliseconds. Returns 0 for a time before this clock's
     /// zero, and `u64::MAX` on overflow.
-    pub fn at_day(&self, day_ms: u64) -> u64 {
-        let ms = i64::try_from(day_ms).ok().and_then(|ms| self.of_log(ms));
+    pub fn to_log_ms(&self, unix_ms: u64) -> u64 {
+        let ms = i64::try_from(unix_ms)
+            .ok()
+            .and_then(|ms| self.to_signed_log_ms(ms));
         ms.map_or(u64::MAX, |ms| ms.max(0).cast_unsigned())
     }
 
     /// Converts Unix time to a reading of this clock, both in milliseconds. The result is negative for a time before
     /// this clock's zero, and `None` on overflow.
-    pub(super) fn of_log(&self, since_1970_ms: i64) -> Option<i64> {
-        since_1970_ms.checked_sub(self.ahead_ms)
+    pub(super) fn to_signed_log_ms(&self, unix_ms: i64) -> Option<i64> {
+        unix_ms.checked_sub(self.unix_offset_ms)
     }
 }
 

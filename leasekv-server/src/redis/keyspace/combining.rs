@@ -1,6 +1,6 @@
 //! Unions, intersections and differences of sets and sorted sets.
 
-use super::arguments::{at_least, integer, is, or_all, value};
+use super::arguments::{at_least, integer, is, next_value, zero_as_unlimited};
 use super::items::Items;
 use super::limits::Outcome;
 use super::ranges::Selection;
@@ -59,7 +59,7 @@ enum Operation {
 }
 
 /// A parsed union, intersection or difference request, with its input sets.
-struct Combination<'a> {
+struct SetOperation<'a> {
     items: &'a Items,
     operation: Operation,
     sources: Vec<Source<'a>>,
@@ -70,18 +70,18 @@ struct Combination<'a> {
     limit: usize,
 }
 
-impl<'a> Combination<'a> {
+impl<'a> SetOperation<'a> {
     /// Looks up the input sets at `keys`. `command` is the command's name, such as SINTERCARD or ZUNION.
     fn of(items: &'a Items, command: &[u8], keys: &[&[u8]]) -> Result<Self, Error> {
         let source = |key: &&[u8]| {
             let sorted = items
-                .find(key)
+                .collection(key)
                 .unwrap_or(None)
                 .filter(|_| is(&command[..1], "z"));
             let set = if sorted.is_some() {
                 None
             } else {
-                items.find(key)?
+                items.collection(key)?
             };
             Ok(Source {
                 set,
@@ -95,7 +95,7 @@ impl<'a> Combination<'a> {
             _ => Operation::Difference,
         };
         let sources = keys.iter().map(source).collect::<Result<_, Error>>()?;
-        Ok(Combination {
+        Ok(SetOperation {
             items,
             operation,
             sources,
@@ -106,7 +106,7 @@ impl<'a> Combination<'a> {
     }
 
     /// Reads the arguments `numkeys key ... [option ...]` of a command for sorted sets.
-    fn read(items: &'a Items, command: &[u8], args: &[&[u8]]) -> Result<Self, Error> {
+    fn parse(items: &'a Items, command: &[u8], args: &[&[u8]]) -> Result<Self, Error> {
         let name = String::from_utf8_lossy(command).to_lowercase();
         let Ok(count @ 1..) = usize::try_from(integer(args[0])?) else {
             return Err(Error::new(format!(
@@ -114,19 +114,19 @@ impl<'a> Combination<'a> {
             )));
         };
         let (keys, mut rest) = args[1..].split_at_checked(count).ok_or(Error::SYNTAX)?;
-        let mut all = Combination::of(items, command, keys)?;
+        let mut all = SetOperation::of(items, command, keys)?;
         let counts = name.ends_with("card");
         let aggregates = !counts && all.operation != Operation::Difference;
         while let Some(option) = rest.split_off_first() {
             match &*option.to_ascii_lowercase() {
                 b"weights" if aggregates && rest.len() >= count => {
                     for source in &mut all.sources {
-                        source.weight = float(value(&mut rest)?)
+                        source.weight = float(next_value(&mut rest)?)
                             .ok_or(Error::constant("ERR weight value is not a float"))?;
                     }
                 }
                 b"aggregate" if aggregates => {
-                    all.aggregate = match &*value(&mut rest)?.to_ascii_lowercase() {
+                    all.aggregate = match &*next_value(&mut rest)?.to_ascii_lowercase() {
                         b"sum" => |a, b| or_zero(a + b),
                         b"min" => f64::min,
                         b"max" => f64::max,
@@ -134,7 +134,7 @@ impl<'a> Combination<'a> {
                     }
                 }
                 b"withscores" if !counts && !name.ends_with("store") => all.with_scores = true,
-                b"limit" if counts => all.limit = limit(value(&mut rest)?)?,
+                b"limit" if counts => all.limit = limit(next_value(&mut rest)?)?,
                 _ => return Err(Error::SYNTAX),
             }
         }
@@ -201,17 +201,17 @@ impl<'a> Combination<'a> {
 }
 
 fn limit(arg: &[u8]) -> Result<usize, Error> {
-    at_least(0, arg, "ERR LIMIT can't be negative").map(or_all)
+    at_least(0, arg, "ERR LIMIT can't be negative").map(zero_as_unlimited)
 }
 
 /// SUNION, SINTER and SDIFF.
 pub(crate) fn sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    sets::write(&Combination::of(items, args[0], &args[1..])?.set(), reply)
+    sets::write(&SetOperation::of(items, args[0], &args[1..])?.set(), reply)
 }
 
 /// SUNIONSTORE, SINTERSTORE and SDIFFSTORE.
 pub(crate) fn store_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let result = Combination::of(items, args[0], &args[2..])?.set();
+    let result = SetOperation::of(items, args[0], &args[2..])?.set();
     reply.count(items.store(args[1], result));
     Ok(())
 }
@@ -228,9 +228,9 @@ pub(crate) fn sintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Ou
             _ => Err(Error::SYNTAX),
         })?;
     reply.count(
-        Combination {
+        SetOperation {
             limit,
-            ..Combination::of(items, args[0], keys)?
+            ..SetOperation::of(items, args[0], keys)?
         }
         .count(),
     );
@@ -239,7 +239,7 @@ pub(crate) fn sintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Ou
 
 /// ZUNION, ZINTER and ZDIFF.
 pub(crate) fn sorted_sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let all = Combination::read(items, args[0], &args[1..])?;
+    let all = SetOperation::parse(items, args[0], &args[1..])?;
     let (with_scores, result) = (all.with_scores, all.sorted_set());
     Selection {
         ranks: 0..result.len(),
@@ -251,12 +251,12 @@ pub(crate) fn sorted_sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> O
 
 /// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.
 pub(crate) fn store_sorted_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let result = Combination::read(items, args[0], &args[2..])?.sorted_set();
+    let result = SetOperation::parse(items, args[0], &args[2..])?.sorted_set();
     reply.count(items.store(args[1], result));
     Ok(())
 }
 
 pub(crate) fn zintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(Combination::read(items, args[0], &args[1..])?.count());
+    reply.count(SetOperation::parse(items, args[0], &args[1..])?.count());
     Ok(())
 }

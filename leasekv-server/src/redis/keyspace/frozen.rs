@@ -31,14 +31,14 @@ use super::databases::Databases;
 use super::item::{Item, Value};
 use super::items::Items;
 use super::limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES};
-use super::tokens::{Answered, Tokens};
-use crate::redis::database::{DATABASES, address, split};
+use super::tokens::{StoredReply, Tokens};
+use crate::redis::database::{DATABASES, split_prefix, with_prefix};
 use crate::redis::packed::{pack, unpack};
 use crate::redis::types::Collection;
 use crate::trie::Trie;
 
 /// The number of trie leaves to free at a time when a snapshot is discarded.
-const DISMANTLED_AT_ONCE: usize = 128;
+const LEAVES_FREED_PER_STEP: usize = 128;
 
 /// The target size of one item (record) in a snapshot, in bytes. A larger collection is split into several items.
 const ITEM_BYTES: usize = 64 << 10;
@@ -48,7 +48,7 @@ const ITEM_BYTES: usize = 64 << 10;
 pub struct Frozen {
     clock: Clock,
     seed: u64,
-    tokens: VecDeque<Arc<Answered>>,
+    tokens: VecDeque<Arc<StoredReply>>,
     /// The databases that are not empty, with their numbers, the highest number first.
     databases: Vec<(usize, Trie<Item>)>,
     /// The watches on keys that are still unchanged, as (database, key hash, ID of the `WATCH` request).
@@ -58,7 +58,7 @@ pub struct Frozen {
 impl Frozen {
     pub(super) fn new(databases: &Databases, tokens: &Tokens) -> Frozen {
         let keys = databases.all().filter(|(_, items)| items.len() > 0);
-        let keys = keys.map(|(number, items)| (number, items.image()));
+        let keys = keys.map(|(number, items)| (number, items.snapshot()));
         let watched = databases.all().flat_map(|(number, items)| {
             let watched = items.watched.all();
             watched.map(move |(hash, watch)| [number as u64, hash, watch])
@@ -74,7 +74,7 @@ impl Frozen {
 
     /// Returns the item number that marks the end of the snapshot. It can far exceed the count of items, because the
     /// numbers are not consecutive: see `row_bits`.
-    pub fn items(&self) -> u64 {
+    pub fn end_number(&self) -> u64 {
         let keys = self.databases.iter().map(|(_, keys)| keys.len());
         ((1 + self.tokens.len() + keys.sum::<usize>() + self.watched.len()) as u64)
             << self.row_bits()
@@ -93,7 +93,7 @@ impl Frozen {
 
     /// Encodes as many items as fit into `max_bytes`, starting at item number `start`. Returns the bytes, and the
     /// `start` for the next call. The first item is always included, even if it exceeds `max_bytes`.
-    pub fn part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {
+    pub fn encode_chunk(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {
         let mut part = Vec::new();
         let (mut next, bits) = (start, self.row_bits());
         let (start, mut row) = (start >> bits, (start % (1 << bits)) as usize);
@@ -111,11 +111,11 @@ impl Frozen {
         let tokens = 1 + self.tokens.len();
         if start == 0 {
             let clock = self.clock;
-            let numbers = [clock.ms, self.seed, clock.version().into(), clock.day_ms()];
-            let [ms, seed, version, day_ms] = numbers.map(u64::to_le_bytes);
+            let numbers = [clock.ms, self.seed, clock.version().into(), clock.unix_ms()];
+            let [ms, seed, version, unix_ms] = numbers.map(u64::to_le_bytes);
             match clock.version() {
                 FIRST_VERSION => add(&[b"t", &ms, &seed], None),
-                _ => add(&[b"t", &ms, &seed, &version, &day_ms], None),
+                _ => add(&[b"t", &ms, &seed, &version, &unix_ms], None),
             };
         }
         let first = start.saturating_sub(1) as usize;
@@ -123,21 +123,20 @@ impl Frozen {
             .all(|answered| add(&[b"o", &answered.token, &answered.reply], None));
         if has_room {
             let mut skipped = (start as usize).saturating_sub(tokens);
-            let has_room =
-                self.databases.iter().all(|(database, keys)| {
-                    let first = skipped.min(keys.len());
-                    skipped -= first;
-                    let mut items = keys.from_number(first);
-                    let item_bytes = if bits > 0 { ITEM_BYTES } else { usize::MAX };
-                    items.all(|(_, item)| {
-                        packed(item, std::mem::take(&mut row), item_bytes, |args, rest| {
-                            match database {
-                                0 => add(args, rest),
-                                _ => add(&address(*database, args), rest),
-                            }
-                        })
+            let has_room = self.databases.iter().all(|(database, keys)| {
+                let first = skipped.min(keys.len());
+                skipped -= first;
+                let mut items = keys.iter_from_index(first);
+                let item_bytes = if bits > 0 { ITEM_BYTES } else { usize::MAX };
+                items.all(|(_, item)| {
+                    encode_key(item, std::mem::take(&mut row), item_bytes, |args, rest| {
+                        match database {
+                            0 => add(args, rest),
+                            _ => add(&with_prefix(*database, args), rest),
+                        }
                     })
-                });
+                })
+            });
             let mut watched = self.watched.iter().skip(skipped);
             let _ = has_room
                 && watched.all(|numbers| {
@@ -149,17 +148,17 @@ impl Frozen {
     }
 
     /// Converts a time in this snapshot, such as a key's expiry time, to Unix time. Both are in milliseconds.
-    pub fn since_1970_ms(&self, end_ms: u64) -> u64 {
-        self.clock.since_1970(end_ms)
+    pub fn to_unix_ms(&self, expiry_ms: u64) -> u64 {
+        self.clock.to_unix_ms(expiry_ms)
     }
 
     /// Frees a batch of this snapshot's keys, and returns whether any are left. Call it repeatedly to discard a large
     /// snapshot without a long pause. After the first call, no other method may be used.
-    pub fn dismantle(&mut self) -> bool {
+    pub fn free_some(&mut self) -> bool {
         let Some((_, keys)) = self.databases.last_mut() else {
             return false;
         };
-        if !keys.dismantle(DISMANTLED_AT_ONCE) {
+        if !keys.free_some(LEAVES_FREED_PER_STEP) {
             self.databases.pop();
         }
         !self.databases.is_empty()
@@ -168,16 +167,16 @@ impl Frozen {
 
 /// Encodes one key as snapshot items, and calls `add` for each. If the key holds a collection, encoding starts at
 /// offset `row`. Stops and returns `false` as soon as `add` returns `false`.
-fn packed(
+fn encode_key(
     item: &Item,
     mut row: usize,
     item_bytes: usize,
     mut add: impl FnMut(&[&[u8]], Option<usize>) -> bool,
 ) -> bool {
-    let end = item.end_ms().map(u64::to_le_bytes);
-    let end = end.as_ref().map_or(&b""[..], |end| end);
+    let expiry = item.expiry_ms().map(u64::to_le_bytes);
+    let expiry = expiry.as_ref().map_or(&b""[..], |end| end);
     let collection = match item.value() {
-        Value::String(value) => return add(&[b"s", end, item.key(), value], None),
+        Value::String(value) => return add(&[b"s", expiry, item.key(), value], None),
         Value::Collection(collection) => collection,
     };
     let mut rest = collection.rows_from(row);
@@ -192,9 +191,9 @@ fn packed(
             rows.push(next);
         }
         row += rows.len();
-        let mut args = vec![collection.letter(), end, item.key()];
+        let mut args = vec![collection.type_tag(), expiry, item.key()];
         args.extend(rows.iter().map(|row| &**row));
-        let next = Some(row).filter(|row| *row < collection.rows());
+        let next = Some(row).filter(|row| *row < collection.row_count());
         let is_added = add(&args, next);
         if !is_added || next.is_none() {
             return is_added;
@@ -203,23 +202,25 @@ fn packed(
 }
 
 /// Adds the next items of a snapshot to the keyspace. If they are invalid, the error describes the problem.
-pub(super) fn take_in(
+pub(super) fn load_chunk(
     packed: &[u8],
     databases: &mut Databases,
     tokens: &mut Tokens,
 ) -> Result<(), String> {
     let mut rest = packed;
     while !rest.is_empty() {
-        let (args, behind) = unpack(rest)?;
-        rest = behind;
-        let (database, args) = split(&args);
+        let (args, after) = unpack(rest)?;
+        rest = after;
+        let (database, args) = split_prefix(&args);
         let is_empty = database == 0 && databases.len() == 0;
         match *args {
-            [b"t", time_ms, seed, ref switched @ ..] if is_empty && tokens.all().is_empty() => {
+            [b"t", time_ms, seed, ref version_fields @ ..]
+                if is_empty && tokens.all().is_empty() =>
+            {
                 let mut clock = Clock::default();
-                clock.go_on(number(time_ms).ok_or("a time without eight bytes")?);
-                if !switched.is_empty() {
-                    set_version(&mut clock, switched)?;
+                clock.advance_to(number(time_ms).ok_or("a time without eight bytes")?);
+                if !version_fields.is_empty() {
+                    set_version(&mut clock, version_fields)?;
                 }
                 let seed = number(seed).ok_or("a seed without eight bytes")?;
                 *databases = Databases::new(seed);
@@ -229,23 +230,23 @@ pub(super) fn take_in(
                 if token.len() > MAX_TOKEN_BYTES || tokens.reply(token).is_some() {
                     return Err(format!(
                         "a token that is too long, or there twice: {}",
-                        shown(token)
+                        quoted(token)
                     ));
                 }
                 tokens.add(token, reply);
             }
-            [b"s", end, key, value] => {
+            [b"s", expiry, key, value] => {
                 let items = databases.get_mut(database);
-                add_key(items, key, value.len(), end, |end_ms| {
-                    Item::string(key, value, end_ms)
+                add_key(items, key, value.len(), expiry, |expiry_ms| {
+                    Item::string(key, value, expiry_ms)
                 })?;
             }
             [
-                letter @ (b"l" | b"e" | b"h" | b"z" | b"x"),
-                end,
+                tag @ (b"l" | b"e" | b"h" | b"z" | b"x"),
+                expiry,
                 key,
                 ref rows @ ..,
-            ] if !rows.is_empty() => add_rows(databases.get_mut(database), letter, end, key, rows)?,
+            ] if !rows.is_empty() => add_rows(databases.get_mut(database), tag, expiry, key, rows)?,
             [b"w", database, hash, watch] => {
                 let database = number(database).filter(|it| *it < DATABASES as u64);
                 let database = database.ok_or("a watched key in no database")?;
@@ -258,7 +259,7 @@ pub(super) fn take_in(
                 let count = args.len();
                 return Err(format!(
                     "{count} words that are no item here, from {} on",
-                    shown(args[0])
+                    quoted(args[0])
                 ));
             }
         }
@@ -271,29 +272,31 @@ fn set_version(clock: &mut Clock, words: &[&[u8]]) -> Result<(), String> {
     let version = number(words[0]).ok_or("a version without eight bytes")?;
     let known = u32::try_from(version).ok();
     let known = known.filter(|known| (FIRST_VERSION + 1..=LATEST_VERSION).contains(known));
-    clock.switch(known.ok_or_else(|| unknown_version(version))?);
-    let [_, day_ms] = *words else {
+    clock.upgrade_to(known.ok_or_else(|| unknown_version(version))?);
+    let [_, unix_ms] = *words else {
         return Err(format!("a time of {} words", words.len()));
     };
-    clock.set_day(number(day_ms).ok_or("a time of day without eight bytes")?);
+    clock.set_unix_time(number(unix_ms).ok_or("a time of day without eight bytes")?);
     Ok(())
 }
 
 /// Adds elements from a snapshot to a key's collection, and creates the collection if the key is new.
 fn add_rows(
     items: &mut Items,
-    letter: &[u8],
-    end: &[u8],
+    tag: &[u8],
+    expiry: &[u8],
     key: &[u8],
     rows: &[&[u8]],
 ) -> Result<(), String> {
-    let invalid = || format!("invalid elements of key {}", shown(key));
-    if !items.kept(key).is_taken() || items.clock.version() < TYPES_VERSION {
-        let empty = Collection::of_letter(letter).ok_or_else(invalid)?;
-        add_key(items, key, 0, end, |end_ms| Item::of(key, empty, end_ms))?;
+    let invalid = || format!("invalid elements of key {}", quoted(key));
+    if !items.locate(key).is_occupied() || items.clock.version() < TYPES_VERSION {
+        let empty = Collection::from_type_tag(tag).ok_or_else(invalid)?;
+        add_key(items, key, 0, expiry, |expiry_ms| {
+            Item::from_collection(key, empty, expiry_ms)
+        })?;
     }
-    let added = items.change(&items.kept(key), |item| {
-        let collection = item.collection_mut().filter(|it| it.letter() == letter)?;
+    let added = items.change(&items.locate(key), |item| {
+        let collection = item.collection_mut().filter(|it| it.type_tag() == tag)?;
         rows.iter().try_for_each(|row| collection.add_row(row))
     });
     added.ok_or_else(invalid)
@@ -303,28 +306,33 @@ fn add_key(
     items: &mut Items,
     key: &[u8],
     value_bytes: usize,
-    end: &[u8],
+    expiry: &[u8],
     item: impl FnOnce(Option<u64>) -> Item,
 ) -> Result<(), String> {
     if key.len().max(value_bytes) > MAX_VALUE_BYTES {
         return Err(format!(
             "a key or a value of more than {MAX_VALUE_BYTES} bytes: {}",
-            shown(key)
+            quoted(key)
         ));
     }
-    let end_ms = match (end, number(end)) {
+    let expiry_ms = match (expiry, number(expiry)) {
         (b"", _) => None,
-        (_, Some(end_ms)) => Some(end_ms),
-        (_, None) => return Err(format!("an end without eight bytes, of key {}", shown(key))),
+        (_, Some(expiry_ms)) => Some(expiry_ms),
+        (_, None) => {
+            return Err(format!(
+                "an end without eight bytes, of key {}",
+                quoted(key)
+            ));
+        }
     };
-    let place = items.kept(key);
-    if !items.is_last(&place) {
+    let position = items.locate(key);
+    if !items.is_last(&position) {
         return Err(format!(
             "key {} is there twice, or not in order",
-            shown(key)
+            quoted(key)
         ));
     }
-    items.put(&place, item(end_ms));
+    items.put(&position, item(expiry_ms));
     Ok(())
 }
 
@@ -333,7 +341,7 @@ fn number(bytes: &[u8]) -> Option<u64> {
 }
 
 /// Quotes the first 40 bytes of `text` for an error message.
-fn shown(text: &[u8]) -> String {
+fn quoted(text: &[u8]) -> String {
     format!("{:?}", String::from_utf8_lossy(&text[..text.len().min(40)]))
 }
 
@@ -344,18 +352,18 @@ mod tests {
 
     #[test]
     fn a_switched_clock_comes_back_from_a_snapshot() {
-        for (ms, day_ms) in [(5_000, 9_000), (9_000, 5_000)] {
+        for (ms, unix_ms) in [(5_000, 9_000), (9_000, 5_000)] {
             let mut clock = Clock::default();
-            clock.go_on(ms);
-            clock.switch(LATEST_VERSION);
-            clock.set_day(day_ms);
+            clock.advance_to(ms);
+            clock.upgrade_to(LATEST_VERSION);
+            clock.set_unix_time(unix_ms);
             let mut keyspace = Keyspace::new(7);
             keyspace.set_clock(clock);
             let frozen = keyspace.freeze();
-            assert_eq!(frozen.since_1970_ms(ms + 10), day_ms + 10);
+            assert_eq!(frozen.to_unix_ms(ms + 10), unix_ms + 10);
             let mut other = Keyspace::new(0);
             other
-                .take_in(&frozen.part(0, 1_000).0)
+                .load_chunk(&frozen.encode_chunk(0, 1_000).0)
                 .expect("it was frozen here");
             assert_eq!(other.clock(), clock);
         }
@@ -369,7 +377,7 @@ mod tests {
             &[b"t", &[1; 8], &[0; 8], &later.to_le_bytes(), b"more"],
             &mut item,
         );
-        let refused = Keyspace::new(0).take_in(&item);
+        let refused = Keyspace::new(0).load_chunk(&item);
         let refused = refused.expect_err("a later version");
         assert!(refused.starts_with("this has version 5 of"), "{refused}");
     }

@@ -2,14 +2,14 @@
 
 use super::arguments::{integer, integer_or, is};
 use super::items::Items;
-use super::limits::{Outcome, each};
-use super::tables::Tabled;
+use super::limits::{Outcome, write_each};
+use super::tables::TableBacked;
 use crate::redis::decimal;
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::types::{Field, Hash, Slot, Table};
 
-impl Tabled for Hash {
+impl TableBacked for Hash {
     type Value = Field;
 
     const WITH_VALUES: Option<&str> = Some("withvalues");
@@ -105,7 +105,7 @@ pub(crate) fn hincrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply)
 pub(crate) fn hstrlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.count(
         items
-            .view::<Hash>(args[1])?
+            .collection_or_empty::<Hash>(args[1])?
             .get(args[2])
             .map_or(0, <[u8]>::len),
     );
@@ -113,26 +113,26 @@ pub(crate) fn hstrlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outco
 }
 
 pub(crate) fn hgetall(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let hash = items.view::<Hash>(args[1])?;
+    let hash = items.collection_or_empty::<Hash>(args[1])?;
     reply.map(hash.fields.len());
-    each(hash.members(), reply, |field, reply| {
+    write_each(hash.members(), reply, |field, reply| {
         reply.bulk(&field.name);
         reply.bulk(&field.value.text);
     })
 }
 
 pub(crate) fn hkeys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let hash = items.view::<Hash>(args[1])?;
+    let hash = items.collection_or_empty::<Hash>(args[1])?;
     reply.array(hash.fields.len());
-    each(hash.members(), reply, |field, reply| {
+    write_each(hash.members(), reply, |field, reply| {
         reply.bulk(&field.name)
     })
 }
 
 pub(crate) fn hvals(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let hash = items.view::<Hash>(args[1])?;
+    let hash = items.collection_or_empty::<Hash>(args[1])?;
     reply.array(hash.fields.len());
-    each(hash.members(), reply, |field, reply| {
+    write_each(hash.members(), reply, |field, reply| {
         reply.bulk(&field.value.text)
     })
 }

@@ -40,12 +40,12 @@ impl Default for Item {
 #[derive(Clone, Debug)]
 pub(super) struct Large {
     key: Box<[u8]>,
-    end_ms: Option<u64>,
-    value: Growing,
+    expiry_ms: Option<u64>,
+    value: OwnedValue,
 }
 
 #[derive(Clone, Debug)]
-enum Growing {
+enum OwnedValue {
     String(Vec<u8>),
     Collection(Collection),
 }
@@ -67,31 +67,35 @@ impl Value<'_> {
 }
 
 impl Item {
-    /// Creates an item with a string. `end_ms` is the expiry time in milliseconds on the keyspace's clock, or `None` if
-    /// the key never expires.
-    pub(super) fn string(key: &[u8], value: &[u8], end_ms: Option<u64>) -> Item {
+    /// Creates an item with a string. `expiry_ms` is the expiry time in milliseconds on the keyspace's clock, or `None`
+    /// if the key never expires.
+    pub(super) fn string(key: &[u8], value: &[u8], expiry_ms: Option<u64>) -> Item {
         if key.len() + value.len() > MAX_PACKED_BYTES {
-            return Item::large(key, Growing::String(value.to_vec()), end_ms);
+            return Item::large(key, OwnedValue::String(value.to_vec()), expiry_ms);
         }
         let mut bytes = Vec::with_capacity(12 + key.len() + value.len());
-        let header = (key.len() as u32) << 1 | u32::from(end_ms.is_some());
+        let header = (key.len() as u32) << 1 | u32::from(expiry_ms.is_some());
         bytes.extend_from_slice(&header.to_le_bytes());
-        if let Some(end_ms) = end_ms {
-            bytes.extend_from_slice(&end_ms.to_le_bytes());
+        if let Some(expiry_ms) = expiry_ms {
+            bytes.extend_from_slice(&expiry_ms.to_le_bytes());
         }
         bytes.extend_from_slice(key);
         bytes.extend_from_slice(value);
         Item::Packed(bytes.into())
     }
 
-    pub(super) fn of(key: &[u8], collection: Collection, end_ms: Option<u64>) -> Item {
-        Item::large(key, Growing::Collection(collection), end_ms)
+    pub(super) fn from_collection(
+        key: &[u8],
+        collection: Collection,
+        expiry_ms: Option<u64>,
+    ) -> Item {
+        Item::large(key, OwnedValue::Collection(collection), expiry_ms)
     }
 
-    fn large(key: &[u8], value: Growing, end_ms: Option<u64>) -> Item {
+    fn large(key: &[u8], value: OwnedValue, expiry_ms: Option<u64>) -> Item {
         Item::Large(Arc::new(Large {
             key: key.into(),
-            end_ms,
+            expiry_ms,
             value,
         }))
     }
@@ -100,15 +104,15 @@ impl Item {
     fn unpacked(bytes: &[u8]) -> (Option<u64>, &[u8], &[u8]) {
         let (header, rest) = bytes.split_first_chunk().expect("it was packed here");
         let header = u32::from_le_bytes(*header);
-        let (end_ms, rest) = match header & 1 {
+        let (expiry_ms, rest) = match header & 1 {
             0 => (None, rest),
             _ => {
-                let (end_ms, rest) = rest.split_first_chunk().expect("it was packed here");
-                (Some(u64::from_le_bytes(*end_ms)), rest)
+                let (expiry_ms, rest) = rest.split_first_chunk().expect("it was packed here");
+                (Some(u64::from_le_bytes(*expiry_ms)), rest)
             }
         };
         let (key, value) = rest.split_at((header >> 1) as usize);
-        (end_ms, key, value)
+        (expiry_ms, key, value)
     }
 
     pub(super) fn key(&self) -> &[u8] {
@@ -118,10 +122,10 @@ impl Item {
         }
     }
 
-    pub(super) fn end_ms(&self) -> Option<u64> {
+    pub(super) fn expiry_ms(&self) -> Option<u64> {
         match self {
             Item::Packed(bytes) => Item::unpacked(bytes).0,
-            Item::Large(large) => large.end_ms,
+            Item::Large(large) => large.expiry_ms,
         }
     }
 
@@ -129,8 +133,8 @@ impl Item {
         match self {
             Item::Packed(bytes) => Value::String(Item::unpacked(bytes).2),
             Item::Large(large) => match &large.value {
-                Growing::String(bytes) => Value::String(bytes),
-                Growing::Collection(collection) => Value::Collection(collection),
+                OwnedValue::String(bytes) => Value::String(bytes),
+                OwnedValue::Collection(collection) => Value::Collection(collection),
             },
         }
     }
@@ -142,21 +146,21 @@ impl Item {
                 Item::Packed(bytes) => bytes.len(),
                 Item::Large(large) => {
                     let value = match &large.value {
-                        Growing::String(bytes) => bytes.len(),
-                        Growing::Collection(collection) => collection.memory(),
+                        OwnedValue::String(bytes) => bytes.len(),
+                        OwnedValue::Collection(collection) => collection.memory(),
                     };
                     LARGE_BYTES + large.key.len() + value
                 }
             }
     }
 
-    pub(super) fn set_end_ms(&mut self, end_ms: Option<u64>) {
+    pub(super) fn set_expiry_ms(&mut self, expiry_ms: Option<u64>) {
         match self {
             Item::Packed(bytes) => {
                 let (_, key, value) = Item::unpacked(bytes);
-                *self = Item::string(key, value, end_ms);
+                *self = Item::string(key, value, expiry_ms);
             }
-            Item::Large(large) => Arc::make_mut(large).end_ms = end_ms,
+            Item::Large(large) => Arc::make_mut(large).expiry_ms = expiry_ms,
         }
     }
 
@@ -171,15 +175,15 @@ impl Item {
         };
         match self {
             Item::Packed(bytes) => {
-                let (end_ms, key, value) = Item::unpacked(bytes);
+                let (expiry_ms, key, value) = Item::unpacked(bytes);
                 let mut value = value.to_vec();
                 let len = write(&mut value);
-                *self = Item::string(key, &value, end_ms);
+                *self = Item::string(key, &value, expiry_ms);
                 len
             }
             Item::Large(large) => match &mut Arc::make_mut(large).value {
-                Growing::String(value) => write(value),
-                Growing::Collection(_) => unreachable!("a collection has no bytes to overwrite"),
+                OwnedValue::String(value) => write(value),
+                OwnedValue::Collection(_) => unreachable!("a collection has no bytes to overwrite"),
             },
         }
     }
@@ -188,16 +192,18 @@ impl Item {
     pub(super) fn renamed(self, key: &[u8]) -> Item {
         match self {
             Item::Packed(bytes) => {
-                let (end_ms, _, value) = Item::unpacked(&bytes);
-                Item::string(key, value, end_ms)
+                let (expiry_ms, _, value) = Item::unpacked(&bytes);
+                Item::string(key, value, expiry_ms)
             }
             Item::Large(large) => {
-                let Large { end_ms, value, .. } = Arc::unwrap_or_clone(large);
+                let Large {
+                    expiry_ms, value, ..
+                } = Arc::unwrap_or_clone(large);
                 match value {
-                    Growing::String(value) if key.len() + value.len() <= MAX_PACKED_BYTES => {
-                        Item::string(key, &value, end_ms)
+                    OwnedValue::String(value) if key.len() + value.len() <= MAX_PACKED_BYTES => {
+                        Item::string(key, &value, expiry_ms)
                     }
-                    value => Item::large(key, value, end_ms),
+                    value => Item::large(key, value, expiry_ms),
                 }
             }
         }
@@ -208,8 +214,8 @@ impl Item {
         match self {
             Item::Packed(_) => None,
             Item::Large(large) => match &large.value {
-                Growing::Collection(collection) => Some(collection),
-                Growing::String(_) => None,
+                OwnedValue::Collection(collection) => Some(collection),
+                OwnedValue::String(_) => None,
             },
         }
     }
@@ -219,10 +225,10 @@ impl Item {
         match self {
             Item::Packed(_) => None,
             Item::Large(large) => match large.value {
-                Growing::String(_) => None,
-                Growing::Collection(_) => match &mut Arc::make_mut(large).value {
-                    Growing::Collection(collection) => Some(collection),
-                    Growing::String(_) => None,
+                OwnedValue::String(_) => None,
+                OwnedValue::Collection(_) => match &mut Arc::make_mut(large).value {
+                    OwnedValue::Collection(collection) => Some(collection),
+                    OwnedValue::String(_) => None,
                 },
             },
         }
@@ -250,17 +256,17 @@ mod tests {
     fn strings_of_all_sizes_come_back_with_and_without_an_end() {
         for bytes in [0, 1, 5000] {
             let value = vec![b'v'; bytes];
-            for end_ms in [None, Some(7)] {
-                let mut item = Item::string(b"key", &value, end_ms);
+            for expiry_ms in [None, Some(7)] {
+                let mut item = Item::string(b"key", &value, expiry_ms);
                 let frozen = item.clone();
                 assert_eq!(item.overwrite(bytes, b"w"), bytes + 1);
-                item.set_end_ms(Some(9));
-                assert_eq!((item.key(), item.end_ms()), (&b"key"[..], Some(9)));
+                item.set_expiry_ms(Some(9));
+                assert_eq!((item.key(), item.expiry_ms()), (&b"key"[..], Some(9)));
                 assert!(
                     matches!(item.value(), Value::String(new) if new == [&value[..], b"w"].concat())
                 );
                 assert!(matches!(frozen.value(), Value::String(old) if old == value));
-                assert_eq!(frozen.end_ms(), end_ms);
+                assert_eq!(frozen.expiry_ms(), expiry_ms);
             }
         }
     }

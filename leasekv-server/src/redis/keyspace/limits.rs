@@ -19,7 +19,7 @@ pub(super) type Outcome = Result<(), Error>;
 
 /// Returns an error if the reply that began at `start` is too long.
 pub(super) fn check_reply(start: usize, reply: &Reply) -> Outcome {
-    check_length(reply.end() - start)
+    check_length(reply.position() - start)
 }
 
 /// Returns an error if a reply of this length is too long.
@@ -33,14 +33,14 @@ pub(super) fn check_length(bytes: usize) -> Outcome {
 }
 
 /// Calls `write` for each value. Returns an error as soon as the total output exceeds the limit for replies.
-pub(super) fn each<T>(
+pub(super) fn write_each<T>(
     all: impl IntoIterator<Item = T>,
     reply: &mut Reply,
     mut write: impl FnMut(T, &mut Reply),
 ) -> Outcome {
-    let start = reply.weight();
+    let start = reply.approx_bytes();
     all.into_iter().try_for_each(|value| {
         write(value, reply);
-        check_length(reply.weight() - start)
+        check_length(reply.approx_bytes() - start)
     })
 }

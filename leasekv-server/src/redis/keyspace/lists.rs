@@ -2,12 +2,12 @@
 //! element. `waiting.rs` explains how the client is then made to wait.
 
 use super::arguments::{
-    Pops, at_least, count, integer, is, is_second, or_all, outermost, positions, require, timeout,
-    value,
+    MpopArgs, at_least, count, first_or_last, integer, is, is_second_keyword, next_value,
+    positions, require, timeout, zero_as_unlimited,
 };
 use super::clock::TYPES_VERSION;
 use super::items::Items;
-use super::limits::{MAX_VALUE_BYTES, Outcome, each};
+use super::limits::{MAX_VALUE_BYTES, Outcome, write_each};
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::types::{List, Text};
@@ -21,7 +21,7 @@ fn is_right(name: &[u8]) -> bool {
 
 /// Returns a list's size in bytes, counting 4 bytes of overhead per element. Old versions of the log format (before
 /// [`TYPES_VERSION`]) use this size to enforce limits.
-pub(super) fn early_bytes(list: &List) -> usize {
+pub(super) fn legacy_bytes(list: &List) -> usize {
     list.bytes() + 4 * list.len()
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn push(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     let (elements, is_limited) = (&args[2..], items.clock.version() < TYPES_VERSION);
     items.edit(args[1], |list: &mut List| {
         if is_limited
-            && early_bytes(list) + elements.iter().map(|it| it.len() + 4).sum::<usize>()
+            && legacy_bytes(list) + elements.iter().map(|it| it.len() + 4).sum::<usize>()
                 > MAX_VALUE_BYTES
         {
             return Err(Error::new(format!(
@@ -52,14 +52,14 @@ pub(crate) fn push(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 
 /// LPUSHX and RPUSHX.
 pub(crate) fn pushx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    match items.find::<List>(args[1])? {
+    match items.collection::<List>(args[1])? {
         Some(_) => push(items, args, reply),
         None => llen(items, args, reply),
     }
 }
 
 /// Pops elements from one end of a list. The reply is an array if `count` is given, and a single element otherwise.
-fn take(
+fn pop_elements(
     items: &mut Items,
     key: &[u8],
     is_right: bool,
@@ -67,12 +67,12 @@ fn take(
     reply: &mut Reply,
 ) -> Outcome {
     items.edit(key, |list: &mut List| {
-        let taken = outermost(0..list.len(), count.unwrap_or(1), is_right);
+        let taken = first_or_last(0..list.len(), count.unwrap_or(1), is_right);
         if count.is_some() {
             reply.array(taken.len());
         }
-        each(
-            list.range(taken.clone()).directed(is_right),
+        write_each(
+            list.range(taken.clone()).reversed_if(is_right),
             reply,
             |it, reply| reply.bulk(it),
         )?;
@@ -88,34 +88,34 @@ pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
         return Err(Error::wrong_arity_of(args));
     }
     let count = args.get(2).copied().map(count).transpose()?;
-    match (items.find::<List>(args[1])?, count) {
-        (Some(_), _) => take(items, args[1], is_right(args[0]), count, reply)?,
+    match (items.collection::<List>(args[1])?, count) {
+        (Some(_), _) => pop_elements(items, args[1], is_right(args[0]), count, reply)?,
         (None, Some(_)) => reply.null_array(),
         (None, None) => reply.null(),
     }
     Ok(())
 }
 
-fn take_from_first(
+fn pop_from_first(
     items: &mut Items,
     keys: &[&[u8]],
     is_right: bool,
     count: Option<usize>,
     reply: &mut Reply,
 ) -> Outcome {
-    let Some(key) = items.first::<List>(keys)? else {
+    let Some(key) = items.first_existing::<List>(keys)? else {
         reply.null_array();
         return Ok(());
     };
     reply.array(2);
     reply.bulk(key);
-    take(items, key, is_right, count, reply)
+    pop_elements(items, key, is_right, count, reply)
 }
 
 /// BLPOP and BRPOP.
 pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     timeout(args[args.len() - 1])?;
-    take_from_first(
+    pop_from_first(
         items,
         &args[1..args.len() - 1],
         is_right(args[0]),
@@ -126,20 +126,24 @@ pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 
 /// LMPOP and BLMPOP.
 pub(crate) fn mpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let pops = Pops::read(args, ENDS)?;
-    take_from_first(items, pops.keys, pops.is_at_end, Some(pops.count), reply)
+    let pops = MpopArgs::parse(args, ENDS)?;
+    pop_from_first(items, pops.keys, pops.is_at_end, Some(pops.count), reply)
 }
 
 /// LMOVE, BLMOVE, RPOPLPUSH and BRPOPLPUSH.
 pub(crate) fn lmove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (from_right, to_right, rest) = match &args[3..] {
-        [from, to, rest @ ..] => (is_second(from, ENDS)?, is_second(to, ENDS)?, rest),
+        [from, to, rest @ ..] => (
+            is_second_keyword(from, ENDS)?,
+            is_second_keyword(to, ENDS)?,
+            rest,
+        ),
         rest => (true, false, rest),
     };
     rest.first().copied().map(timeout).transpose()?;
-    let source = items.find::<List>(args[1])?;
+    let source = items.collection::<List>(args[1])?;
     let Some(element) = source
-        .and_then(|list| list.iter().directed(from_right).next())
+        .and_then(|list| list.iter().reversed_if(from_right).next())
         .cloned()
     else {
         reply.null();
@@ -151,20 +155,20 @@ pub(crate) fn lmove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
         add(list, to_right, element);
         Ok(1)
     })?;
-    take(items, args[1], from_right, None, reply)
+    pop_elements(items, args[1], from_right, None, reply)
 }
 
 pub(crate) fn llen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(items.view::<List>(args[1])?.len());
+    reply.count(items.collection_or_empty::<List>(args[1])?.len());
     Ok(())
 }
 
 pub(crate) fn lrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (start, stop) = (integer(args[2])?, integer(args[3])?);
-    let list = items.view::<List>(args[1])?;
+    let list = items.collection_or_empty::<List>(args[1])?;
     let elements = list.range(positions(start, stop, list.len()));
     reply.array(elements.len());
-    each(elements, reply, |it, reply| reply.bulk(it))
+    write_each(elements, reply, |it, reply| reply.bulk(it))
 }
 
 fn position(list: &List, arg: &[u8]) -> Result<Option<usize>, Error> {
@@ -173,7 +177,7 @@ fn position(list: &List, arg: &[u8]) -> Result<Option<usize>, Error> {
 }
 
 pub(crate) fn lindex(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    match items.find::<List>(args[1])? {
+    match items.collection::<List>(args[1])? {
         Some(list) => reply.bulk_or_null(
             position(list, args[2])?
                 .and_then(|at| list.get(at))
@@ -207,18 +211,22 @@ pub(crate) fn ltrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     Ok(())
 }
 
-/// Returns the indices of the elements equal to `wanted`. Scans at most `most` elements, starting at the tail if
+/// Returns the indices of the elements equal to `wanted`. Scans at most `max_scanned` elements, starting at the tail if
 /// `from_right` is set.
 fn matches(
     items: &Items,
     list: &List,
     wanted: &[u8],
     from_right: bool,
-    most: usize,
+    max_scanned: usize,
 ) -> impl Iterator<Item = usize> {
     /// If a Lua script runs this search, the script's work budget is charged once per this many elements scanned.
     const PER_VISIT: usize = 16;
-    let seen = list.iter().directed(from_right).take(most).enumerate();
+    let seen = list
+        .iter()
+        .reversed_if(from_right)
+        .take(max_scanned)
+        .enumerate();
     let found = seen.filter(move |(at, it)| {
         if at % PER_VISIT == 0 {
             items.note_visit(wanted);
@@ -229,8 +237,8 @@ fn matches(
 }
 
 pub(crate) fn linsert(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let is_after = is_second(args[2], ["before", "after"])?;
-    let Some(list) = items.find::<List>(args[1])? else {
+    let is_after = is_second_keyword(args[2], ["before", "after"])?;
+    let Some(list) = items.collection::<List>(args[1])? else {
         reply.count(0);
         return Ok(());
     };
@@ -247,10 +255,10 @@ pub(crate) fn linsert(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
 
 pub(crate) fn lrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let count = integer(args[2])?;
-    let most = or_all(count.unsigned_abs() as usize);
+    let most = zero_as_unlimited(count.unsigned_abs() as usize);
     let mut found: Vec<usize> = matches(
         items,
-        &*items.view(args[1])?,
+        &*items.collection_or_empty(args[1])?,
         args[3],
         count < 0,
         usize::MAX,
@@ -270,7 +278,7 @@ pub(crate) fn lrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 pub(crate) fn lpos(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (mut rank, mut count, mut most, mut rest) = (1, None, 0, &args[3..]);
     while let Some(option) = rest.split_off_first() {
-        let value = value(&mut rest)?;
+        let value = next_value(&mut rest)?;
         match &*option.to_ascii_lowercase() {
             b"rank" => rank = integer(value)?,
             b"count" => count = Some(at_least(0, value, "ERR COUNT can't be negative")?),
@@ -282,14 +290,14 @@ pub(crate) fn lpos(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
             "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
         )?;
     }
-    let list = items.view(args[1])?;
-    let found = matches(items, &list, args[2], rank < 0, or_all(most))
+    let list = items.collection_or_empty(args[1])?;
+    let found = matches(items, &list, args[2], rank < 0, zero_as_unlimited(most))
         .skip(rank.unsigned_abs() as usize - 1);
-    let found: Vec<usize> = found.take(count.map_or(1, or_all)).collect();
+    let found: Vec<usize> = found.take(count.map_or(1, zero_as_unlimited)).collect();
     match count {
         Some(_) => reply.array(found.len()),
         None if found.is_empty() => reply.null(),
         None => {}
     }
-    each(found, reply, |at, reply| reply.count(at))
+    write_each(found, reply, |at, reply| reply.count(at))
 }

@@ -8,11 +8,11 @@
 //! | `databases` | the contents of each database |
 //! | `items` | the keys of one database |
 //! | `item` | a key with its value, in little memory |
-//! | `ends`, `names`, `scans` | the commands for keys of any type |
+//! | `expiry`, `names`, `scans` | the commands for keys of any type |
 //! | `strings`, `lists`, `hashes`, `sets`, `sorted_sets`, `ranges`, `streams` | the commands for one type |
 //! | `tables`, `combining`, `arguments` | commands and arguments that several types share |
 //! | [`waiting`] | the keys and timeouts of blocking requests |
-//! | `figures` | estimates of the length of values and replies, and statistics |
+//! | `sizes` | estimates of the length of values and replies, and statistics |
 //! | `transactions`, `scripts` | runs the commands of a transaction or a script |
 //! | `watched` | the keys that clients watch |
 //! | `tokens` | the tokens of `ONCE`, with the replies |
@@ -24,8 +24,7 @@ mod arguments;
 pub mod clock;
 pub(super) mod combining;
 mod databases;
-pub(super) mod ends;
-mod figures;
+pub(super) mod expiry;
 pub mod frozen;
 pub(super) mod hashes;
 mod item;
@@ -37,6 +36,7 @@ pub(super) mod ranges;
 pub(super) mod scans;
 mod scripts;
 pub(super) mod sets;
+mod sizes;
 pub(super) mod sorted_sets;
 pub(super) mod streams;
 pub(super) mod strings;
@@ -49,9 +49,9 @@ pub mod waiting;
 mod watched;
 
 pub use clock::Clock;
-pub use figures::gap_bytes;
 pub use frozen::Frozen;
 pub use limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES};
+pub use sizes::padding_bytes;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -65,22 +65,22 @@ use scripts::NO_SCRIPT;
 use tokens::Tokens;
 
 use super::channels::Channels;
-use super::database::split;
+use super::database::split_prefix;
 use super::errors::Error;
 use super::reply::{Protocol, Reply};
-use super::script::texts::Texts;
-use super::table::{Command, Kind, Run, Spec, look_up};
+use super::script::cache::ScriptCache;
+use super::table::{Command, Handler, Kind, Spec, look_up};
 
 /// Each time a log entry sets the clock, at most this many expired keys are removed from each database.
-const REMOVED_WITH_TIME: usize = 1000;
+const MAX_EXPIRED_PER_ENTRY: usize = 1000;
 /// Before each write command, up to this many expired keys are removed, so that cleanup keeps pace with the writes.
-const REMOVED_WITH_WRITE: usize = 2;
+const MAX_EXPIRED_PER_WRITE: usize = 2;
 
 /// The handler of a read command. It gets the selected database and the request, whose arity is already checked.
-pub(super) type Reader = fn(&Items, &[&[u8]], &mut Reply) -> Outcome;
+pub(super) type ReadHandler = fn(&Items, &[&[u8]], &mut Reply) -> Outcome;
 /// The handler of a write command. Its changes must depend only on the database and the request. In particular, they
 /// must be the same for RESP2 and RESP3 clients.
-pub(super) type Writer = fn(&mut Items, &[&[u8]], &mut Reply) -> Outcome;
+pub(super) type WriteHandler = fn(&mut Items, &[&[u8]], &mut Reply) -> Outcome;
 
 /// The keys of all databases, with their values.
 ///
@@ -95,11 +95,11 @@ pub struct Keyspace {
     ///
     /// Reads advance the counter only on the member that serves them. So each write resets it to a value that is the
     /// same on all members, and a replicated script or transaction that calls RANDOMKEY gets the same key everywhere.
-    random_keys: AtomicU64,
+    randomkey_counter: AtomicU64,
     /// The number of writes run so far in the current log entry.
-    writes: u64,
+    writes_in_entry: u64,
     /// The script cache. It is not replicated.
-    texts: Mutex<Texts>,
+    script_cache: Mutex<ScriptCache>,
     /// This member's subscribers. They are not replicated.
     channels: Mutex<Channels>,
 }
@@ -112,9 +112,9 @@ impl Keyspace {
         Keyspace {
             databases: Databases::new(seed),
             tokens: Tokens::default(),
-            random_keys: AtomicU64::new(0),
-            writes: 0,
-            texts: Mutex::default(),
+            randomkey_counter: AtomicU64::new(0),
+            writes_in_entry: 0,
+            script_cache: Mutex::default(),
             channels: Mutex::default(),
         }
     }
@@ -127,7 +127,7 @@ impl Keyspace {
             .databases
             .get_mut(0)
             .clock
-            .switch(clock::LATEST_VERSION);
+            .upgrade_to(clock::LATEST_VERSION);
         keyspace
     }
 
@@ -148,13 +148,13 @@ impl Keyspace {
     }
 
     /// Sets the clock that decides when keys expire. The time must not go back. Also removes a limited number of
-    /// expired keys, the earliest first. Use [`Keyspace::next_end_ms`] to find out whether any expired keys remain.
+    /// expired keys, the earliest first. Use [`Keyspace::next_expiry_ms`] to find out whether any expired keys remain.
     pub fn set_clock(&mut self, clock: Clock) {
-        self.writes = 0;
+        self.writes_in_entry = 0;
         for items in self.databases.all_mut() {
             items.clock = clock;
             items.changed.clear();
-            items.tidy(REMOVED_WITH_TIME);
+            items.clean_up(MAX_EXPIRED_PER_ENTRY);
         }
     }
 
@@ -162,7 +162,7 @@ impl Keyspace {
     /// keys.
     pub fn set_time(&mut self, at_ms: u64) {
         let mut clock = self.clock();
-        clock.go_on(at_ms);
+        clock.advance_to(at_ms);
         self.set_clock(clock);
     }
 
@@ -175,28 +175,28 @@ impl Keyspace {
         match spec.kind {
             // A script may call a command that is newer than the cluster's log format. Reject the call, because some
             // members may still run a release without that command.
-            _ if spec.is_typed() && spec.version > self.clock().version() => {
-                reply.error(&spec.too_new())
+            _ if spec.needs_types_version() && spec.version > self.clock().version() => {
+                reply.error(&spec.too_new_error())
             }
             Kind::Write => {
-                self.writes += 1;
-                *self.random_keys.get_mut() = self.writes << 32;
-                let (database, args) = split(args);
+                self.writes_in_entry += 1;
+                *self.randomkey_counter.get_mut() = self.writes_in_entry << 32;
+                let (database, args) = split_prefix(args);
                 let items = self.databases.get_mut(database);
-                *items.draws.get_mut() = self.writes << 32;
-                items.tidy(REMOVED_WITH_WRITE);
+                *items.random_counter.get_mut() = self.writes_in_entry << 32;
+                items.clean_up(MAX_EXPIRED_PER_WRITE);
                 let outcome = |reply: &mut Reply| match spec.command {
                     Command::Once => self.once(database, args, reply),
-                    _ => self.change(database, spec, args, reply),
+                    _ => self.run_write(database, spec, args, reply),
                 };
-                answer(outcome, reply);
+                run_or_reply_error(outcome, reply);
             }
             Kind::Read => self.read(spec, args, self.time_ms(), reply),
-            Kind::Connection => reply.error(&not_here(spec)),
+            Kind::Connection => reply.error(&not_a_data_command(spec)),
         }
     }
 
-    fn change(
+    fn run_write(
         &mut self,
         database: usize,
         spec: &Spec,
@@ -208,11 +208,11 @@ impl Keyspace {
             return Err(TOO_LONG);
         }
         let items = self.databases.get_mut(database);
-        if let Run::Write(run) = spec.run {
+        if let Handler::Write(run) = spec.handler {
             return run(items, args, reply);
         }
         match spec.command {
-            Command::Container => self.change(database, look_up(args)?, args, reply),
+            Command::Container => self.run_write(database, look_up(args)?, args, reply),
             Command::Publish => {
                 reply.count(self.channels().publish(args[1], args[2]));
                 Ok(())
@@ -225,7 +225,7 @@ impl Keyspace {
             }
             Command::Watch => watched::watch(items, args, reply),
             Command::Exec => {
-                match watched::end(&mut self.databases, args) {
+                match watched::check_and_unwatch(&mut self.databases, args) {
                     true => transactions::run(args, reply, |spec, args, reply| {
                         self.write(spec, args, reply)
                     }),
@@ -236,9 +236,9 @@ impl Keyspace {
             Command::Eval => self.eval(database, args, reply),
             Command::Evalsha => Err(NO_SCRIPT),
             Command::Expire | Command::Expireat | Command::Pexpire | Command::Pexpireat => {
-                ends::expire(items, spec, args, reply)
+                expiry::expire(items, spec, args, reply)
             }
-            _ => Err(not_here(spec)),
+            _ => Err(not_a_data_command(spec)),
         }
     }
 
@@ -260,7 +260,7 @@ impl Keyspace {
         // Reject a command that is newer than the cluster's log format. Some members may still run a release without
         // that command, and their data would diverge from ours.
         if spec.version > self.clock().version() {
-            return Err(spec.too_new());
+            return Err(spec.too_new_error());
         }
         if spec.kind != Kind::Write || spec.command == Command::Once {
             return Err(Error::new(format!(
@@ -269,7 +269,7 @@ impl Keyspace {
             )));
         }
         if let Some(answered) = self.tokens.reply(token) {
-            reply.again(answered);
+            reply.replay(answered);
             return Ok(());
         }
         // `ONCE token EVALSHA …` fails with `NOSCRIPT`, and the client retries with `ONCE token EVAL …`. Do not record
@@ -278,15 +278,15 @@ impl Keyspace {
             return Err(NO_SCRIPT);
         }
         let mut bytes = Vec::new();
-        let run = |reply: &mut Reply| self.change(database, spec, args, reply);
-        let mut first = match spec.is_typed() {
-            true => Reply::stored(&mut bytes),
+        let run = |reply: &mut Reply| self.run_write(database, spec, args, reply);
+        let mut first = match spec.needs_types_version() {
+            true => Reply::for_storage(&mut bytes),
             false => Reply::new(Protocol::Resp3, &mut bytes),
         };
-        answer(run, &mut first);
-        self.hide_receivers(spec, 0, &mut first);
+        run_or_reply_error(run, &mut first);
+        self.hide_subscriber_count(spec, 0, &mut first);
         self.tokens.add(token, &bytes);
-        reply.again(&bytes);
+        reply.replay(&bytes);
         Ok(())
     }
 
@@ -295,9 +295,9 @@ impl Keyspace {
     ///
     /// The real count differs from member to member. Call this wherever the reply could end up in replicated data, for
     /// example when a script receives it.
-    fn hide_receivers(&self, spec: &Spec, start: usize, reply: &mut Reply) {
+    fn hide_subscriber_count(&self, spec: &Spec, start: usize, reply: &mut Reply) {
         if spec.command == Command::Publish && spec.version <= self.clock().version() {
-            reply.take_back(start);
+            reply.truncate(start);
             reply.count(0);
         }
     }
@@ -305,13 +305,13 @@ impl Keyspace {
     /// Prefetches the data of `keys` into the CPU cache. In a large database, prefetching for about 16 commands at once
     /// halves their run time.
     pub fn prefetch<'k>(&self, database: usize, keys: impl Iterator<Item = &'k [u8]>) {
-        self.databases.get(database).touch(keys);
+        self.databases.get(database).prefetch(keys);
     }
 
     /// Runs a read-only command. `now_ms` is the caller's estimate of the current time on the keyspace's clock. TTLs
     /// are computed from it, because the clock itself stands still between log entries.
     pub fn read(&self, spec: &Spec, args: &[&[u8]], now_ms: u64, reply: &mut Reply) {
-        let (database, args) = split(args);
+        let (database, args) = split_prefix(args);
         let items = self.databases.get(database);
         let outcome = |reply: &mut Reply| {
             spec.check_arity(args)?;
@@ -320,15 +320,15 @@ impl Keyspace {
             } else {
                 spec
             };
-            if let Run::Read(run) = spec.run {
+            if let Handler::Read(run) = spec.handler {
                 return run(items, args, reply);
             }
             match spec.command {
                 Command::Ttl | Command::Pttl | Command::Expiretime | Command::Pexpiretime => {
-                    ends::ttl(items, spec, args, now_ms, reply)
+                    expiry::ttl(items, spec, args, now_ms, reply)
                 }
                 Command::Randomkey => {
-                    let number = self.random_keys.fetch_add(1, Ordering::Relaxed);
+                    let number = self.randomkey_counter.fetch_add(1, Ordering::Relaxed);
                     let numbers = [number, now_ms].map(u64::to_le_bytes);
                     let random = SipHasher13::new().hash(numbers.as_flattened());
                     scans::random_key(items, random, reply)
@@ -341,10 +341,10 @@ impl Keyspace {
                 }
                 Command::EvalRo => self.eval_ro(database, args, now_ms, reply),
                 Command::EvalshaRo => Err(NO_SCRIPT),
-                _ => Err(not_here(spec)),
+                _ => Err(not_a_data_command(spec)),
             }
         };
-        answer(outcome, reply);
+        run_or_reply_error(outcome, reply);
     }
 
     /// Whether a read must wait for a new log entry. Only entries advance the keyspace's time, so that time can lag
@@ -352,20 +352,22 @@ impl Keyspace {
     /// - A requested key has expired since the last entry. If the command has no keys at fixed positions, as with
     ///   `SCAN` or `XREAD`, any expired key in the database counts.
     /// - The command reports idle times (`XPENDING`, `XINFO CONSUMERS`).
-    pub fn is_due(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
-        let (database, args) = split(args);
+    pub fn read_needs_entry(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
+        let (database, args) = split_prefix(args);
         let items = self.databases.get(database);
         if matches!(spec.name, "xpending" | "xinfo|consumers") && now_ms > self.time_ms() {
             return true;
         }
-        let is_any = items.next_end_ms().is_some_and(|end_ms| end_ms <= now_ms);
+        let is_any = items
+            .next_expiry_ms()
+            .is_some_and(|expiry_ms| expiry_ms <= now_ms);
         let reads_all = spec.keys.0 == 0;
         is_any
             && (reads_all
                 || spec.keys(args).any(|key| {
-                    let item = items.at(&items.kept(key));
-                    let end_ms = item.and_then(|item| item.end_ms());
-                    end_ms.is_some_and(|end_ms| end_ms > self.time_ms() && end_ms <= now_ms)
+                    let item = items.at(&items.locate(key));
+                    let expiry_ms = item.and_then(|item| item.expiry_ms());
+                    expiry_ms.is_some_and(|end_ms| end_ms > self.time_ms() && end_ms <= now_ms)
                 }))
     }
 
@@ -373,12 +375,12 @@ impl Keyspace {
     ///
     /// Expired keys are removed only when a log entry is applied, and only a limited number per entry. So as long as
     /// the returned time is in the past, another entry is needed.
-    pub fn next_end_ms(&self) -> Option<u64> {
-        let ends = self
+    pub fn next_expiry_ms(&self) -> Option<u64> {
+        let expiries = self
             .databases
             .all()
-            .filter_map(|(_, items)| items.next_end_ms());
-        ends.min()
+            .filter_map(|(_, items)| items.next_expiry_ms());
+        expiries.min()
     }
 
     /// The number of keys, including expired ones that are not removed yet.
@@ -397,8 +399,10 @@ impl Keyspace {
     }
 
     /// Locks this member's script cache, which holds the source code of scripts that were run or loaded.
-    pub fn texts(&self) -> MutexGuard<'_, Texts> {
-        self.texts.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn script_cache(&self) -> MutexGuard<'_, ScriptCache> {
+        self.script_cache
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Locks this member's Pub/Sub subscriptions.
@@ -408,9 +412,9 @@ impl Keyspace {
 
     /// Moves the unreplicated state (script cache and subscribers) over from `before`, the keyspace that this one
     /// replaces.
-    pub fn take_unshared(&mut self, before: &mut Keyspace) {
+    pub fn take_local_state(&mut self, before: &mut Keyspace) {
         std::mem::swap(&mut self.channels, &mut before.channels);
-        std::mem::swap(&mut self.texts, &mut before.texts);
+        std::mem::swap(&mut self.script_cache, &mut before.script_cache);
     }
 
     /// Returns an immutable copy of the keyspace. This takes the same time for any number of keys, because the copy
@@ -419,27 +423,27 @@ impl Keyspace {
         Frozen::new(&self.databases, &self.tokens)
     }
 
-    /// Loads `items`, the next chunk of a snapshot. Start with a new keyspace, and pass all chunks in order.
+    /// Loads `chunk`, the next chunk of a snapshot. Start with a new keyspace, and pass all chunks in order.
     ///
     /// # Errors
     /// If the chunk is invalid. The keyspace is then incomplete and must not be used.
-    pub fn take_in(&mut self, items: &[u8]) -> Result<(), String> {
+    pub fn load_chunk(&mut self, chunk: &[u8]) -> Result<(), String> {
         self.databases
             .all_mut()
             .for_each(|items| items.changed.clear());
-        frozen::take_in(items, &mut self.databases, &mut self.tokens)
+        frozen::load_chunk(chunk, &mut self.databases, &mut self.tokens)
     }
 }
 
 /// Runs a command. If it returns an error, the error replaces everything that was written as its reply.
-fn answer(run: impl FnOnce(&mut Reply) -> Outcome, reply: &mut Reply) {
-    let start = reply.end();
+fn run_or_reply_error(run: impl FnOnce(&mut Reply) -> Outcome, reply: &mut Reply) {
+    let start = reply.position();
     if let Err(error) = run(reply) {
-        reply.take_back(start);
+        reply.truncate(start);
         reply.error(&error);
     }
 }
 
-fn not_here(spec: &Spec) -> Error {
+fn not_a_data_command(spec: &Spec) -> Error {
     Error::new(format!("ERR '{}' is no command about data", spec.name))
 }

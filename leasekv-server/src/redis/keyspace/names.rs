@@ -10,15 +10,15 @@ use crate::redis::reply::Reply;
 /// RENAMENX changes nothing.
 pub(crate) fn rename(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (old, new) = (args[1], args[2]);
-    let place = items.place(old);
-    if !place.is_taken() {
+    let position = items.locate_for_write(old);
+    if !position.is_occupied() {
         return Err(Error::constant("ERR no such key"));
     }
     let is_free = items.get(new).is_none();
     if old != new && (is_free || is(args[0], "rename")) {
-        let item = items.remove(place).expect("the key exists");
-        let place = items.place(new);
-        items.put(&place, item.renamed(new));
+        let item = items.remove(position).expect("the key exists");
+        let position = items.locate_for_write(new);
+        items.put(&position, item.renamed(new));
     }
     match is(args[0], "rename") {
         true => reply.ok(),
@@ -30,8 +30,8 @@ pub(crate) fn rename(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
 /// Runs DEL or UNLINK.
 pub(crate) fn del(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let removed = args[1..].iter().filter_map(|key| {
-        let place = items.place(key);
-        items.remove(place)
+        let position = items.locate_for_write(key);
+        items.remove(position)
     });
     reply.count(removed.count());
     Ok(())

@@ -5,11 +5,11 @@ use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use std::ops::Range;
 
-use super::arguments::{integer, is, outermost, positions, require, value};
-use super::limits::{Outcome, each};
+use super::arguments::{first_or_last, integer, is, next_value, positions, require};
+use super::limits::{Outcome, write_each};
 use super::sorted_sets;
 use crate::redis::number::float;
-use crate::redis::types::{Scored, SortedSet};
+use crate::redis::types::{ScoredMember, SortedSet};
 
 /// Whether a range selects members by rank, by score or by name.
 #[derive(Clone, Copy, PartialEq)]
@@ -33,15 +33,15 @@ impl By {
 /// One end of a range in a sorted set. For example, `Score(5.0, false)` cuts just before the members with score 5, and
 /// `Score(5.0, true)` just after them.
 #[derive(Clone, Copy)]
-enum Cut<'a> {
+enum Boundary<'a> {
     Score(f64, bool),
     Name(&'a [u8], bool),
     BelowAll,
     AboveAll,
 }
 
-impl<'a> Cut<'a> {
-    fn read(by: By, arg: &'a [u8], is_max: bool) -> Result<Cut<'a>, Error> {
+impl<'a> Boundary<'a> {
+    fn parse(by: By, arg: &'a [u8], is_max: bool) -> Result<Boundary<'a>, Error> {
         // Redis reads an empty bound as 0.
         let score = |text: &[u8]| {
             float(if text.is_empty() {
@@ -52,12 +52,12 @@ impl<'a> Cut<'a> {
             .ok_or(Error::constant("ERR min or max is not a float"))
         };
         Ok(match (by, arg) {
-            (By::Score, [b'(', rest @ ..]) => Cut::Score(score(rest)?, !is_max),
-            (By::Score, _) => Cut::Score(score(arg)?, is_max),
-            (_, [b'(', name @ ..]) => Cut::Name(name, !is_max),
-            (_, [b'[', name @ ..]) => Cut::Name(name, is_max),
-            (_, b"-") => Cut::BelowAll,
-            (_, b"+") => Cut::AboveAll,
+            (By::Score, [b'(', rest @ ..]) => Boundary::Score(score(rest)?, !is_max),
+            (By::Score, _) => Boundary::Score(score(arg)?, is_max),
+            (_, [b'(', name @ ..]) => Boundary::Name(name, !is_max),
+            (_, [b'[', name @ ..]) => Boundary::Name(name, is_max),
+            (_, b"-") => Boundary::BelowAll,
+            (_, b"+") => Boundary::AboveAll,
             _ => {
                 return Err(Error::constant(
                     "ERR min or max not valid string range item",
@@ -69,14 +69,15 @@ impl<'a> Cut<'a> {
     /// The number of members below the boundary.
     fn rank(self, set: &SortedSet) -> usize {
         match self {
-            Cut::Score(score, with_equal) => set
+            Boundary::Score(score, with_equal) => set
                 .ranked()
                 .partition_point(|it| it.score < score || with_equal && it.score == score),
-            Cut::Name(name, with_equal) => {
+            Boundary::Name(name, with_equal) => {
                 // Binary-search by rank, not with `partition_point`, so that all servers get the same result. If the
                 // scores differ, the names are not sorted, and the result depends on which elements the search
                 // examines. `partition_point` chooses those by the tree's shape, which varies between servers.
-                let is_below = |it: &Scored| *it.name < *name || with_equal && *it.name == *name;
+                let is_below =
+                    |it: &ScoredMember| *it.name < *name || with_equal && *it.name == *name;
                 let mut rest = 0..set.len();
                 while !rest.is_empty() {
                     let middle = rest.start.midpoint(rest.end);
@@ -87,8 +88,8 @@ impl<'a> Cut<'a> {
                 }
                 rest.start
             }
-            Cut::BelowAll => 0,
-            Cut::AboveAll => set.len(),
+            Boundary::BelowAll => 0,
+            Boundary::AboveAll => set.len(),
         }
     }
 }
@@ -99,11 +100,14 @@ fn ranks(items: &Items, by: By, [key, min, max]: [&[u8]; 3]) -> Result<Range<usi
         return Ok(positions(
             integer(min)?,
             integer(max)?,
-            items.view::<SortedSet>(key)?.len(),
+            items.collection_or_empty::<SortedSet>(key)?.len(),
         ));
     }
-    let (min, max) = (Cut::read(by, min, false)?, Cut::read(by, max, true)?);
-    let set = items.view(key)?;
+    let (min, max) = (
+        Boundary::parse(by, min, false)?,
+        Boundary::parse(by, max, true)?,
+    );
+    let set = items.collection_or_empty(key)?;
     let start = min.rank(&set);
     Ok(start..max.rank(&set).max(start))
 }
@@ -133,7 +137,7 @@ pub(super) struct Selection {
 
 impl Selection {
     /// Reads the arguments `key min max [option ...]` of a command.
-    fn read(items: &Items, command: &[u8], args: &[&[u8]]) -> Result<Selection, Error> {
+    fn parse(items: &Items, command: &[u8], args: &[&[u8]]) -> Result<Selection, Error> {
         let stores = is(command, "zrangestore");
         let is_general = stores || is(command, "zrange");
         let (mut by, mut is_reversed, mut with_scores) =
@@ -143,7 +147,10 @@ impl Selection {
             match &*option.to_ascii_lowercase() {
                 b"withscores" if !stores => with_scores = true,
                 b"limit" if rest.len() >= 2 => {
-                    (offset, limit) = (integer(value(&mut rest)?)?, integer(value(&mut rest)?)?)
+                    (offset, limit) = (
+                        integer(next_value(&mut rest)?)?,
+                        integer(next_value(&mut rest)?)?,
+                    )
                 }
                 b"rev" if is_general && !is_reversed => is_reversed = true,
                 b"byscore" if is_general && by == By::Rank => by = By::Score,
@@ -171,7 +178,7 @@ impl Selection {
         )?;
         let ranks = match by {
             By::Rank if is_reversed => {
-                let len = items.view::<SortedSet>(key)?.len();
+                let len = items.collection_or_empty::<SortedSet>(key)?.len();
                 len - all.end..len - all.start
             }
             By::Rank => all,
@@ -179,7 +186,7 @@ impl Selection {
                 let [offset, limit] =
                     [offset, limit].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
                 let left = all.len().saturating_sub(offset);
-                outermost(outermost(all, left, !is_reversed), limit, is_reversed)
+                first_or_last(first_or_last(all, left, !is_reversed), limit, is_reversed)
             }
         };
         Ok(Selection {
@@ -193,13 +200,13 @@ impl Selection {
         let members = set
             .ranked()
             .range(self.ranks.clone())
-            .directed(self.is_reversed);
+            .reversed_if(self.is_reversed);
         if !self.with_scores {
             reply.array(self.ranks.len());
-            return each(members, reply, |member, reply| reply.bulk(&member.name));
+            return write_each(members, reply, |member, reply| reply.bulk(&member.name));
         }
         reply.pairs(self.ranks.len());
-        each(members, reply, |member, reply| {
+        write_each(members, reply, |member, reply| {
             reply.pair();
             sorted_sets::write(member, reply);
         })
@@ -208,13 +215,18 @@ impl Selection {
 
 /// ZRANGE, ZREVRANGE, and their variants BYSCORE and BYLEX.
 pub(crate) fn zrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    Selection::read(items, args[0], &args[1..])?.write(&*items.view(args[1])?, reply)
+    Selection::parse(items, args[0], &args[1..])?
+        .write(&*items.collection_or_empty(args[1])?, reply)
 }
 
 pub(crate) fn zrangestore(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let ranks = Selection::read(items, args[0], &args[2..])?.ranks;
+    let ranks = Selection::parse(items, args[0], &args[2..])?.ranks;
     let mut result = SortedSet::default();
-    for member in items.view::<SortedSet>(args[2])?.ranked().range(ranks) {
+    for member in items
+        .collection_or_empty::<SortedSet>(args[2])?
+        .ranked()
+        .range(ranks)
+    {
         items.note_visit(&member.name);
         result.update(member.name.clone(), |_| Some(member.score));
     }

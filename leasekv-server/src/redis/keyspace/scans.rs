@@ -2,7 +2,7 @@
 
 use super::item::Item;
 use super::items::Items;
-use super::limits::{Outcome, each};
+use super::limits::{Outcome, write_each};
 use crate::redis::errors::Error;
 use crate::redis::glob::matches;
 use crate::redis::number::integer;
@@ -20,24 +20,24 @@ pub(crate) fn keys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
             "ERR KEYS looks at all keys at once, and there are more than {MAX_KEYS}: use SCAN"
         )));
     }
-    let all = items.at_cursor(0).map(|(_, item)| item);
+    let all = items.iter_from_cursor(0).map(|(_, item)| item);
     let keys = all
         .filter(|item| items.is_alive(item))
         .map(|item| item.key());
-    answer(keys.filter(|key| matches(args[1], key)).collect(), reply)
+    write_keys(keys.filter(|key| matches(args[1], key)).collect(), reply)
 }
 
-fn answer(keys: Vec<&[u8]>, reply: &mut Reply) -> Outcome {
+fn write_keys(keys: Vec<&[u8]>, reply: &mut Reply) -> Outcome {
     reply.array(keys.len());
-    each(keys, reply, |key, reply| reply.bulk(key))
+    write_each(keys, reply, |key, reply| reply.bulk(key))
 }
 
 /// Runs SCAN. The cursor is the hash of the next key, and hashes are stable and the same on all members. So a scan
 /// never misses a key that exists throughout, even if other keys come and go or the client switches to another member.
 pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let cursor = read_cursor(args[1])?;
-    let scan = Scan::read(&args[2..], true)?;
-    let (found, next) = scan.step(items.at_cursor(cursor));
+    let cursor = parse_cursor(args[1])?;
+    let scan = Scan::parse(&args[2..], true)?;
+    let (found, next) = scan.next_page(items.iter_from_cursor(cursor));
     let wanted = found.into_iter().filter(|item| {
         items.is_alive(item)
             && scan.matches(item.key())
@@ -51,10 +51,10 @@ pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
     let keys = wanted.map(|item| item.key()).collect();
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(next).as_bytes());
-    answer(keys, reply)
+    write_keys(keys, reply)
 }
 
-pub(super) fn read_cursor(arg: &[u8]) -> Result<u64, Error> {
+pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Error> {
     str::from_utf8(arg)
         .ok()
         .and_then(|cursor| cursor.parse().ok())
@@ -69,7 +69,7 @@ pub(super) struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    pub(super) fn read(options: &[&'a [u8]], has_types: bool) -> Result<Scan<'a>, Error> {
+    pub(super) fn parse(options: &[&'a [u8]], has_types: bool) -> Result<Scan<'a>, Error> {
         let mut scan = Scan {
             count: DEFAULT_SCANNED,
             pattern: None,
@@ -101,7 +101,7 @@ impl<'a> Scan<'a> {
     ///
     /// A cursor cannot point between two values with equal hashes. So they stay on one page, even if it then exceeds
     /// `count`.
-    pub(super) fn step<T>(&self, rest: impl Iterator<Item = (u64, T)>) -> (Vec<T>, u64) {
+    pub(super) fn next_page<T>(&self, rest: impl Iterator<Item = (u64, T)>) -> (Vec<T>, u64) {
         let (mut found, mut last) = (Vec::new(), None);
         for (cursor, value) in rest {
             if found.len() as i64 >= self.count.min(MAX_SCANNED) && last != Some(cursor) {
@@ -122,7 +122,9 @@ pub(crate) fn dbsize(items: &Items, _: &[&[u8]], reply: &mut Reply) -> Outcome {
 /// Runs RANDOMKEY. `random` selects the key.
 pub(crate) fn random_key(items: &Items, random: u64, reply: &mut Reply) -> Outcome {
     let start = random % u64::max(items.len() as u64, 1);
-    let mut all = items.at_number(start as usize).chain(items.at_number(0));
+    let mut all = items
+        .iter_from_index(start as usize)
+        .chain(items.iter_from_index(0));
     let found = all.find(|item| items.is_alive(item));
     reply.bulk_or_null(found.map(Item::key));
     Ok(())

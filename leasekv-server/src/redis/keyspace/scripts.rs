@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use super::Keyspace;
 use super::clock::TYPES_VERSION;
 use super::limits::Outcome;
-use super::lists::early_bytes;
-use crate::redis::database::address;
+use super::lists::legacy_bytes;
+use crate::redis::database::with_prefix;
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::script;
@@ -20,17 +20,17 @@ pub(super) const NO_SCRIPT: Error =
 
 impl Keyspace {
     pub(super) fn eval(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-        self.texts().add(args[1]);
+        self.script_cache().add(args[1]);
         let version = self.clock().version();
-        let day_ms = self.clock().day_ms();
+        let unix_ms = self.clock().unix_ms();
         let mut run = |spec: &Spec, args: &[&[u8]], reply: &mut Reply| {
             let steps = self.steps(database, spec, args);
-            let (start, visits) = (reply.end(), self.visits(database));
-            self.write(spec, &address(database, args), reply);
-            self.hide_receivers(spec, start, reply);
-            steps + self.visits(database).wrapping_sub(visits)
+            let (start, visits) = (reply.position(), self.visit_steps(database));
+            self.write(spec, &with_prefix(database, args), reply);
+            self.hide_subscriber_count(spec, start, reply);
+            steps + self.visit_steps(database).wrapping_sub(visits)
         };
-        script::eval(version, args, false, day_ms, &mut run, reply)
+        script::eval(version, args, false, unix_ms, &mut run, reply)
     }
 
     /// Runs EVAL_RO. `now_ms` estimates the current time on the keyspace's clock, for commands such as TTL and TIME.
@@ -41,19 +41,22 @@ impl Keyspace {
         now_ms: u64,
         reply: &mut Reply,
     ) -> Outcome {
-        self.texts().add(args[1]);
+        self.script_cache().add(args[1]);
         let version = self.clock().version();
-        let day_ms = self.clock().since_1970(now_ms);
+        let unix_ms = self.clock().to_unix_ms(now_ms);
         let mut run = |spec: &Spec, args: &[&[u8]], reply: &mut Reply| {
-            let visits = self.visits(database);
-            self.read(spec, &address(database, args), now_ms, reply);
-            self.steps(database, spec, args) + self.visits(database).wrapping_sub(visits)
+            let visits = self.visit_steps(database);
+            self.read(spec, &with_prefix(database, args), now_ms, reply);
+            self.steps(database, spec, args) + self.visit_steps(database).wrapping_sub(visits)
         };
-        script::eval(version, args, true, day_ms, &mut run, reply)
+        script::eval(version, args, true, unix_ms, &mut run, reply)
     }
 
-    fn visits(&self, database: usize) -> usize {
-        self.databases.get(database).visits.load(Ordering::Relaxed)
+    fn visit_steps(&self, database: usize) -> usize {
+        self.databases
+            .get(database)
+            .visit_steps
+            .load(Ordering::Relaxed)
     }
 
     /// Returns the size-dependent part of a command's cost, such as for visiting all keys or copying a long value. The
@@ -72,7 +75,7 @@ impl Keyspace {
                         Some(all @ Collection::List(list))
                             if self.clock().version() < TYPES_VERSION =>
                         {
-                            item.bytes() - all.memory() + early_bytes(list)
+                            item.bytes() - all.memory() + legacy_bytes(list)
                         }
                         Some(_) => 0,
                     })

@@ -2,14 +2,14 @@
 
 use super::arguments::count;
 use super::items::Items;
-use super::limits::{Outcome, each};
-use super::tables::{self, Tabled};
+use super::limits::{Outcome, write_each};
+use super::tables::{self, TableBacked};
 use crate::redis::errors::Error;
 use crate::redis::number::integer;
 use crate::redis::reply::Reply;
 use crate::redis::types::{Set, Slot, Text};
 
-impl Tabled for Set {
+impl TableBacked for Set {
     type Value = ();
 
     const WITH_VALUES: Option<&str> = None;
@@ -55,9 +55,9 @@ pub(crate) fn srem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 
 pub(crate) fn smove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (from, to, name) = (args[1], args[2], args[3]);
-    let source = items.find::<Set>(from)?;
+    let source = items.collection::<Set>(from)?;
     if source.is_some() {
-        items.find::<Set>(to)?;
+        items.collection::<Set>(to)?;
     }
     let is_there = source.is_some_and(|set| set.get(name).is_some());
     if is_there && from != to {
@@ -73,7 +73,7 @@ pub(crate) fn spop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         return Err(Error::SYNTAX);
     }
     let count = args.get(2).copied().map(count).transpose()?;
-    let set = items.view::<Set>(args[1])?;
+    let set = items.collection_or_empty::<Set>(args[1])?;
     let drawn: Vec<Text> = tables::sample(items, &*set, count.unwrap_or(1))
         .iter()
         .map(|it| it.name.clone())
@@ -83,7 +83,7 @@ pub(crate) fn spop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         None if drawn.is_empty() => reply.null(),
         None => {}
     }
-    each(&drawn, reply, |name, reply| reply.bulk(name))?;
+    write_each(&drawn, reply, |name, reply| reply.bulk(name))?;
     remove(items, args[1], drawn.iter().map(|name| &**name))?;
     Ok(())
 }
@@ -94,12 +94,12 @@ pub(crate) fn smismember(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Ou
 }
 
 pub(crate) fn smembers(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    write(&*items.view(args[1])?, reply)
+    write(&*items.collection_or_empty(args[1])?, reply)
 }
 
 pub(super) fn write(set: &Set, reply: &mut Reply) -> Outcome {
     reply.set(set.len());
-    each(set.members(), reply, |member, reply| {
+    write_each(set.members(), reply, |member, reply| {
         reply.bulk(&member.name)
     })
 }

@@ -6,14 +6,14 @@ use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use std::cmp::Ordering;
 
-use super::arguments::{Pops, count, is, outermost, require, timeout};
-use super::limits::{Outcome, each};
-use super::tables::Tabled;
+use super::arguments::{MpopArgs, count, first_or_last, is, require, timeout};
+use super::limits::{Outcome, write_each};
+use super::tables::TableBacked;
 use crate::redis::decimal;
 use crate::redis::number::{float, with_float_text};
-use crate::redis::types::{Scored, Slot, SortedSet, Table, Text};
+use crate::redis::types::{ScoredMember, Slot, SortedSet, Table, Text};
 
-impl Tabled for SortedSet {
+impl TableBacked for SortedSet {
     type Value = f64;
 
     const WITH_VALUES: Option<&str> = Some("withscores");
@@ -39,7 +39,7 @@ impl Tabled for SortedSet {
 }
 
 /// Appends one element of a sorted set to the reply: its name, then its score.
-pub(super) fn write(member: &Scored, reply: &mut Reply) {
+pub(super) fn write(member: &ScoredMember, reply: &mut Reply) {
     reply.bulk(&member.name);
     SortedSet::write(&member.score, false, reply);
 }
@@ -111,7 +111,7 @@ pub(crate) fn zrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 
 /// ZRANK and ZREVRANK.
 pub(crate) fn zrank(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let set = items.view::<SortedSet>(args[1])?;
+    let set = items.collection_or_empty::<SortedSet>(args[1])?;
     match set.rank(args[2]) {
         Some(rank) if is(args[0], "zrank") => reply.count(rank),
         Some(rank) => reply.count(set.len() - 1 - rank),
@@ -122,7 +122,7 @@ pub(crate) fn zrank(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome
 
 /// Pops the `count` lowest or highest members, and replies with them. Two callbacks write the RESP headers: `begin`
 /// runs once, with the number of members, and `before` runs before each member.
-fn take(
+fn pop_members(
     items: &mut Items,
     key: &[u8],
     (count, is_max): (usize, bool),
@@ -131,10 +131,10 @@ fn take(
     before: fn(&mut Reply),
 ) -> Outcome {
     items.edit(key, |set: &mut SortedSet| {
-        let ranks = outermost(0..set.len(), count, is_max);
+        let ranks = first_or_last(0..set.len(), count, is_max);
         begin(reply, ranks.len());
-        each(
-            set.ranked().range(ranks.clone()).directed(is_max),
+        write_each(
+            set.ranked().range(ranks.clone()).reversed_if(is_max),
             reply,
             |member, reply| {
                 before(reply);
@@ -151,7 +151,7 @@ fn take(
 pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let is_max = is(args[0], "zpopmax");
     match *args {
-        [_, key] => take(
+        [_, key] => pop_members(
             items,
             key,
             (1, is_max),
@@ -159,7 +159,7 @@ pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
             |reply, len| reply.array(2 * len),
             |_| {},
         ),
-        [_, key, most] => take(
+        [_, key, most] => pop_members(
             items,
             key,
             (count(most)?, is_max),
@@ -174,12 +174,12 @@ pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
 /// BZPOPMIN and BZPOPMAX.
 pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     timeout(args[args.len() - 1])?;
-    let Some(key) = items.first::<SortedSet>(&args[1..args.len() - 1])? else {
+    let Some(key) = items.first_existing::<SortedSet>(&args[1..args.len() - 1])? else {
         reply.null_array();
         return Ok(());
     };
     reply.array(3);
-    take(
+    pop_members(
         items,
         key,
         (1, is(args[0], "bzpopmax")),
@@ -191,14 +191,14 @@ pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 
 /// ZMPOP and BZMPOP.
 pub(crate) fn mpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let pops = Pops::read(args, ["min", "max"])?;
-    let Some(key) = items.first::<SortedSet>(pops.keys)? else {
+    let pops = MpopArgs::parse(args, ["min", "max"])?;
+    let Some(key) = items.first_existing::<SortedSet>(pops.keys)? else {
         reply.null_array();
         return Ok(());
     };
     reply.array(2);
     reply.bulk(key);
-    take(
+    pop_members(
         items,
         key,
         (pops.count, pops.is_at_end),

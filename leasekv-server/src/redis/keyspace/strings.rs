@@ -1,7 +1,7 @@
 //! The commands for strings, including the ones that treat strings as numbers.
 
 use super::arguments::is;
-use super::ends::{End, Unit, end_at, end_never};
+use super::expiry::{Expiry, Unit, clear_expiry, set_expiry};
 use super::item::{Item, Value};
 use super::items::Items;
 use super::limits::{MAX_VALUE_BYTES, Outcome, TOO_LONG, check_reply};
@@ -9,7 +9,7 @@ use crate::redis::decimal;
 use crate::redis::errors::Error;
 use crate::redis::number::integer;
 use crate::redis::reply::Reply;
-use crate::trie::Place;
+use crate::trie::Position;
 
 /// Returns a key's string value, or `None` if the key does not exist. Fails with `WRONGTYPE` for any other type.
 fn string(item: Option<&Item>) -> Result<Option<&[u8]>, Error> {
@@ -55,7 +55,7 @@ pub(crate) fn range<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a [u8], Er
 
 /// Runs MGET. A key whose value is not a string is treated as missing.
 pub(crate) fn mget(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let start = reply.end();
+    let start = reply.position();
     reply.array(args.len() - 1);
     for key in &args[1..] {
         reply.bulk_or_null(string(items.get(key)).unwrap_or(None));
@@ -66,28 +66,28 @@ pub(crate) fn mget(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
 
 /// The condition under which SET changes the value.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum When<'a> {
+enum Condition<'a> {
     Always,
-    New,
-    There,
+    IfAbsent,
+    IfPresent,
     /// Set the key only if it currently holds the given value.
-    Equal(&'a [u8]),
+    IfEqual(&'a [u8]),
 }
 
 /// The options of a SET request, which follow the value.
 #[derive(Debug)]
 struct Options<'a> {
-    when: When<'a>,
-    gets: bool,
-    keeps_end: bool,
-    end: Option<End<'a>>,
+    condition: Condition<'a>,
+    returns_old: bool,
+    keeps_ttl: bool,
+    expiry: Option<Expiry<'a>>,
 }
 
 const UNITS: [(&str, Unit); 4] = [
     ("ex", Unit::Seconds),
     ("px", Unit::Ms),
-    ("exat", Unit::SecondsSince1970),
-    ("pxat", Unit::MsSince1970),
+    ("exat", Unit::UnixSeconds),
+    ("pxat", Unit::UnixMs),
 ];
 
 fn unit(word: &[u8]) -> Option<Unit> {
@@ -98,33 +98,37 @@ fn unit(word: &[u8]) -> Option<Unit> {
 
 fn options<'a>(words: &[&'a [u8]]) -> Result<Options<'a>, Error> {
     let mut options = Options {
-        when: When::Always,
-        gets: false,
-        keeps_end: false,
-        end: None,
+        condition: Condition::Always,
+        returns_old: false,
+        keeps_ttl: false,
+        expiry: None,
     };
     let mut rest = words;
-    while let [word, behind @ ..] = rest {
-        rest = behind;
+    while let [word, after @ ..] = rest {
+        rest = after;
         let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
-        match (unit(word), options.when, rest) {
-            (Some(unit), _, [number, behind @ ..]) if !options.keeps_end => {
+        match (unit(word), options.condition, rest) {
+            (Some(unit), _, [number, after @ ..]) if !options.keeps_ttl => {
                 // As in Redis, `EX 5 EX 6` is valid and the last one counts, but `EX 5 PX 6` is an error.
-                if options.end.is_some_and(|end| end.unit != unit) {
+                if options.expiry.is_some_and(|end| end.unit != unit) {
                     return Err(Error::SYNTAX);
                 }
-                options.end = Some(End { unit, number });
-                rest = behind;
+                options.expiry = Some(Expiry { unit, number });
+                rest = after;
             }
             (Some(_), ..) => return Err(Error::SYNTAX),
-            (_, When::Always | When::New, _) if is("nx") => options.when = When::New,
-            (_, When::Always | When::There, _) if is("xx") => options.when = When::There,
-            (_, When::Always, [value, behind @ ..]) if is("ifeq") => {
-                options.when = When::Equal(value);
-                rest = behind;
+            (_, Condition::Always | Condition::IfAbsent, _) if is("nx") => {
+                options.condition = Condition::IfAbsent
             }
-            _ if is("get") => options.gets = true,
-            _ if is("keepttl") && options.end.is_none() => options.keeps_end = true,
+            (_, Condition::Always | Condition::IfPresent, _) if is("xx") => {
+                options.condition = Condition::IfPresent
+            }
+            (_, Condition::Always, [value, after @ ..]) if is("ifeq") => {
+                options.condition = Condition::IfEqual(value);
+                rest = after;
+            }
+            _ if is("get") => options.returns_old = true,
+            _ if is("keepttl") && options.expiry.is_none() => options.keeps_ttl = true,
             _ => return Err(Error::SYNTAX),
         }
     }
@@ -134,33 +138,33 @@ fn options<'a>(words: &[&'a [u8]]) -> Result<Options<'a>, Error> {
 pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (key, value) = (args[1], args[2]);
     if args.len() == 3 {
-        let place = items.place(key);
-        items.put(&place, Item::string(key, value, None));
+        let position = items.locate_for_write(key);
+        items.put(&position, Item::string(key, value, None));
         reply.ok();
         return Ok(());
     }
     let options = options(&args[3..])?;
-    let end_ms = match options.end {
-        Some(end) => Some(end.in_future(items.clock, "set")?),
+    let expiry_ms = match options.expiry {
+        Some(expiry) => Some(expiry.positive_ms(items.clock, "set")?),
         None => None,
     };
-    let place = items.place(key);
-    let old = items.at(&place);
-    if options.gets {
+    let position = items.locate_for_write(key);
+    let old = items.at(&position);
+    if options.returns_old {
         reply.bulk_or_null(string(old)?);
     }
-    let is_set = match options.when {
-        When::Always => true,
-        When::New => old.is_none(),
-        When::There => old.is_some(),
-        When::Equal(value) => string(old)? == Some(value),
+    let is_set = match options.condition {
+        Condition::Always => true,
+        Condition::IfAbsent => old.is_none(),
+        Condition::IfPresent => old.is_some(),
+        Condition::IfEqual(value) => string(old)? == Some(value),
     };
     if is_set {
-        let kept = old.filter(|_| options.keeps_end).and_then(Item::end_ms);
-        items.put(&place, Item::string(key, value, end_ms.or(kept)));
+        let kept = old.filter(|_| options.keeps_ttl).and_then(Item::expiry_ms);
+        items.put(&position, Item::string(key, value, expiry_ms.or(kept)));
     }
     match is_set {
-        _ if options.gets => {}
+        _ if options.returns_old => {}
         true => reply.ok(),
         false => reply.null(),
     }
@@ -173,63 +177,65 @@ pub(crate) fn setex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
         true => ("setex", Unit::Seconds),
         false => ("psetex", Unit::Ms),
     };
-    let end = End {
+    let expiry = Expiry {
         unit,
         number: args[2],
     };
-    let end_ms = end.in_future(items.clock, name)?;
-    let place = items.place(args[1]);
-    items.put(&place, Item::string(args[1], args[3], Some(end_ms)));
+    let expiry_ms = expiry.positive_ms(items.clock, name)?;
+    let position = items.locate_for_write(args[1]);
+    items.put(&position, Item::string(args[1], args[3], Some(expiry_ms)));
     reply.ok();
     Ok(())
 }
 
 pub(crate) fn setnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let place = items.place(args[1]);
-    let is_new = items.at(&place).is_none();
+    let position = items.locate_for_write(args[1]);
+    let is_new = items.at(&position).is_none();
     if is_new {
-        items.put(&place, Item::string(args[1], args[2], None));
+        items.put(&position, Item::string(args[1], args[2], None));
     }
     reply.count(is_new.into());
     Ok(())
 }
 
 pub(crate) fn getset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let place = items.place(args[1]);
-    reply.bulk_or_null(string(items.at(&place))?);
-    items.put(&place, Item::string(args[1], args[2], None));
+    let position = items.locate_for_write(args[1]);
+    reply.bulk_or_null(string(items.at(&position))?);
+    items.put(&position, Item::string(args[1], args[2], None));
     Ok(())
 }
 
 pub(crate) fn getdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let place = items.place(args[1]);
-    reply.bulk_or_null(string(items.at(&place))?);
-    items.remove(place);
+    let position = items.locate_for_write(args[1]);
+    reply.bulk_or_null(string(items.at(&position))?);
+    items.remove(position);
     Ok(())
 }
 
 /// The change that GETEX makes to the expiry time of a key.
 #[derive(Clone, Copy, Debug)]
-enum NewEnd<'a> {
+enum ExpiryChange<'a> {
     Same,
     Never,
-    At(End<'a>),
+    At(Expiry<'a>),
 }
 
-fn new_end<'a>(words: &[&'a [u8]]) -> Result<NewEnd<'a>, Error> {
-    let mut new = NewEnd::Same;
+fn expiry_change<'a>(words: &[&'a [u8]]) -> Result<ExpiryChange<'a>, Error> {
+    let mut new = ExpiryChange::Same;
     let mut rest = words;
-    while let [word, behind @ ..] = rest {
-        (new, rest) = match (new, unit(word), behind) {
-            (NewEnd::Same, Some(unit), [number, behind @ ..]) => {
-                (NewEnd::At(End { unit, number }), behind)
+    while let [word, after @ ..] = rest {
+        (new, rest) = match (new, unit(word), after) {
+            (ExpiryChange::Same, Some(unit), [number, after @ ..]) => {
+                (ExpiryChange::At(Expiry { unit, number }), after)
             }
             // As in Redis, `EX 5 EX 6` is valid and the last one counts, but `EX 5 PX 6` is an error.
-            (NewEnd::At(end), Some(unit), [number, behind @ ..]) if end.unit == unit => {
-                (NewEnd::At(End { unit, number }), behind)
+            (ExpiryChange::At(expiry), Some(unit), [number, after @ ..]) if expiry.unit == unit => {
+                (ExpiryChange::At(Expiry { unit, number }), after)
             }
-            (NewEnd::Same | NewEnd::Never, None, _) if word.eq_ignore_ascii_case(b"persist") => {
-                (NewEnd::Never, behind)
+            (ExpiryChange::Same | ExpiryChange::Never, None, _)
+                if word.eq_ignore_ascii_case(b"persist") =>
+            {
+                (ExpiryChange::Never, after)
             }
             _ => return Err(Error::SYNTAX),
         };
@@ -238,19 +244,19 @@ fn new_end<'a>(words: &[&'a [u8]]) -> Result<NewEnd<'a>, Error> {
 }
 
 pub(crate) fn getex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let new = new_end(&args[2..])?;
-    let place = items.place(args[1]);
-    let value = string(items.at(&place))?;
+    let new = expiry_change(&args[2..])?;
+    let position = items.locate_for_write(args[1]);
+    let value = string(items.at(&position))?;
     reply.bulk_or_null(value);
     match new {
         _ if value.is_none() => {}
-        NewEnd::Same => {}
-        NewEnd::Never => {
-            end_never(items, &place);
+        ExpiryChange::Same => {}
+        ExpiryChange::Never => {
+            clear_expiry(items, &position);
         }
-        NewEnd::At(end) => {
-            let end_ms = end.in_future(items.clock, "getex")?;
-            end_at(items, place, end_ms);
+        ExpiryChange::At(expiry) => {
+            let expiry_ms = expiry.positive_ms(items.clock, "getex")?;
+            set_expiry(items, position, expiry_ms);
         }
     }
     Ok(())
@@ -270,8 +276,8 @@ fn pairs<'a>(
 
 fn put_all<'a>(items: &mut Items, pairs: impl Iterator<Item = (&'a [u8], &'a [u8])>) {
     for (key, value) in pairs {
-        let place = items.place(key);
-        items.put(&place, Item::string(key, value, None));
+        let position = items.locate_for_write(key);
+        items.put(&position, Item::string(key, value, None));
     }
 }
 
@@ -292,23 +298,23 @@ pub(crate) fn msetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
 }
 
 pub(crate) fn append(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let place = items.place(args[1]);
-    let len = string(items.at(&place))?.map_or(0, <[u8]>::len);
-    overwrite(items, args[1], &place, len, args[2], reply)
+    let position = items.locate_for_write(args[1]);
+    let len = string(items.at(&position))?.map_or(0, <[u8]>::len);
+    overwrite(items, args[1], &position, len, args[2], reply)
 }
 
 pub(crate) fn setrange(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let offset = integer(args[2]).ok_or(Error::NOT_INTEGER)?;
     let offset = usize::try_from(offset);
     let offset = offset.map_err(|_| Error::constant("ERR offset is out of range"))?;
-    let place = items.place(args[1]);
-    let len = string(items.at(&place))?.map_or(0, <[u8]>::len);
+    let position = items.locate_for_write(args[1]);
+    let len = string(items.at(&position))?.map_or(0, <[u8]>::len);
     match args[3] {
         b"" => {
             reply.count(len);
             Ok(())
         }
-        new => overwrite(items, args[1], &place, offset, new, reply),
+        new => overwrite(items, args[1], &position, offset, new, reply),
     }
 }
 
@@ -317,7 +323,7 @@ pub(crate) fn setrange(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> 
 fn overwrite(
     items: &mut Items,
     key: &[u8],
-    place: &Place,
+    position: &Position,
     offset: usize,
     new: &[u8],
     reply: &mut Reply,
@@ -325,12 +331,12 @@ fn overwrite(
     if offset.saturating_add(new.len()) > MAX_VALUE_BYTES {
         return Err(TOO_LONG);
     }
-    let len = match place.is_taken() {
-        true => items.change(place, |item| item.overwrite(offset, new)),
+    let len = match position.is_occupied() {
+        true => items.change(position, |item| item.overwrite(offset, new)),
         false => {
             let mut item = Item::string(key, b"", None);
             let len = item.overwrite(offset, new);
-            items.put(place, item);
+            items.put(position, item);
             len
         }
     };
@@ -359,27 +365,27 @@ fn amount(args: &[&[u8]]) -> Result<i64, Error> {
 }
 
 fn add(items: &mut Items, key: &[u8], by: i64, reply: &mut Reply) -> Outcome {
-    let place = items.place(key);
-    let old = items.at(&place);
+    let position = items.locate_for_write(key);
+    let old = items.at(&position);
     let value = match string(old)? {
         Some(value) => integer(value).ok_or(Error::NOT_INTEGER)?,
         None => 0,
     };
     let value = value.checked_add(by);
     let value = value.ok_or(Error::constant("ERR increment or decrement would overflow"))?;
-    let end_ms = old.and_then(Item::end_ms);
+    let expiry_ms = old.and_then(Item::expiry_ms);
     let text = itoa::Buffer::new().format(value).to_owned();
-    items.put(&place, Item::string(key, text.as_bytes(), end_ms));
+    items.put(&position, Item::string(key, text.as_bytes(), expiry_ms));
     reply.integer(value);
     Ok(())
 }
 
 pub(crate) fn incrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let place = items.place(args[1]);
-    let old = items.at(&place);
+    let position = items.locate_for_write(args[1]);
+    let old = items.at(&position);
     let sum = decimal::sum(string(old)?.unwrap_or(b"0"), args[2])?;
-    let end_ms = old.and_then(Item::end_ms);
-    items.put(&place, Item::string(args[1], sum.as_bytes(), end_ms));
+    let expiry_ms = old.and_then(Item::expiry_ms);
+    items.put(&position, Item::string(args[1], sum.as_bytes(), expiry_ms));
     reply.bulk(sum.as_bytes());
     Ok(())
 }

@@ -6,19 +6,19 @@ use crate::redis::reply::Reply;
 use std::collections::BTreeMap;
 
 use super::arguments::{is, require, signed};
-use super::limits::{Outcome, each};
-use super::scans::{Scan, read_cursor};
-use crate::redis::types::{Slot, Table, Type};
+use super::limits::{Outcome, write_each};
+use super::scans::{Scan, parse_cursor};
+use crate::redis::types::{CollectionType, Slot, Table};
 use crate::rope::Element;
 
 /// The maximum number of members of a *small* collection. Redis returns the members of a small collection in a
 /// predictable order, and scans them in one call. Applications rely on both.
-const MAX_SMALL: usize = 512;
+const MAX_SMALL_LEN: usize = 512;
 /// The most members that one SRANDMEMBER, HRANDFIELD or ZRANDMEMBER can request with a negative count.
 const MAX_REPEATED: u64 = 1 << 20;
 
 /// A Redis collection that is stored in a [`Table`]: a hash, a set or a sorted set.
-pub(crate) trait Tabled: Type {
+pub(crate) trait TableBacked: CollectionType {
     type Value: Element;
 
     /// The keyword for requesting values too: WITHVALUES in HRANDFIELD, WITHSCORES in ZRANDMEMBER. Sets have none.
@@ -35,7 +35,7 @@ pub(crate) trait Tabled: Type {
     /// Returns all members. A small collection is returned in the order that Redis uses, a large one in hash order.
     fn members(&self) -> Vec<&Slot<Self::Value>> {
         let mut members: Vec<_> = self.table().slots().iter().collect();
-        if members.len() <= MAX_SMALL {
+        if members.len() <= MAX_SMALL_LEN {
             Self::sort(&mut members);
         }
         members
@@ -43,23 +43,23 @@ pub(crate) trait Tabled: Type {
 }
 
 /// HLEN, SCARD and ZCARD.
-pub(crate) fn len<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(items.view::<T>(args[1])?.table().len());
+pub(crate) fn len<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(items.collection_or_empty::<T>(args[1])?.table().len());
     Ok(())
 }
 
 /// HEXISTS and SISMEMBER.
-pub(crate) fn has<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let all = items.view::<T>(args[1])?;
-    each(&args[2..], reply, |name, reply| {
+pub(crate) fn has<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let all = items.collection_or_empty::<T>(args[1])?;
+    write_each(&args[2..], reply, |name, reply| {
         reply.count(all.table().get(name).is_some().into())
     })
 }
 
 /// HGET and ZSCORE.
-pub(crate) fn get<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let all = items.view::<T>(args[1])?;
-    each(&args[2..], reply, |name, reply| {
+pub(crate) fn get<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let all = items.collection_or_empty::<T>(args[1])?;
+    write_each(&args[2..], reply, |name, reply| {
         match all.table().get(name) {
             Some(value) => T::write(value, false, reply),
             None => reply.null(),
@@ -68,22 +68,26 @@ pub(crate) fn get<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply) -
 }
 
 /// HMGET and ZMSCORE.
-pub(crate) fn get_many<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn get_many<T: TableBacked>(
+    items: &Items,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Outcome {
     reply.array(args.len() - 2);
     get::<T>(items, args, reply)
 }
 
 /// HSCAN, SSCAN and ZSCAN.
-pub(crate) fn scan<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let cursor = read_cursor(args[2])?;
-    let all = items.view::<T>(args[1])?;
+pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let cursor = parse_cursor(args[2])?;
+    let all = items.collection_or_empty::<T>(args[1])?;
     let slots = all.table().slots();
-    let scan = Scan::read(if slots.is_empty() { &[] } else { &args[3..] }, false)?;
-    let (mut found, next) = match slots.len() <= MAX_SMALL {
+    let scan = Scan::parse(if slots.is_empty() { &[] } else { &args[3..] }, false)?;
+    let (mut found, next) = match slots.len() <= MAX_SMALL_LEN {
         true => (all.members(), 0),
         false => {
             let rest = slots.range(slots.partition_point(|slot| slot.cursor < cursor)..usize::MAX);
-            scan.step(rest.map(|slot| (slot.cursor, slot)))
+            scan.next_page(rest.map(|slot| (slot.cursor, slot)))
         }
     };
     found.iter().for_each(|slot| items.note_visit(&slot.name));
@@ -91,14 +95,14 @@ pub(crate) fn scan<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply) 
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(next).as_bytes());
     reply.array(found.len() * (1 + usize::from(T::WITH_VALUES.is_some())));
-    each(found, reply, |slot, reply| {
+    write_each(found, reply, |slot, reply| {
         reply.bulk(&slot.name);
         T::write(&slot.value, true, reply);
     })
 }
 
 /// Up to `count` different random members.
-pub(super) fn sample<'a, T: Tabled>(
+pub(super) fn sample<'a, T: TableBacked>(
     items: &Items,
     all: &'a T,
     count: usize,
@@ -109,22 +113,22 @@ pub(super) fn sample<'a, T: Tabled>(
     }
     // A partial Fisher-Yates shuffle that stores only the swapped positions.
     let mut moved = BTreeMap::new();
-    let places = (0..count).map(|first| {
+    let positions = (0..count).map(|first| {
         let drawn = first + items.random(slots.len() - first);
         moved
             .insert(drawn, *moved.get(&first).unwrap_or(&first))
             .unwrap_or(drawn)
     });
-    places.filter_map(|at| slots.get(at)).collect()
+    positions.filter_map(|at| slots.get(at)).collect()
 }
 
 /// HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
-pub(crate) fn random<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn random<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     if T::WITH_VALUES.is_none() && args.len() > 3 {
         return Err(Error::SYNTAX);
     }
     let Some(count) = args.get(2).copied().map(signed).transpose()? else {
-        let all = items.view::<T>(args[1])?;
+        let all = items.collection_or_empty::<T>(args[1])?;
         reply.bulk_or_null(sample(items, &*all, 1).first().map(|slot| &*slot.name));
         return Ok(());
     };
@@ -137,7 +141,7 @@ pub(crate) fn random<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply
         !with_values || count.abs() <= i64::MAX / 2,
         "ERR value is out of range",
     )?;
-    let all = items.view::<T>(args[1])?;
+    let all = items.collection_or_empty::<T>(args[1])?;
     let slots = all.table().slots();
     let found = match count >= 0 || slots.is_empty() {
         true => sample(items, &*all, count.unsigned_abs() as usize),
@@ -154,7 +158,7 @@ pub(crate) fn random<T: Tabled>(items: &Items, args: &[&[u8]], reply: &mut Reply
         true => reply.pairs(found.len()),
         false => reply.array(found.len()),
     }
-    each(found, reply, |slot, reply| match with_values {
+    write_each(found, reply, |slot, reply| match with_values {
         true => {
             reply.pair();
             reply.bulk(&slot.name);

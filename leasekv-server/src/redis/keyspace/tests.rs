@@ -11,7 +11,7 @@ fn run(keyspace: &mut Keyspace, line: &str) -> String {
     let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     let mut bytes = Vec::new();
     let mut reply = Reply::new(Protocol::Resp3, &mut bytes);
-    let words = split(&args).1;
+    let words = split_prefix(&args).1;
     let spec = find_write(words[0]).unwrap_or_else(|| look_up(words).expect("a command"));
     keyspace.write(spec, &args, &mut reply);
     let reply = String::from_utf8_lossy(&bytes).replace("\r\n", " ");
@@ -32,7 +32,7 @@ fn exec(commands: &[&str], watches: &[&str]) -> String {
 }
 
 /// Creates a keyspace with its clock at 1,000 s, and runs commands on it.
-fn after(lines: &[&str]) -> Keyspace {
+fn keyspace_after(lines: &[&str]) -> Keyspace {
     let mut keyspace = Keyspace::new(1);
     keyspace.set_time(1_000_000);
     for line in lines {
@@ -50,11 +50,11 @@ fn check(keyspace: &Keyspace) {
 }
 
 /// The encoded snapshot of a keyspace, in parts of up to `max_bytes`. A larger item gets a part of its own.
-fn parts(keyspace: &Keyspace, max_bytes: usize) -> Vec<Vec<u8>> {
+fn snapshot_chunks(keyspace: &Keyspace, max_bytes: usize) -> Vec<Vec<u8>> {
     let frozen = keyspace.freeze();
     let (mut parts, mut next) = (Vec::new(), 0);
-    while next < frozen.items() {
-        let (part, end) = frozen.part(next, max_bytes);
+    while next < frozen.end_number() {
+        let (part, end) = frozen.encode_chunk(next, max_bytes);
         assert!(end > next, "a part has an item at least");
         parts.push(part);
         next = end;
@@ -62,16 +62,19 @@ fn parts(keyspace: &Keyspace, max_bytes: usize) -> Vec<Vec<u8>> {
     parts
 }
 
-fn taken_in(parts: &[Vec<u8>]) -> Result<Keyspace, String> {
+fn restore(parts: &[Vec<u8>]) -> Result<Keyspace, String> {
     let mut keyspace = Keyspace::new(0);
-    parts.iter().try_for_each(|part| keyspace.take_in(part))?;
+    parts
+        .iter()
+        .try_for_each(|part| keyspace.load_chunk(part))?;
     Ok(keyspace)
 }
 
 #[test]
 fn a_key_ends_when_the_log_says_that_it_is_so_late() {
-    let mut keyspace = after(&["set a 1 ex 10", "rpush b x", "pexpire b 10001", "set c 1"]);
-    assert_eq!(keyspace.next_end_ms(), Some(1_010_000));
+    let mut keyspace =
+        keyspace_after(&["set a 1 ex 10", "rpush b x", "pexpire b 10001", "set c 1"]);
+    assert_eq!(keyspace.next_expiry_ms(), Some(1_010_000));
     keyspace.set_time(1_009_999);
     assert_eq!(run(&mut keyspace, "get a"), "$1 1");
     assert_eq!(run(&mut keyspace, "pttl a"), ":1");
@@ -81,15 +84,15 @@ fn a_key_ends_when_the_log_says_that_it_is_so_late() {
     keyspace.set_time(1_000_000);
     assert_eq!(keyspace.time_ms(), 1_010_000, "time never falls");
     keyspace.set_time(1_010_001);
-    assert_eq!((keyspace.len(), keyspace.next_end_ms()), (1, None));
+    assert_eq!((keyspace.len(), keyspace.next_expiry_ms()), (1, None));
 }
 
 #[test]
 fn a_read_has_to_wait_for_the_log_if_its_key_has_ended_since_the_last_write() {
-    let keyspace = after(&["set a 1 px 10", "set b 1", "set c 1 px 20"]);
+    let keyspace = keyspace_after(&["set a 1 px 10", "set b 1", "set c 1 px 20"]);
     let is_due = |line: &str, now_ms| {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        keyspace.is_due(look_up(&args).expect("a command"), &args, now_ms)
+        keyspace.read_needs_entry(look_up(&args).expect("a command"), &args, now_ms)
     };
     assert!(!is_due("get a", 1_000_009));
     assert!(is_due("get a", 1_000_010));
@@ -101,7 +104,7 @@ fn a_read_has_to_wait_for_the_log_if_its_key_has_ended_since_the_last_write() {
     }
     let mut packed = Vec::new();
     pack(&[b"get", b"a"], &mut packed);
-    let is_due = |now_ms| keyspace.is_due(&EXEC_READS, &[b"exec", &packed], now_ms);
+    let is_due = |now_ms| keyspace.read_needs_entry(&EXEC_READS, &[b"exec", &packed], now_ms);
     assert!(!is_due(1_000_009));
     assert!(is_due(1_000_010));
 }
@@ -110,7 +113,7 @@ fn a_read_has_to_wait_for_the_log_if_its_key_has_ended_since_the_last_write() {
 /// value.
 #[test]
 fn the_reply_to_a_transaction_counts_what_it_writes_itself() {
-    let keyspace = after(&[&format!("set a {}", "x".repeat(5_000))]);
+    let keyspace = keyspace_after(&[&format!("set a {}", "x".repeat(5_000))]);
     let long = [b'y'; 9_000];
     let expected = |commands: &[&[&[u8]]]| {
         let mut packed = Vec::new();
@@ -124,24 +127,24 @@ fn the_reply_to_a_transaction_counts_what_it_writes_itself() {
 
 #[test]
 fn many_keys_that_end_at_once_are_removed_in_steps_and_not_seen_meanwhile() {
-    let mut keyspace = after(&[]);
+    let mut keyspace = keyspace_after(&[]);
     for number in 0..2_500 {
         run(&mut keyspace, &format!("psetex {number} 5 x"));
     }
     keyspace.set_time(1_000_005);
     assert_eq!(keyspace.len(), 1_500);
-    assert_eq!(keyspace.next_end_ms(), Some(1_000_005));
+    assert_eq!(keyspace.next_expiry_ms(), Some(1_000_005));
     assert_eq!(run(&mut keyspace, "keys *"), "*0");
     keyspace.set_time(1_000_005);
     assert_eq!(run(&mut keyspace, "set a 1"), "+OK");
     assert_eq!(keyspace.len(), 499, "a write removes two");
     keyspace.set_time(1_000_005);
-    assert_eq!((keyspace.len(), keyspace.next_end_ms()), (1, None));
+    assert_eq!((keyspace.len(), keyspace.next_expiry_ms()), (1, None));
 }
 
 #[test]
 fn set_compares_only_if_asked() {
-    let mut keyspace = after(&["set a 1 ex 10", "rpush l x"]);
+    let mut keyspace = keyspace_after(&["set a 1 ex 10", "rpush l x"]);
     assert_eq!(run(&mut keyspace, "set a 2 ifeq 3"), "_");
     assert_eq!(run(&mut keyspace, "set a 2 ifeq 1 keepttl"), "+OK");
     assert_eq!(run(&mut keyspace, "set a 3 get ifeq 2"), "$1 2");
@@ -155,7 +158,7 @@ fn set_compares_only_if_asked() {
 
 #[test]
 fn a_command_runs_once_for_a_token() {
-    let mut keyspace = after(&["once t1 incr a", "once t1 incr a", "once t2 incr a"]);
+    let mut keyspace = keyspace_after(&["once t1 incr a", "once t1 incr a", "once t2 incr a"]);
     assert_eq!(run(&mut keyspace, "get a"), "$1 2");
     assert_eq!(
         run(&mut keyspace, "once t3 rpush a x"),
@@ -163,7 +166,7 @@ fn a_command_runs_once_for_a_token() {
     );
     run(&mut keyspace, "flushall");
     assert_eq!(run(&mut keyspace, "once t1 incr a"), ":1", "as before");
-    let mut keyspace = taken_in(&parts(&keyspace, 100)).expect("a keyspace");
+    let mut keyspace = restore(&snapshot_chunks(&keyspace, 100)).expect("a keyspace");
     assert_eq!(
         run(&mut keyspace, "once t2 incr a"),
         ":2",
@@ -182,7 +185,7 @@ fn a_command_runs_once_for_a_token() {
 
 #[test]
 fn null_is_repeated_in_the_protocol_of_who_asks() {
-    let mut keyspace = after(&["once t set a 1 xx"]);
+    let mut keyspace = keyspace_after(&["once t set a 1 xx"]);
     let args: [&[u8]; 6] = [b"once", b"t", b"set", b"a", b"1", b"xx"];
     let mut bytes = Vec::new();
     let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
@@ -196,7 +199,7 @@ fn a_transaction_is_run_unless_a_watched_key_has_changed() {
     const WATCH: &str = "watch a 12345678";
     let exec = exec(&["incr n"], &[WATCH]);
     let is_run = |line: &str| {
-        let mut keyspace = after(&["set a 1", "set b 1", "rpush l x", WATCH]);
+        let mut keyspace = keyspace_after(&["set a 1", "set b 1", "rpush l x", WATCH]);
         run(&mut keyspace, line);
         let reply = run(&mut keyspace, &exec);
         assert!(["*1 :1", "_"].contains(&&*reply), "{line}: {reply}");
@@ -240,7 +243,7 @@ fn a_transaction_is_run_unless_a_watched_key_has_changed() {
 fn the_end_of_a_watched_key_is_a_change_and_the_removal_of_an_ended_one_is_none() {
     const WATCH: &str = "watch a 12345678";
     let exec = exec(&["incr n"], &[WATCH]);
-    let mut keyspace = after(&["set a 1 px 5", WATCH]);
+    let mut keyspace = keyspace_after(&["set a 1 px 5", WATCH]);
     keyspace.set_time(1_000_004);
     assert_eq!(run(&mut keyspace, &exec), "*1 :1");
     run(&mut keyspace, WATCH);
@@ -249,7 +252,7 @@ fn the_end_of_a_watched_key_is_a_change_and_the_removal_of_an_ended_one_is_none(
 
     // Watch key `a` when it has expired but is still stored. To get that state, 1,100 other keys expire just before
     // `a`: one call of `set_time` removes only the first 1,000.
-    let mut keyspace = after(&[]);
+    let mut keyspace = keyspace_after(&[]);
     for number in 0..1_100 {
         run(&mut keyspace, &format!("psetex {number} 5 x"));
     }
@@ -267,7 +270,7 @@ fn the_keys_of_all_watches_count_in_all_databases() {
     let watches = ["watch a b 12345678", "#3 watch a 23456789"];
     let exec = exec(&["#5 incr n"], &watches);
     let is_run = |line: &str| {
-        let mut keyspace = after(&watches);
+        let mut keyspace = keyspace_after(&watches);
         run(&mut keyspace, line);
         run(&mut keyspace, "watch a b 34567890");
         run(&mut keyspace, &exec) != "_"
@@ -280,22 +283,22 @@ fn the_keys_of_all_watches_count_in_all_databases() {
 
 #[test]
 fn too_many_watched_keys_count_as_changed() {
-    let mut keyspace = after(&["watch a 12345678"]);
+    let mut keyspace = keyspace_after(&["watch a 12345678"]);
     let exec = exec(&["incr n"], &["watch a 12345678"]);
     for number in 1..65_536 {
         run(&mut keyspace, &format!("watch {number} 23456789"));
     }
-    assert_eq!(keyspace.freeze().items(), 1 + 65_536);
-    let mut copy = taken_in(&parts(&keyspace, 1_000)).expect("a keyspace");
+    assert_eq!(keyspace.freeze().end_number(), 1 + 65_536);
+    let mut copy = restore(&snapshot_chunks(&keyspace, 1_000)).expect("a keyspace");
     assert_eq!(run(&mut copy, &exec), "*1 :1");
     run(&mut keyspace, "watch b 23456789");
-    assert_eq!(keyspace.freeze().items(), 1 + 1);
+    assert_eq!(keyspace.freeze().end_number(), 1 + 1);
     assert_eq!(run(&mut keyspace, &exec), "_");
 }
 
 #[test]
 fn scan_sees_every_key_that_is_there_all_the_time() {
-    let mut keyspace = after(&[]);
+    let mut keyspace = keyspace_after(&[]);
     for number in 0..2_000 {
         run(&mut keyspace, &format!("set {number} x"));
     }
@@ -315,7 +318,7 @@ fn scan_sees_every_key_that_is_there_all_the_time() {
             &format!("mset new{changes} x new{changes}{changes} x"),
         );
         changes += 1;
-        keyspace = taken_in(&parts(&keyspace, 10_000)).expect("a keyspace");
+        keyspace = restore(&snapshot_chunks(&keyspace, 10_000)).expect("a keyspace");
     }
     assert!(changes > 50);
     seen.sort();
@@ -329,8 +332,8 @@ fn scan_sees_every_key_that_is_there_all_the_time() {
 
 #[test]
 fn a_frozen_copy_stays_as_it_was() {
-    let mut keyspace = after(&["set a 1", "rpush l x", "set b 1 ex 10"]);
-    let before = parts(&keyspace, 1000);
+    let mut keyspace = keyspace_after(&["set a 1", "rpush l x", "set b 1 ex 10"]);
+    let before = snapshot_chunks(&keyspace, 1000);
     let mut frozen = keyspace.freeze();
     for line in [
         "set a 2",
@@ -342,16 +345,16 @@ fn a_frozen_copy_stays_as_it_was() {
     ] {
         run(&mut keyspace, line);
     }
-    assert_eq!(frozen.part(0, 1000).0, before.concat());
-    while frozen.dismantle() {}
+    assert_eq!(frozen.encode_chunk(0, 1000).0, before.concat());
+    while frozen.free_some() {}
     assert_eq!(run(&mut keyspace, "get a"), "$1 3");
 }
 
 #[test]
 fn a_large_value_is_alone_in_its_part() {
     let large = "x".repeat(5_000);
-    let keyspace = after(&["set a 1", "set b 1", "set c 1", &format!("set d {large}")]);
-    let parts = parts(&keyspace, 1_000);
+    let keyspace = keyspace_after(&["set a 1", "set b 1", "set c 1", &format!("set d {large}")]);
+    let parts = snapshot_chunks(&keyspace, 1_000);
     let large: Vec<&Vec<u8>> = parts.iter().filter(|part| part.len() > 1_000).collect();
     assert_eq!(large.len(), 1);
     assert!(
@@ -366,7 +369,7 @@ fn what_is_wrong_with_a_snapshot_is_said() {
     let fault = |items: &[&[&[u8]]]| {
         let mut bytes = Vec::new();
         items.iter().for_each(|item| pack(item, &mut bytes));
-        taken_in(&[bytes]).expect_err("a fault")
+        restore(&[bytes]).expect_err("a fault")
     };
     let (time, key): (&[&[u8]], &[&[u8]]) = (&[b"t", &[1; 8], &[0; 8]], &[b"s", b"", b"a", b"1"]);
     assert_eq!(
@@ -395,7 +398,7 @@ fn what_is_wrong_with_a_snapshot_is_said() {
         "a key or a value of more than 16777216 bytes: \"a\""
     );
     assert!(
-        taken_in(&[vec![9]])
+        restore(&[vec![9]])
             .expect_err("a fault")
             .starts_with("no packed request: ")
     );
@@ -403,7 +406,7 @@ fn what_is_wrong_with_a_snapshot_is_said() {
 
 #[test]
 fn values_and_keys_have_limits() {
-    let mut keyspace = after(&[]);
+    let mut keyspace = keyspace_after(&[]);
     let half = "x".repeat(MAX_VALUE_BYTES / 2);
     for _ in 0..2 {
         run(&mut keyspace, &format!("append a {half}"));
@@ -456,7 +459,7 @@ fn command() -> impl Strategy<Value = String> {
 }
 
 /// Generates random commands for several databases.
-fn addressed() -> impl Strategy<Value = String> {
+fn prefixed_command() -> impl Strategy<Value = String> {
     let prefix = prop::sample::select(vec!["", "", "#1 ", "#15 "]);
     (prefix, command()).prop_map(|(prefix, line)| prefix.to_owned() + &line)
 }
@@ -467,12 +470,12 @@ proptest! {
     /// Copies a keyspace through a snapshot, and runs the same commands on the original and the copy. Both must give
     /// the same replies and end up with the same contents.
     #[test]
-    fn members_stay_alike(lines in prop::collection::vec((addressed(), 0_u64..3), 1..60), cut in 0_usize..60) {
+    fn members_stay_alike(lines in prop::collection::vec((prefixed_command(), 0_u64..3), 1..60), cut in 0_usize..60) {
         let mut keyspace = Keyspace::new(7);
         let mut other = None;
         for (number, (line, later_ms)) in lines.iter().enumerate() {
             if number == cut {
-                other = Some(taken_in(&parts(&keyspace, 50)).expect("a keyspace"));
+                other = Some(restore(&snapshot_chunks(&keyspace, 50)).expect("a keyspace"));
             }
             let time_ms = keyspace.time_ms() + later_ms;
             keyspace.set_time(time_ms);
@@ -485,7 +488,7 @@ proptest! {
             }
         }
         if let Some(other) = other {
-            prop_assert_eq!(parts(&other, 1000), parts(&keyspace, 1000));
+            prop_assert_eq!(snapshot_chunks(&other, 1000), snapshot_chunks(&keyspace, 1000));
             prop_assert_eq!(other.bytes(), keyspace.bytes());
         }
     }
@@ -510,28 +513,28 @@ proptest! {
                 prop_assert_eq!(run(&mut keyspace, &addressed(line)), run(&mut alone[*database], line), "{}", line);
             }
             prop_assert_eq!(keyspace.len(), alone.iter().map(Keyspace::len).sum::<usize>());
-            prop_assert_eq!(keyspace.next_end_ms(), alone.iter().filter_map(Keyspace::next_end_ms).min());
+            prop_assert_eq!(keyspace.next_expiry_ms(), alone.iter().filter_map(Keyspace::next_expiry_ms).min());
         }
     }
 
     /// Loading a corrupted snapshot must either fail or produce a keyspace whose invariants hold.
     #[test]
     fn no_snapshot_does_harm(changes in prop::collection::vec((0_usize..200, any::<u8>()), 1..4), end in 0_usize..400) {
-        let keyspace = after(&["once t incr a", "set b 1 ex 5", "rpush l x y", "set c 1", "#1 set b 1 ex 5", "#12 rpush m z", "watch b 12345678"]);
-        let mut bytes = parts(&keyspace, 1_000).concat();
+        let keyspace = keyspace_after(&["once t incr a", "set b 1 ex 5", "rpush l x y", "set c 1", "#1 set b 1 ex 5", "#12 rpush m z", "watch b 12345678"]);
+        let mut bytes = snapshot_chunks(&keyspace, 1_000).concat();
         for (at, byte) in changes {
             let at = at % bytes.len();
             bytes[at] = byte;
         }
         bytes.truncate(end);
-        if let Ok(mut keyspace) = taken_in(&[bytes]) {
+        if let Ok(mut keyspace) = restore(&[bytes]) {
             check(&keyspace);
             for line in ["get a", "ttl b", "expire b 10 gt", "rpush l x", "append c x", "scan 0", "once t incr a", "#1 append b x"] {
                 run(&mut keyspace, line);
                 check(&keyspace);
             }
             let args: [&[u8]; 2] = [b"get", b"b"];
-            keyspace.is_due(look_up(&args).expect("a command"), &args, u64::MAX);
+            keyspace.read_needs_entry(look_up(&args).expect("a command"), &args, u64::MAX);
         }
     }
 }
@@ -554,7 +557,7 @@ fn a_script_has_the_same_effects_on_every_member() {
          redis.call('rpush', KEYS[1], redis.call('randomkey'), redis.call('time')[1], unpack(words)) \
          redis.call('set', KEYS[1] .. math.random(100), ARGV[1], 'px', 100 + math.random(1000)) \
          return redis.call('lrange', KEYS[1], 0, -1)";
-    let [mut one, mut other] = [(); 2].map(|()| after(&["mset a 1 b 2 c 3 d 4 e 5"]));
+    let [mut one, mut other] = [(); 2].map(|()| keyspace_after(&["mset a 1 b 2 c 3 d 4 e 5"]));
     for number in 0..500 {
         let (key, arg) = (
             format!("k{}", number % 7),
@@ -577,17 +580,17 @@ fn a_script_has_the_same_effects_on_every_member() {
             &mut reply,
         );
         if number == 250 {
-            other = taken_in(&parts(&other, 1_000)).expect("a keyspace");
+            other = restore(&snapshot_chunks(&other, 1_000)).expect("a keyspace");
         }
     }
-    assert_eq!(parts(&one, 1_000), parts(&other, 1_000));
+    assert_eq!(snapshot_chunks(&one, 1_000), snapshot_chunks(&other, 1_000));
 }
 
 #[test]
 fn a_script_runs_in_transactions_and_once_for_a_token() {
-    let mut keyspace = after(&[]);
+    let mut keyspace = keyspace_after(&[]);
     let mut clock = keyspace.clock();
-    clock.switch(clock::LATEST_VERSION);
+    clock.upgrade_to(clock::LATEST_VERSION);
     keyspace.set_clock(clock);
     let script: &[&[u8]] = &[
         b"eval",
@@ -634,9 +637,9 @@ fn scripts_wait_for_the_second_version_of_the_log() {
 
 /// An empty keyspace at the given log version.
 fn of_version(version: u32) -> Keyspace {
-    let mut keyspace = after(&[]);
+    let mut keyspace = keyspace_after(&[]);
     let mut clock = keyspace.clock();
-    clock.switch(version);
+    clock.upgrade_to(version);
     keyspace.set_clock(clock);
     keyspace
 }
@@ -668,10 +671,10 @@ fn with_collections(len: usize) -> Keyspace {
 #[test]
 fn large_collections_are_split_among_the_parts_of_a_snapshot() {
     let mut first = with_collections(20_000);
-    let small = parts(&first, 1);
+    let small = snapshot_chunks(&first, 1);
     assert!(small.iter().all(|part| part.len() < 70_000));
-    assert_eq!(small.concat(), parts(&first, usize::MAX).concat());
-    let mut second = taken_in(&small).expect("a snapshot");
+    assert_eq!(small.concat(), snapshot_chunks(&first, usize::MAX).concat());
+    let mut second = restore(&small).expect("a snapshot");
     // Set the clock, as happens at the start of each log entry.
     first.set_time(1_000_001);
     second.set_time(1_000_001);
@@ -687,7 +690,7 @@ fn large_collections_are_split_among_the_parts_of_a_snapshot() {
     ] {
         assert_eq!(run(&mut first, line), run(&mut second, line), "{line}");
     }
-    assert_eq!(parts(&first, 1), parts(&second, 1));
+    assert_eq!(snapshot_chunks(&first, 1), snapshot_chunks(&second, 1));
     check(&second);
 }
 
@@ -734,12 +737,12 @@ fn a_scan_returns_each_member_that_stays_in_a_changing_set() {
 
 #[test]
 fn damaged_collections_in_a_snapshot_are_refused_or_usable() {
-    let whole = parts(&with_collections(2), usize::MAX).concat();
+    let whole = snapshot_chunks(&with_collections(2), usize::MAX).concat();
     let mut refused = 0;
     for (at, byte) in (0..whole.len()).flat_map(|at| [0, 1, 127, 255].map(|byte| (at, byte))) {
         let mut bytes = whole.clone();
         bytes[at] = byte;
-        let Ok(mut keyspace) = taken_in(&[bytes]) else {
+        let Ok(mut keyspace) = restore(&[bytes]) else {
             refused += 1;
             continue;
         };
@@ -807,7 +810,7 @@ fn a_token_keeps_no_reply_that_is_too_long_for_a_snapshot() {
     (0..3).for_each(|_| drop(run(&mut keyspace, &push)));
     assert!(run(&mut keyspace, "once t lpop l 3").len() > 36 << 20);
     assert!(run(&mut keyspace, "once t lpop l 3").contains("was run, but"));
-    assert!(parts(&keyspace, 1).concat().len() < 1_000);
+    assert!(snapshot_chunks(&keyspace, 1).concat().len() < 1_000);
 }
 
 #[test]
@@ -822,7 +825,7 @@ fn the_length_at_which_a_write_fails_is_the_same_in_both_protocols() {
             let mut bytes = Vec::new();
             let mut reply = Reply::new(protocol, &mut bytes);
             with_collections(5).write(look_up(&args).expect("a command"), &args, &mut reply);
-            reply.weight()
+            reply.approx_bytes()
         });
         assert!(second > 0 && second == third, "{line}");
     }

@@ -20,13 +20,13 @@ const TOO_LONG: &[u8] =
 const OVERHEAD_BYTES: usize = 128;
 
 #[derive(Debug, Eq, PartialEq)]
-pub(super) struct Answered {
+pub(super) struct StoredReply {
     pub(super) token: Arc<[u8]>,
-    /// The reply, in RESP3 or in the superset of it that `Reply::stored` writes.
+    /// The reply, in RESP3 or in the superset of it that `Reply::for_storage` writes.
     pub(super) reply: Box<[u8]>,
 }
 
-impl Answered {
+impl StoredReply {
     fn bytes(&self) -> usize {
         OVERHEAD_BYTES + self.token.len() + self.reply.len()
     }
@@ -35,16 +35,16 @@ impl Answered {
 #[derive(Debug, Default)]
 pub(super) struct Tokens {
     /// The tokens and replies, the oldest first.
-    all: VecDeque<Arc<Answered>>,
-    /// An index for finding a token in `all`. A token that maps to `n` is at `all[n - first]`.
+    all: VecDeque<Arc<StoredReply>>,
+    /// An index for finding a token in `all`. A token that maps to `n` is at `all[n - evicted]`.
     numbers: BTreeMap<Arc<[u8]>, u64>,
     /// The count of tokens evicted from the front of `all` so far.
-    first: u64,
+    evicted: u64,
     bytes: usize,
 }
 
 impl Tokens {
-    pub(super) fn all(&self) -> &VecDeque<Arc<Answered>> {
+    pub(super) fn all(&self) -> &VecDeque<Arc<StoredReply>> {
         &self.all
     }
 
@@ -55,12 +55,12 @@ impl Tokens {
     /// The reply to the command with this token; `None` if the token is not stored.
     pub(super) fn reply(&self, token: &[u8]) -> Option<&[u8]> {
         let number = self.numbers.get(token)?;
-        Some(&self.all[(number - self.first) as usize].reply)
+        Some(&self.all[(number - self.evicted) as usize].reply)
     }
 
     /// Adds a new token, and removes the oldest ones beyond the limits.
     pub(super) fn add(&mut self, token: &[u8], reply: &[u8]) {
-        let answered = Answered {
+        let answered = StoredReply {
             token: token.into(),
             reply: if reply.len() > MAX_REPLY_BYTES {
                 TOO_LONG
@@ -70,13 +70,13 @@ impl Tokens {
             .into(),
         };
         self.bytes += answered.bytes();
-        let number = self.first + self.all.len() as u64;
+        let number = self.evicted + self.all.len() as u64;
         let old = self.numbers.insert(answered.token.clone(), number);
         assert!(old.is_none(), "a token is run once");
         self.all.push_back(Arc::new(answered));
         while self.all.len() > MAX_TOKENS || (self.bytes > MAX_BYTES && self.all.len() > 1) {
             let oldest = self.all.pop_front().expect("there are more than one");
-            self.first += 1;
+            self.evicted += 1;
             self.bytes -= oldest.bytes();
             self.numbers.remove(&oldest.token);
         }

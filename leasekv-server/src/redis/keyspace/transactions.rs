@@ -1,7 +1,7 @@
 //! Runs the commands of a transaction.
 
-use super::answer;
 use super::limits::check_reply;
+use super::run_or_reply_error;
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::table::{Command, Spec};
@@ -14,7 +14,7 @@ pub(super) fn run(
     reply: &mut Reply,
     mut run: impl FnMut(&Spec, &[&[u8]], &mut Reply),
 ) {
-    let start = reply.end();
+    let start = reply.position();
     reply.array(commands(args).count());
     for (spec, args) in commands(args) {
         let outcome = |reply: &mut Reply| {
@@ -30,6 +30,6 @@ pub(super) fn run(
             }
             check_reply(start, reply)
         };
-        answer(outcome, reply);
+        run_or_reply_error(outcome, reply);
     }
 }

@@ -7,22 +7,22 @@ use std::time::Duration;
 
 use super::Keyspace;
 use super::arguments::timeout;
-use super::streams::reading::Reading;
-use crate::redis::database::split;
+use super::streams::reading::XreadArgs;
+use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::packed::pack;
 use crate::redis::table::{Kind, Spec};
 use crate::redis::types::{List, SortedSet};
 
 /// A key's database number and hash.
-pub type KeyMark = (usize, u64);
+pub type KeyId = (usize, u64);
 
 /// A blocking request that waits for data.
 #[derive(Debug)]
-pub struct Wait {
+pub struct BlockingRequest {
     /// The request's timeout. Zero means no timeout.
     pub timeout: Duration,
-    pub keys: Vec<KeyMark>,
+    pub keys: Vec<KeyId>,
     /// The consumer group if the command is XREADGROUP; otherwise empty.
     pub group: Vec<u8>,
     /// The encoded request, to be retried when one of `keys` changes.
@@ -39,25 +39,31 @@ fn sources<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u
 impl Keyspace {
     /// Returns the keys and the timeout of a blocking request such as `BLPOP`, or `None` if the request cannot block.
     /// Run the request before calling this.
-    pub fn wait(&self, spec: &Spec, addressed: &[&[u8]]) -> Option<Wait> {
-        let (database, args) = split(addressed);
+    pub fn blocking_request(&self, spec: &Spec, prefixed: &[&[u8]]) -> Option<BlockingRequest> {
+        let (database, args) = split_prefix(prefixed);
         let items = self.databases.get(database);
         let (mut ids, mut group) = (Vec::new(), Vec::new());
         let timeout = match spec.group {
             "stream" => {
-                let reading = Reading::read(args).ok()?;
+                let reading = XreadArgs::parse(args).ok()?;
                 // In XREAD, `$` means the stream's last ID. Resolve it now, or a retry would skip the entries that were
                 // added during the wait.
                 if spec.kind == Kind::Read {
-                    ids.extend(reading.starts(items).ok()?.iter().map(ToString::to_string));
+                    ids.extend(
+                        reading
+                            .start_ids(items)
+                            .ok()?
+                            .iter()
+                            .map(ToString::to_string),
+                    );
                 }
-                group.extend(reading.reader.unwrap_or_default().0);
+                group.extend(reading.group_and_consumer.unwrap_or_default().0);
                 reading.timeout?
             }
             _ if spec.has_movable_keys() => timeout(args[1]).ok()?,
             _ => timeout(args.last()?).ok()?,
         };
-        let mut words = addressed[..addressed.len() - ids.len()].to_vec();
+        let mut words = prefixed[..prefixed.len() - ids.len()].to_vec();
         words.extend(ids.iter().map(String::as_bytes));
         let mut request = Vec::new();
         pack(&words, &mut request);
@@ -66,7 +72,7 @@ impl Keyspace {
         let keys = sources(spec, args)
             .map(|key| (database, self.databases.get(0).hash(key)))
             .collect();
-        Some(Wait {
+        Some(BlockingRequest {
             timeout,
             keys,
             group,
@@ -74,9 +80,9 @@ impl Keyspace {
         })
     }
 
-    /// Returns a `KeyMark` (database number and hash) for each key in a request.
-    pub fn marks<'a>(&'a self, spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = KeyMark> {
-        let (database, args) = split(args);
+    /// Returns a `KeyId` (database number and hash) for each key in a request.
+    pub fn key_ids<'a>(&'a self, spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = KeyId> {
+        let (database, args) = split_prefix(args);
         spec.keys(args)
             .map(move |key| (database, self.databases.get(0).hash(key)))
     }
@@ -87,23 +93,31 @@ impl Keyspace {
     /// # Errors
     ///
     /// If the request reads a stream and would fail, for example because the consumer group was deleted.
-    pub fn supply(&self, spec: &Spec, args: &[&[u8]]) -> Result<usize, Error> {
-        let (database, args) = split(args);
+    pub fn servable_clients(&self, spec: &Spec, args: &[&[u8]]) -> Result<usize, Error> {
+        let (database, args) = split_prefix(args);
         let items = self.databases.get(database);
         Ok(match spec.group {
-            "stream" => Reading::read(args)?.supply(items)?,
+            "stream" => XreadArgs::parse(args)?.servable_clients(items)?,
             "list" => sources(spec, args)
-                .map(|key| items.view::<List>(key).map_or(0, |it| it.len()))
+                .map(|key| {
+                    items
+                        .collection_or_empty::<List>(key)
+                        .map_or(0, |it| it.len())
+                })
                 .sum(),
             _ => sources(spec, args)
-                .map(|key| items.view::<SortedSet>(key).map_or(0, |it| it.len()))
+                .map(|key| {
+                    items
+                        .collection_or_empty::<SortedSet>(key)
+                        .map_or(0, |it| it.len())
+                })
                 .sum(),
         })
     }
 
     /// Lists the keys of the collections that the latest log entry changed. A `None` item stands for all keys, as after
     /// `FLUSHDB`.
-    pub fn changed(&self) -> impl Iterator<Item = Option<KeyMark>> {
+    pub fn changed_keys(&self) -> impl Iterator<Item = Option<KeyId>> {
         self.databases.all().flat_map(|(database, items)| {
             items
                 .changed

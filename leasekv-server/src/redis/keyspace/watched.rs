@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::databases::Databases;
 use super::items::Items;
 use super::limits::Outcome;
-use crate::redis::database::split;
+use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::transaction::watches;
@@ -29,11 +29,11 @@ impl Watched {
         self.0.iter().copied()
     }
 
-    pub(super) fn add(&mut self, hash: u64, number: u64) {
+    pub(super) fn add(&mut self, hash: u64, watch_id: u64) {
         if self.0.len() >= MAX_WATCHED {
             self.0.clear();
         }
-        self.0.insert((hash, number));
+        self.0.insert((hash, watch_id));
     }
 
     /// Invalidates the watches on a key that has changed. `hash` is the key's hash.
@@ -59,29 +59,29 @@ impl Watched {
 
 /// Runs `WATCH`. The last argument is a random ID that the server has added, to tell apart watches on the same key.
 pub(super) fn watch(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let (keys, number) = keys(args).ok_or(Error::SYNTAX)?;
+    let (keys, watch_id) = keys(args).ok_or(Error::SYNTAX)?;
     for key in keys {
         // If the key has already expired, this lookup deletes it. Deleting it after the watch is added would count as a
         // change, and abort the transaction.
-        let hash = items.place(key).hash();
-        items.watched.add(hash, number);
+        let hash = items.locate_for_write(key).hash();
+        items.watched.add(hash, watch_id);
     }
     reply.ok();
     Ok(())
 }
 
 /// Removes the watches of the transaction encoded in `args`. Returns whether all its watched keys are unchanged.
-pub(super) fn end(databases: &mut Databases, args: &[&[u8]]) -> bool {
+pub(super) fn check_and_unwatch(databases: &mut Databases, args: &[&[u8]]) -> bool {
     let mut all = Vec::new();
     for args in watches(args) {
-        let (database, args) = split(&args);
-        let Some((keys, number)) = keys(args) else {
+        let (database, args) = split_prefix(&args);
+        let Some((keys, watch_id)) = keys(args) else {
             return false;
         };
         // Look up each key, so that expired keys are deleted now and count as changed.
         let items = databases.get_mut(database);
-        let hashes = keys.iter().map(|key| items.place(key).hash());
-        all.extend(hashes.map(|hash| (database, (hash, number))));
+        let hashes = keys.iter().map(|key| items.locate_for_write(key).hash());
+        all.extend(hashes.map(|hash| (database, (hash, watch_id))));
     }
     let is_there = |(database, it): &(usize, _)| databases.get(*database).watched.0.contains(it);
     let are_unchanged = all.iter().all(is_there);
@@ -93,8 +93,8 @@ pub(super) fn end(databases: &mut Databases, args: &[&[u8]]) -> bool {
 
 /// Splits a `WATCH` request from the log into its keys and the random ID that identifies the request.
 fn keys<'a, 'b>(args: &'a [&'b [u8]]) -> Option<(&'a [&'b [u8]], u64)> {
-    let [_, keys @ .., number] = args else {
+    let [_, keys @ .., watch_id] = args else {
         return None;
     };
-    Some((keys, u64::from_le_bytes((*number).try_into().ok()?)))
+    Some((keys, u64::from_le_bytes((*watch_id).try_into().ok()?)))
 }

@@ -4,8 +4,8 @@ use std::ops::Deref;
 
 use mlua::{BorrowedBytes, Error, Lua, MultiValue, Result, Table, Value};
 
+use super::error::ScriptError;
 use super::format;
-use super::thrown::Thrown;
 
 /// The arguments of a call. They are numbered from 1.
 #[derive(Debug)]
@@ -80,73 +80,73 @@ impl<'a> Arguments<'a> {
         self.values.len()
     }
 
-    /// The argument at position `number`, counted from 1; `nil` if it was not passed.
-    pub(super) fn get(&self, number: usize) -> &Value {
-        self.values.get(number - 1).unwrap_or(&Value::Nil)
+    /// The argument at `position`, counted from 1; `nil` if it was not passed.
+    pub(super) fn get(&self, position: usize) -> &Value {
+        self.values.get(position - 1).unwrap_or(&Value::Nil)
     }
 
-    pub(super) fn has(&self, number: usize) -> bool {
-        !self.get(number).is_nil()
+    pub(super) fn has(&self, position: usize) -> bool {
+        !self.get(position).is_nil()
     }
 
-    pub(super) fn text(&self, number: usize) -> Result<Text> {
-        text(self.get(number)).ok_or_else(|| self.wrong_type(number, "string"))
+    pub(super) fn text(&self, position: usize) -> Result<Text> {
+        text(self.get(position)).ok_or_else(|| self.wrong_type(position, "string"))
     }
 
-    pub(super) fn number(&self, place: usize) -> Result<f64> {
-        number(self.lua, self.get(place)).ok_or_else(|| self.wrong_type(place, "number"))
+    pub(super) fn number(&self, position: usize) -> Result<f64> {
+        number(self.lua, self.get(position)).ok_or_else(|| self.wrong_type(position, "number"))
     }
 
-    pub(super) fn integer(&self, number: usize) -> Result<i64> {
-        Ok(truncated(self.number(number)?))
+    pub(super) fn integer(&self, position: usize) -> Result<i64> {
+        Ok(truncated(self.number(position)?))
     }
 
     /// Returns an integer argument truncated to 32 bits, like a cast to `int` in Lua's C code.
-    pub(super) fn int(&self, number: usize) -> Result<i64> {
-        Ok((self.integer(number)? as i32).into())
+    pub(super) fn int(&self, position: usize) -> Result<i64> {
+        Ok((self.integer(position)? as i32).into())
     }
 
-    pub(super) fn int_or(&self, number: usize, default: i64) -> Result<i64> {
-        match self.has(number) {
-            true => self.int(number),
+    pub(super) fn int_or(&self, position: usize, default: i64) -> Result<i64> {
+        match self.has(position) {
+            true => self.int(position),
             false => Ok(default),
         }
     }
 
-    pub(super) fn integer_or(&self, number: usize, default: i64) -> Result<i64> {
-        match self.has(number) {
-            true => self.integer(number),
+    pub(super) fn integer_or(&self, position: usize, default: i64) -> Result<i64> {
+        match self.has(position) {
+            true => self.integer(position),
             false => Ok(default),
         }
     }
 
-    pub(super) fn table(&self, number: usize) -> Result<&Table> {
-        let table = self.get(number).as_table();
-        table.ok_or_else(|| self.wrong_type(number, "table"))
+    pub(super) fn table(&self, position: usize) -> Result<&Table> {
+        let table = self.get(position).as_table();
+        table.ok_or_else(|| self.wrong_type(position, "table"))
     }
 
-    fn wrong_type(&self, number: usize, wanted: &str) -> Error {
-        let found = self.values.get(number - 1).map_or("no value", type_name);
-        self.wrong(number, &format!("{wanted} expected, got {found}"))
+    fn wrong_type(&self, position: usize, wanted: &str) -> Error {
+        let found = self.values.get(position - 1).map_or("no value", type_name);
+        self.bad_argument(position, &format!("{wanted} expected, got {found}"))
     }
 
     /// Creates the error for an invalid argument. As in Lua, the argument's number in the message does not count the
     /// `self` of a method call.
-    pub(super) fn wrong(&self, number: usize, problem: &str) -> Error {
+    pub(super) fn bad_argument(&self, position: usize, problem: &str) -> Error {
         let name = self.name;
         let is_method = self
             .lua
             .inspect_stack(0, |frame| frame.names().name_what == Some("method"));
-        let text = match (is_method == Some(true), number) {
+        let text = match (is_method == Some(true), position) {
             (true, 1) => format!("calling '{name}' on bad self ({problem})"),
-            (true, _) => format!("bad argument #{} to '{name}' ({problem})", number - 1),
-            (false, _) => format!("bad argument #{number} to '{name}' ({problem})"),
+            (true, _) => format!("bad argument #{} to '{name}' ({problem})", position - 1),
+            (false, _) => format!("bad argument #{position} to '{name}' ({problem})"),
         };
-        self.fail(&text)
+        self.error(&text)
     }
 
     /// Creates an error that points to the current line of the script.
-    pub(super) fn fail(&self, text: &str) -> Error {
-        Thrown::here(self.lua, text).into()
+    pub(super) fn error(&self, text: &str) -> Error {
+        ScriptError::at_current_line(self.lua, text).into()
     }
 }

@@ -15,7 +15,7 @@
 
 use std::cell::Cell;
 
-use super::thrown::Thrown;
+use super::error::ScriptError;
 
 /// How much work a Lua script may do before it is stopped. For scale, one Lua instruction normally costs 8.
 pub const MAX_STEPS: usize = 2_000_000;
@@ -32,7 +32,7 @@ pub const INSTRUCTION_STEPS: usize = 8;
 /// comparing long strings is slow. At twice this length, each instruction counts triple, and so on.
 pub const LONG_BYTES: usize = 16 << 10;
 /// Lua instructions are charged to the budget in batches of this size.
-pub(super) const COUNTED_TOGETHER: u32 = 1_000;
+pub(super) const INSTRUCTIONS_PER_BATCH: u32 = 1_000;
 /// The base cost of calling a library function, charged to the script's work budget.
 pub(super) const CALL_STEPS: usize = 20;
 
@@ -48,53 +48,53 @@ pub(super) struct Budget {
     /// The size in bytes of the longest string that the script has created or received so far.
     longest: Cell<usize>,
     /// The number of Lua instructions run so far, in thousands.
-    counts: Cell<u32>,
+    batches: Cell<u32>,
 }
 
 impl Budget {
     /// Resets the budget for a new script.
-    pub(super) fn begin(&self) {
+    pub(super) fn reset(&self) {
         self.spent.set(0);
         self.earned.set(0);
         self.credit.set(0);
         self.longest.set(0);
-        self.counts.set(0);
+        self.batches.set(0);
     }
 
-    /// The number of instructions run so far, rounded down to a multiple of [`COUNTED_TOGETHER`].
+    /// The number of instructions run so far, rounded down to a multiple of [`INSTRUCTIONS_PER_BATCH`].
     pub(super) fn instructions(&self) -> u32 {
-        self.counts.get() * COUNTED_TOGETHER
+        self.batches.get() * INSTRUCTIONS_PER_BATCH
     }
 
-    /// Charges the last [`COUNTED_TOGETHER`] Lua instructions to the script's work budget.
-    pub(super) fn count_instructions(&self) -> Result<(), Thrown> {
-        self.counts.set(self.counts.get() + 1);
+    /// Charges the last [`INSTRUCTIONS_PER_BATCH`] Lua instructions to the script's work budget.
+    pub(super) fn count_instructions(&self) -> Result<(), ScriptError> {
+        self.batches.set(self.batches.get() + 1);
         let factor = 1 + self.longest.get() / LONG_BYTES;
-        let steps = COUNTED_TOGETHER as usize * INSTRUCTION_STEPS * factor;
+        let steps = INSTRUCTIONS_PER_BATCH as usize * INSTRUCTION_STEPS * factor;
         let covered = steps.min(self.credit.get());
         self.credit.update(|credit| credit - covered);
         self.spend(steps - covered)
     }
 
     /// Extends the script's work budget. Called for each Redis command that the script runs.
-    pub(super) fn earn(&self) {
+    pub(super) fn earn_credit(&self) {
         let more = CREDIT_PER_COMMAND.min(MAX_CREDIT - self.earned.get());
         self.earned.update(|earned| earned + more);
         self.credit.update(|credit| credit + more);
     }
 
     /// Deducts `steps` from the script's work budget. Once the budget is used up, this and all later calls fail.
-    pub(super) fn spend(&self, steps: usize) -> Result<(), Thrown> {
+    pub(super) fn spend(&self, steps: usize) -> Result<(), ScriptError> {
         let spent = self.spent.get().saturating_add(steps);
         self.spent.set(spent);
         match spent > MAX_STEPS {
-            true => Err(Thrown::Spent),
+            true => Err(ScriptError::BudgetExhausted),
             false => Ok(()),
         }
     }
 
     /// Charges a new string to the script's work budget. Must be called before the string is allocated.
-    pub(super) fn make(&self, bytes: usize) -> Result<(), Thrown> {
+    pub(super) fn spend_on_string(&self, bytes: usize) -> Result<(), ScriptError> {
         self.longest.set(self.longest.get().max(bytes));
         self.spend(bytes / BYTES_PER_STEP)
     }

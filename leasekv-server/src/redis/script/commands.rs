@@ -4,14 +4,14 @@ use mlua::{IntoLuaMulti, MultiValue, Result, Table, Value};
 
 use super::arguments::{Arguments, Text, number, text, truncated};
 use super::budget::BYTES_PER_STEP;
+use super::error::ScriptError;
 use super::format;
 use super::library::{Function, Host};
 use super::replies::{error_table, status_table, to_lua};
 use super::sha1;
-use super::thrown::Thrown;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::clock::TYPES_VERSION;
-use crate::redis::keyspace::streams::reading::Reading;
+use crate::redis::keyspace::streams::reading::XreadArgs;
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::table::{Command, Kind, Spec, find, look_up};
 
@@ -22,15 +22,15 @@ const COMMAND_STEPS: usize = 50;
 
 /// Runs a Redis command for a script, and writes its reply. Returns any extra cost to charge to the script's budget,
 /// for example for scanning keys.
-pub type Run<'a> = dyn FnMut(&Spec, &[&[u8]], &mut Reply<'_>) -> usize + 'a;
+pub type RunCommand<'a> = dyn FnMut(&Spec, &[&[u8]], &mut Reply<'_>) -> usize + 'a;
 
 /// The context in which `redis.call` runs a script's commands.
-pub(super) struct Commands<'a> {
-    pub(super) run: &'a mut Run<'a>,
+pub(super) struct CallContext<'a> {
+    pub(super) run: &'a mut RunCommand<'a>,
     /// Whether writes are refused.
     pub(super) is_readonly: bool,
     /// The Unix time that the script sees, in milliseconds. For a script in the log, it is the same on all members.
-    pub(super) day_ms: u64,
+    pub(super) unix_ms: u64,
 }
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
@@ -54,7 +54,7 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
         }
         // As in Redis, an argument that cannot be converted to a string is hashed as the empty string.
         let text = text(args.get(1)).unwrap_or(Text::Own(Vec::new()));
-        host.budget.make(4 * text.len())?;
+        host.budget.spend_on_string(4 * text.len())?;
         sha1(&text).into_lua_multi(args.lua)
     }),
     ("status_reply", |args, _| {
@@ -87,7 +87,7 @@ pub(super) fn add_constants(to: &Table) -> Result<()> {
 }
 
 fn raise<T>(text: &str) -> Result<T> {
-    Err(Thrown::Reply(text.as_bytes().to_vec()).into())
+    Err(ScriptError::Reply(text.as_bytes().to_vec()).into())
 }
 
 fn wrong_arguments(args: &Arguments) -> Result<Table> {
@@ -159,7 +159,10 @@ fn set_protocol(args: &Arguments, host: &Host) -> Result<MultiValue> {
 }
 
 /// Looks up the command that a script calls. Fails if the call is invalid, or not allowed for this script.
-fn refusal(args: &[&[u8]], is_readonly: bool) -> std::result::Result<&'static Spec, &'static str> {
+fn allowed_command(
+    args: &[&[u8]],
+    is_readonly: bool,
+) -> std::result::Result<&'static Spec, &'static str> {
     let spec = look_up(args).map_err(|_| {
         let has_subcommand = args.len() > 1 && find(args[0]).is_some_and(|it| it.arity == -2);
         match find(args[0]) {
@@ -186,7 +189,7 @@ fn refusal(args: &[&[u8]], is_readonly: bool) -> std::result::Result<&'static Sp
 
 /// Whether a command is XREAD or XREADGROUP with the option BLOCK.
 fn has_block_option(spec: &Spec, words: &[&[u8]]) -> bool {
-    spec.may_block() && Reading::read(words).is_ok_and(|reading| reading.timeout.is_some())
+    spec.may_block() && XreadArgs::parse(words).is_ok_and(|reading| reading.timeout.is_some())
 }
 
 /// Converts the Lua arguments of `redis.call` to strings.
@@ -194,7 +197,7 @@ fn words(args: &Arguments) -> std::result::Result<Vec<Text>, &'static str> {
     if args.count() == 0 {
         return Err("ERR Please specify at least one argument for this redis lib call");
     }
-    let word = |place| match args.get(place) {
+    let word = |position| match args.get(position) {
         value @ (Value::Integer(_) | Value::Number(_)) => {
             let number = number(args.lua, value)?;
             Some(Text::Own(format::general(number, 17)))
@@ -205,7 +208,7 @@ fn words(args: &Arguments) -> std::result::Result<Vec<Text>, &'static str> {
     words.ok_or("ERR Lua redis lib command arguments must be strings or integers")
 }
 
-impl Commands<'_> {
+impl CallContext<'_> {
     /// Runs `redis.call`, which raises errors, or `redis.pcall`, which returns them.
     pub(super) fn call(
         &mut self,
@@ -224,12 +227,12 @@ impl Commands<'_> {
         let bytes: usize = words.iter().map(|word| word.len()).sum();
         match host.version >= TYPES_VERSION {
             true => {
-                host.budget.earn();
+                host.budget.earn_credit();
                 host.budget.spend(bytes / BYTES_PER_STEP)?;
             }
             // This script comes from a log entry in an older format. Charge its execution budget by the old rule, so
             // that replaying the entry gives the original result.
-            false => host.budget.make(bytes)?,
+            false => host.budget.spend_on_string(bytes)?,
         }
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
         let mut reply = Vec::new();
@@ -241,7 +244,7 @@ impl Commands<'_> {
         match reply.strip_prefix(b"-") {
             Some(error) if raises => {
                 let text = error.strip_suffix(b"\r\n").unwrap_or(error);
-                Err(Thrown::Reply(text.to_vec()).into())
+                Err(ScriptError::Reply(text.to_vec()).into())
             }
             _ => to_lua(args.lua, &mut &reply[..], &host.budget, host.version)?
                 .into_lua_multi(args.lua),
@@ -249,7 +252,7 @@ impl Commands<'_> {
     }
 
     fn answer(&mut self, words: &[&[u8]], host: &Host, reply: &mut Reply<'_>) -> Result<()> {
-        match refusal(words, self.is_readonly) {
+        match allowed_command(words, self.is_readonly) {
             Err(problem) => reply.error(&Error::constant(problem)),
             Ok(spec) if has_block_option(spec, words) => {
                 let problem = b" command is not allowed with BLOCK option from scripts";
@@ -263,8 +266,8 @@ impl Commands<'_> {
                 )),
                 (Command::Time, _) => {
                     reply.array(2);
-                    reply.bulk((self.day_ms / 1000).to_string().as_bytes());
-                    reply.bulk((self.day_ms % 1000 * 1000).to_string().as_bytes());
+                    reply.bulk((self.unix_ms / 1000).to_string().as_bytes());
+                    reply.bulk((self.unix_ms % 1000 * 1000).to_string().as_bytes());
                 }
                 _ => host.budget.spend((self.run)(spec, words, reply))?,
             },

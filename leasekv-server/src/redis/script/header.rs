@@ -17,21 +17,21 @@ const FLAGS: [&str; 5] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Flags {
     /// Whether the script is allowed to write. Only the flag `no-writes` forbids it.
-    pub(super) writes: bool,
+    pub(super) allows_writes: bool,
     /// Whether the script declares that it may write, by having a `#!lua` line without `no-writes`. `EVAL_RO` refuses
     /// such a script.
-    pub(super) may_write: bool,
+    pub(super) declares_writes: bool,
 }
 
 /// Parses a script's `#!` line. Returns the flags, and the script with that line left empty.
 ///
 /// # Errors
 /// If the line is invalid. The error messages match those of Redis.
-pub(super) fn read(text: &[u8]) -> Result<(Flags, Cow<'_, [u8]>), Error> {
+pub(super) fn parse(text: &[u8]) -> Result<(Flags, Cow<'_, [u8]>), Error> {
     if !text.starts_with(b"#!") {
         let flags = Flags {
-            writes: true,
-            may_write: false,
+            allows_writes: true,
+            declares_writes: false,
         };
         return Ok((flags, Cow::Borrowed(text)));
     }
@@ -45,7 +45,7 @@ pub(super) fn read(text: &[u8]) -> Result<(Flags, Cow<'_, [u8]>), Error> {
             "ERR Unexpected engine in script shebang: {engine}"
         )));
     }
-    let mut writes = true;
+    let mut allows_writes = true;
     for word in words {
         let Some(flags) = word.strip_prefix("flags=") else {
             return Err(Error::new(format!(
@@ -58,12 +58,12 @@ pub(super) fn read(text: &[u8]) -> Result<(Flags, Cow<'_, [u8]>), Error> {
                     "ERR Unexpected flag in script shebang: {flag}"
                 )));
             }
-            writes &= flag != "no-writes";
+            allows_writes &= flag != "no-writes";
         }
     }
     let flags = Flags {
-        writes,
-        may_write: writes,
+        allows_writes,
+        declares_writes: allows_writes,
     };
     Ok((flags, Cow::Borrowed(&text[end..])))
 }

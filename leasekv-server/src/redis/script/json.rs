@@ -6,7 +6,7 @@ use super::arguments::{Arguments, type_name};
 use super::budget::Budget;
 use super::format;
 use super::library::{Function, Host};
-use super::strings::made;
+use super::strings::return_string;
 
 /// The maximum nesting depth when encoding or decoding JSON.
 const MAX_DEPTH: usize = 1000;
@@ -45,14 +45,19 @@ impl Default for Settings {
     }
 }
 
-/// Updates `setting` from the optional argument at position `place`. Fails if the value is outside `range`.
-fn change(args: &Arguments, place: usize, range: (i64, i64), setting: &mut usize) -> Result<()> {
+/// Updates `setting` from the optional argument at `position`. Fails if the value is outside `range`.
+fn update_setting(
+    args: &Arguments,
+    position: usize,
+    range: (i64, i64),
+    setting: &mut usize,
+) -> Result<()> {
     let (low, high) = range;
-    let number = args.int_or(place, *setting as i64)?;
+    let number = args.int_or(position, *setting as i64)?;
     if !(low..=high).contains(&number) {
         let problem = format!("expected integer between {low} and {high}");
         // As in Redis, the error message blames argument 1, whichever argument is wrong.
-        return Err(args.wrong(1, &problem));
+        return Err(args.bad_argument(1, &problem));
     }
     *setting = number as usize;
     Ok(())
@@ -60,7 +65,7 @@ fn change(args: &Arguments, place: usize, range: (i64, i64), setting: &mut usize
 
 fn check_count(args: &Arguments, most: usize) -> Result<()> {
     match args.count() > most {
-        true => Err(args.wrong(most + 1, "found too many arguments")),
+        true => Err(args.bad_argument(most + 1, "found too many arguments")),
         false => Ok(()),
     }
 }
@@ -69,7 +74,7 @@ fn check_count(args: &Arguments, most: usize) -> Result<()> {
 fn set_precision(args: &Arguments, host: &Host) -> Result<MultiValue> {
     check_count(args, 1)?;
     let mut settings = host.json.get();
-    change(args, 1, (1, 14), &mut settings.precision)?;
+    update_setting(args, 1, (1, 14), &mut settings.precision)?;
     host.json.set(settings);
     settings.precision.into_lua_multi(args.lua)
 }
@@ -83,12 +88,12 @@ fn set_sparse(args: &Arguments, host: &Host) -> Result<MultiValue> {
         Value::Boolean(converts) => settings.converts_sparse = *converts,
         _ => {
             let option = String::from_utf8_lossy(&args.text(1)?).into_owned();
-            return Err(args.wrong(1, &format!("invalid option '{option}'")));
+            return Err(args.bad_argument(1, &format!("invalid option '{option}'")));
         }
     }
     let range = (0, i32::MAX.into());
-    change(args, 2, range, &mut settings.sparse_ratio)?;
-    change(args, 3, range, &mut settings.safe_len)?;
+    update_setting(args, 2, range, &mut settings.sparse_ratio)?;
+    update_setting(args, 3, range, &mut settings.safe_len)?;
     host.json.set(settings);
     let Settings {
         converts_sparse,
@@ -101,11 +106,11 @@ fn set_sparse(args: &Arguments, host: &Host) -> Result<MultiValue> {
 
 fn encode(args: &Arguments, host: &Host) -> Result<MultiValue> {
     if args.count() != 1 {
-        return Err(args.wrong(1, "expected 1 argument"));
+        return Err(args.bad_argument(1, "expected 1 argument"));
     }
     let mut text = Vec::new();
     write(args, host, args.get(1), 0, &mut text)?;
-    made(args, host, &text)
+    return_string(args, host, &text)
 }
 
 fn write(
@@ -133,18 +138,18 @@ fn write(
         }
         Value::String(text) => {
             let text = text.as_bytes();
-            host.budget.make(text.len())?;
+            host.budget.spend_on_string(text.len())?;
             write_text(&text, to);
             return Ok(());
         }
         Value::Table(table) => return write_table(args, host, table, depth + 1, to),
         other => {
             let kind = type_name(other);
-            return Err(args.fail(&format!("Cannot serialise {kind}: type not supported")));
+            return Err(args.error(&format!("Cannot serialise {kind}: type not supported")));
         }
     };
     if !number.is_finite() {
-        return Err(args.fail("Cannot serialise number: must not be NaN or Inf"));
+        return Err(args.error("Cannot serialise number: must not be NaN or Inf"));
     }
     to.extend(format::general(number, host.json.get().precision));
     Ok(())
@@ -159,16 +164,16 @@ fn write_table(
 ) -> Result<()> {
     if depth > MAX_DEPTH {
         let text = format!("Cannot serialise, excessive depth ({depth})");
-        return Err(args.fail(&text));
+        return Err(args.error(&text));
     }
     let len = array_len(args, host, table)?;
     if len > 0 {
         to.push(b'[');
-        for place in 1..=len {
-            if place > 1 {
+        for index in 1..=len {
+            if index > 1 {
                 to.push(b',');
             }
-            let value: Value = table.raw_get(place)?;
+            let value: Value = table.raw_get(index)?;
             write(args, host, &value, depth, to)?;
         }
         to.push(b']');
@@ -185,7 +190,7 @@ fn write_table(
         match &key {
             Value::String(text) => {
                 let text = text.as_bytes();
-                host.budget.make(text.len())?;
+                host.budget.spend_on_string(text.len())?;
                 write_text(&text, to);
             }
             Value::Integer(_) | Value::Number(_) => {
@@ -195,7 +200,7 @@ fn write_table(
             }
             _ => {
                 let kind = type_name(&key);
-                return Err(args.fail(&format!(
+                return Err(args.error(&format!(
                     "Cannot serialise {kind}: table key must be a number or string"
                 )));
             }
@@ -213,7 +218,7 @@ fn array_len(args: &Arguments, host: &Host, table: &Table) -> Result<usize> {
     for pair in table.pairs::<Value, Value>() {
         host.budget.spend(VALUE_STEPS)?;
         match pair?.0 {
-            Value::Integer(place @ 1..) => len = len.max(place as usize),
+            Value::Integer(index @ 1..) => len = len.max(index as usize),
             _ => return Ok(0),
         }
         count += 1;
@@ -222,7 +227,7 @@ fn array_len(args: &Arguments, host: &Host, table: &Table) -> Result<usize> {
     let ratio = settings.sparse_ratio;
     match ratio > 0 && len > ratio.saturating_mul(count) && len > settings.safe_len {
         true if settings.converts_sparse => Ok(0),
-        true => Err(args.fail("Cannot serialise table: excessively sparse array")),
+        true => Err(args.error("Cannot serialise table: excessively sparse array")),
         false => Ok(len),
     }
 }
@@ -246,12 +251,12 @@ fn write_text(text: &[u8], to: &mut Vec<u8>) {
 
 fn decode(args: &Arguments, host: &Host) -> Result<MultiValue> {
     if args.count() != 1 {
-        return Err(args.wrong(1, "expected 1 argument"));
+        return Err(args.bad_argument(1, "expected 1 argument"));
     }
     let text = args.text(1)?;
-    host.budget.make(text.len())?;
+    host.budget.spend_on_string(text.len())?;
     if let [0, ..] | [_, 0, ..] = *text {
-        return Err(args.fail("JSON parser does not support UTF-16 or UTF-32"));
+        return Err(args.error("JSON parser does not support UTF-16 or UTF-32"));
     }
     let mut reader = Reader {
         lua: args.lua,
@@ -265,19 +270,19 @@ fn decode(args: &Arguments, host: &Host) -> Result<MultiValue> {
         let (end, at) = reader.next();
         match end {
             Token::End => Ok(value),
-            other => Err(Problem::unexpected("the end", &other, at)),
+            other => Err(DecodeError::unexpected("the end", &other, at)),
         }
     });
     match value {
         Ok(value) => value.into_lua_multi(args.lua),
-        Err(Problem::Text(text)) => Err(args.fail(&text)),
-        Err(Problem::Other(error)) => Err(error),
+        Err(DecodeError::Text(text)) => Err(args.error(&text)),
+        Err(DecodeError::Other(error)) => Err(error),
     }
 }
 
 #[derive(Debug)]
 enum Token {
-    Mark(u8),
+    Punctuation(u8),
     Text(Vec<u8>),
     Number(f64),
     Boolean(bool),
@@ -291,12 +296,12 @@ impl Token {
     /// The name of the token in error messages.
     fn name(&self) -> &'static str {
         match self {
-            Token::Mark(b'{') => "T_OBJ_BEGIN",
-            Token::Mark(b'}') => "T_OBJ_END",
-            Token::Mark(b'[') => "T_ARR_BEGIN",
-            Token::Mark(b']') => "T_ARR_END",
-            Token::Mark(b':') => "T_COLON",
-            Token::Mark(_) => "T_COMMA",
+            Token::Punctuation(b'{') => "T_OBJ_BEGIN",
+            Token::Punctuation(b'}') => "T_OBJ_END",
+            Token::Punctuation(b'[') => "T_ARR_BEGIN",
+            Token::Punctuation(b']') => "T_ARR_END",
+            Token::Punctuation(b':') => "T_COLON",
+            Token::Punctuation(_) => "T_COMMA",
             Token::Text(_) => "T_STRING",
             Token::Number(_) => "T_NUMBER",
             Token::Boolean(_) => "T_BOOLEAN",
@@ -307,23 +312,23 @@ impl Token {
     }
 }
 
-enum Problem {
+enum DecodeError {
     Text(String),
     Other(mlua::Error),
 }
 
-impl Problem {
-    fn unexpected(wanted: &str, found: &Token, at: usize) -> Problem {
-        let (found, place) = (found.name(), at + 1);
-        Problem::Text(format!(
-            "Expected {wanted} but found {found} at character {place}"
+impl DecodeError {
+    fn unexpected(wanted: &str, found: &Token, at: usize) -> DecodeError {
+        let (found, position) = (found.name(), at + 1);
+        DecodeError::Text(format!(
+            "Expected {wanted} but found {found} at character {position}"
         ))
     }
 }
 
-impl<E: Into<mlua::Error>> From<E> for Problem {
-    fn from(error: E) -> Problem {
-        Problem::Other(error.into())
+impl<E: Into<mlua::Error>> From<E> for DecodeError {
+    fn from(error: E) -> DecodeError {
+        DecodeError::Other(error.into())
     }
 }
 
@@ -347,7 +352,7 @@ impl Reader<'_> {
             [] => Token::End,
             [mark @ (b'{' | b'}' | b'[' | b']' | b':' | b','), ..] => {
                 self.at += 1;
-                Token::Mark(*mark)
+                Token::Punctuation(*mark)
             }
             [b'"', ..] => return self.string(start),
             [b'-' | b'0'..=b'9', ..] => self.number(),
@@ -392,9 +397,9 @@ impl Reader<'_> {
         }
         if matches!(rest.get(end), Some(b'e' | b'E')) {
             let sign = usize::from(matches!(rest.get(end + 1), Some(b'+' | b'-')));
-            let behind = digits(end + 1 + sign);
-            if behind > end + 1 + sign {
-                end = behind;
+            let after = digits(end + 1 + sign);
+            if after > end + 1 + sign {
+                end = after;
             }
         }
         let number = str::from_utf8(&rest[..end]).ok();
@@ -446,19 +451,19 @@ impl Reader<'_> {
         }
     }
 
-    fn value(&mut self, (token, at): (Token, usize)) -> std::result::Result<Value, Problem> {
+    fn value(&mut self, (token, at): (Token, usize)) -> std::result::Result<Value, DecodeError> {
         self.budget.spend(VALUE_STEPS)?;
         match token {
             Token::Text(text) => Ok(Value::String(self.lua.create_string(text)?)),
             Token::Number(number) => Ok(Value::Number(number)),
             Token::Boolean(value) => Ok(Value::Boolean(value)),
             Token::Null => Ok(Value::NULL),
-            Token::Mark(begin @ (b'{' | b'[')) => {
+            Token::Punctuation(begin @ (b'{' | b'[')) => {
                 self.depth += 1;
                 if self.depth > MAX_DEPTH {
-                    let (depth, place) = (self.depth, at + 1);
-                    return Err(Problem::Text(format!(
-                        "Found too many nested data structures ({depth}) at character {place}"
+                    let (depth, position) = (self.depth, at + 1);
+                    return Err(DecodeError::Text(format!(
+                        "Found too many nested data structures ({depth}) at character {position}"
                     )));
                 }
                 let table = self.lua.create_table()?;
@@ -469,48 +474,64 @@ impl Reader<'_> {
                 self.depth -= 1;
                 Ok(Value::Table(table))
             }
-            other => Err(Problem::unexpected("value", &other, at)),
+            other => Err(DecodeError::unexpected("value", &other, at)),
         }
     }
 
-    fn object(&mut self, table: &Table) -> std::result::Result<(), Problem> {
+    fn object(&mut self, table: &Table) -> std::result::Result<(), DecodeError> {
         let mut next = self.next();
-        if let Token::Mark(b'}') = next.0 {
+        if let Token::Punctuation(b'}') = next.0 {
             return Ok(());
         }
         loop {
             let Token::Text(key) = next.0 else {
-                return Err(Problem::unexpected("object key string", &next.0, next.1));
+                return Err(DecodeError::unexpected(
+                    "object key string",
+                    &next.0,
+                    next.1,
+                ));
             };
             let colon = self.next();
-            let Token::Mark(b':') = colon.0 else {
-                return Err(Problem::unexpected("colon", &colon.0, colon.1));
+            let Token::Punctuation(b':') = colon.0 else {
+                return Err(DecodeError::unexpected("colon", &colon.0, colon.1));
             };
             let value = self.next();
             let value = self.value(value)?;
             table.raw_set(self.lua.create_string(key)?, value)?;
             next = self.next();
             match next.0 {
-                Token::Mark(b'}') => return Ok(()),
-                Token::Mark(b',') => next = self.next(),
-                other => return Err(Problem::unexpected("comma or object end", &other, next.1)),
+                Token::Punctuation(b'}') => return Ok(()),
+                Token::Punctuation(b',') => next = self.next(),
+                other => {
+                    return Err(DecodeError::unexpected(
+                        "comma or object end",
+                        &other,
+                        next.1,
+                    ));
+                }
             }
         }
     }
 
-    fn array(&mut self, table: &Table) -> std::result::Result<(), Problem> {
+    fn array(&mut self, table: &Table) -> std::result::Result<(), DecodeError> {
         let mut next = self.next();
-        if let Token::Mark(b']') = next.0 {
+        if let Token::Punctuation(b']') = next.0 {
             return Ok(());
         }
-        for place in 1.. {
+        for index in 1.. {
             let value = self.value(next)?;
-            table.raw_set(place, value)?;
+            table.raw_set(index, value)?;
             next = self.next();
             match next.0 {
-                Token::Mark(b']') => break,
-                Token::Mark(b',') => next = self.next(),
-                other => return Err(Problem::unexpected("comma or array end", &other, next.1)),
+                Token::Punctuation(b']') => break,
+                Token::Punctuation(b',') => next = self.next(),
+                other => {
+                    return Err(DecodeError::unexpected(
+                        "comma or array end",
+                        &other,
+                        next.1,
+                    ));
+                }
             }
         }
         Ok(())

@@ -11,18 +11,18 @@ use mlua::{
 };
 
 use super::arguments::{self, Arguments};
-use super::budget::{Budget, CALL_STEPS, COUNTED_TOGETHER};
-use super::commands::{self, Commands};
+use super::budget::{Budget, CALL_STEPS, INSTRUCTIONS_PER_BATCH};
+use super::commands::{self, CallContext};
+use super::error::{LIBRARY, SCRIPT, ScriptError, from_lua_value, from_mlua_error, script_line};
 use super::numbers::{self, Random};
 use super::operators::rewrite;
 use super::replies::error_table;
-use super::thrown::{LIBRARY, SCRIPT, Thrown, of_error, script_line, thrown};
 use super::{json, msgpack, strings, structs, tables};
 use crate::redis::keyspace::clock::TYPES_VERSION;
 use crate::redis::reply::Protocol;
 
 /// The source of our helper code in Lua.
-const TEXT: &str = include_str!("library.lua");
+const LIBRARY_SOURCE: &str = include_str!("library.lua");
 /// The built-in Lua globals that scripts can use unchanged.
 const NATIVE: [&str; 10] = [
     "_VERSION",
@@ -82,13 +82,13 @@ pub(super) struct Host {
 /// An error that nothing has caught.
 #[derive(Clone, Debug)]
 pub(super) struct Failure {
-    pub(super) error: Thrown,
+    pub(super) error: ScriptError,
     /// The script's line in which the error occurred; `None` if it is unknown.
     pub(super) line: Option<usize>,
 }
 
 /// A Lua interpreter, loaded with the functions that scripts can use.
-pub(super) struct Machine {
+pub(super) struct Interpreter {
     lua: Lua,
     host: Rc<Host>,
     /// The table of helper functions that the file `library.lua` defines.
@@ -103,28 +103,28 @@ pub(super) struct Machine {
 }
 
 /// Helpers written in Rust for `library.lua` to call.
-const PARTS: &[(&str, Function)] = &[
+const HELPERS: &[(&str, Function)] = &[
     ("count", |args, host| {
         let count = usize::try_from(args.integer(1)?).unwrap_or(0);
         if count > strings::MAX_RESULTS {
-            return Err(args.fail("too many results to unpack"));
+            return Err(args.error("too many results to unpack"));
         }
         host.budget.spend(count)?;
         Ok(MultiValue::new())
     }),
     ("fail", |args, _| {
         let text = args.text(1)?;
-        Err(args.fail(&String::from_utf8_lossy(&text)))
+        Err(args.error(&String::from_utf8_lossy(&text)))
     }),
     ("join", join),
     ("loadstring", loadstring),
     ("power", power),
     ("plain", |args, _| {
         let problem = args.get(1);
-        let plain = match thrown(problem) {
-            Some(Thrown::Text(text)) => Value::String(args.lua.create_string(text)?),
-            Some(Thrown::Reply(text)) => Value::Table(error_table(args.lua, &text)?),
-            Some(Thrown::Spent) => return Err(Thrown::Spent.into()),
+        let plain = match from_lua_value(problem) {
+            Some(ScriptError::Text(text)) => Value::String(args.lua.create_string(text)?),
+            Some(ScriptError::Reply(text)) => Value::Table(error_table(args.lua, &text)?),
+            Some(ScriptError::BudgetExhausted) => return Err(ScriptError::BudgetExhausted.into()),
             None => problem.clone(),
         };
         plain.into_lua_multi(args.lua)
@@ -166,11 +166,11 @@ fn join(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let operand = |value: &Value| {
         arguments::text(value).ok_or_else(|| {
             let kind = arguments::type_name(value);
-            args.fail(&format!("attempt to concatenate a {kind} value"))
+            args.error(&format!("attempt to concatenate a {kind} value"))
         })
     };
     let (left, right) = (operand(&left)?, operand(&right)?);
-    host.budget.make(left.len() + right.len())?;
+    host.budget.spend_on_string(left.len() + right.len())?;
     let joined = [&*left, &*right].concat();
     args.lua.create_string(joined)?.into_lua_multi(args.lua)
 }
@@ -183,7 +183,7 @@ fn power(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let operand = |value: &Value| {
         arguments::number(args.lua, value).ok_or_else(|| {
             let kind = arguments::type_name(value);
-            args.fail(&format!("attempt to perform arithmetic on a {kind} value"))
+            args.error(&format!("attempt to perform arithmetic on a {kind} value"))
         })
     };
     libm::pow(operand(&left)?, operand(&right)?).into_lua_multi(args.lua)
@@ -191,18 +191,18 @@ fn power(args: &Arguments, host: &Host) -> Result<MultiValue> {
 
 /// Builds the error for a script that throws a non-string value. As in Redis, `error({err = "x"})` makes `x` the error
 /// reply.
-fn uncaught(problem: &Value) -> Thrown {
+fn uncaught(problem: &Value) -> ScriptError {
     match problem {
         Value::Table(table) => match table.raw_get::<Value>("err") {
-            Ok(Value::String(text)) => Thrown::Reply(text.as_bytes().to_vec()),
-            _ => Thrown::Text(b"table".to_vec()),
+            Ok(Value::String(text)) => ScriptError::Reply(text.as_bytes().to_vec()),
+            _ => ScriptError::Text(b"table".to_vec()),
         },
         other => match arguments::text(other) {
-            Some(text) => Thrown::Text(text.to_vec()),
+            Some(text) => ScriptError::Text(text.to_vec()),
             None if other.is_boolean() => {
-                Thrown::Text(format!("{:?}", other.as_boolean() == Some(true)).into_bytes())
+                ScriptError::Text(format!("{:?}", other.as_boolean() == Some(true)).into_bytes())
             }
-            None => Thrown::Text(arguments::type_name(other).as_bytes().to_vec()),
+            None => ScriptError::Text(arguments::type_name(other).as_bytes().to_vec()),
         },
     }
 }
@@ -210,7 +210,7 @@ fn uncaught(problem: &Value) -> Thrown {
 /// Implements Lua's `loadstring`. Returns the compiled function, or `nil` and an error message.
 fn loadstring(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let text = args.text(1)?;
-    host.budget.make(text.len() * 8)?;
+    host.budget.spend_on_string(text.len() * 8)?;
     let name = match args.has(2) {
         true => args.text(2)?.to_vec(),
         false => text
@@ -244,7 +244,7 @@ fn compile(
     let chunk = chunk.set_mode(ChunkMode::Text).set_environment(environment);
     chunk.into_function().map_err(|error| match error {
         Error::SyntaxError { message, .. } => message,
-        error => String::from_utf8_lossy(&of_error(&error).text()).into_owned(),
+        error => String::from_utf8_lossy(&from_mlua_error(&error).text()).into_owned(),
     })
 }
 
@@ -277,10 +277,10 @@ fn copy(names: &[&str], from: &Table, to: &Table) -> Result<()> {
         .try_for_each(|name| to.raw_set(*name, from.raw_get::<Value>(*name)?))
 }
 
-impl Machine {
+impl Interpreter {
     /// Creates a Lua state. Garbage collection is off to keep scripts deterministic: a script can observe a collection,
     /// and cluster members might collect at different times.
-    pub(super) fn new(version: u32) -> Result<Machine> {
+    pub(super) fn new(version: u32) -> Result<Interpreter> {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         lua.gc_stop();
@@ -290,24 +290,24 @@ impl Machine {
         });
         let native = lua.globals();
 
-        let parts = functions(&lua, &host, PARTS)?;
+        let parts = functions(&lua, &host, HELPERS)?;
         let failing = Rc::clone(&host);
         // The error handler for scripts. It is not charged to the execution budget, because it must still work when
         // that budget is used up.
         let failed = lua.create_function(move |lua, problem: Value| {
-            let error = thrown(&problem).unwrap_or_else(|| uncaught(&problem));
+            let error = from_lua_value(&problem).unwrap_or_else(|| uncaught(&problem));
             let line = script_line(lua);
             failing.failure.replace(Some(Failure { error, line }));
             Ok(())
         })?;
         parts.raw_set("failed", failed)?;
-        add(&lua, &host, strings::PARTS, &parts)?;
-        add(&lua, &host, tables::PARTS, &parts)?;
+        add(&lua, &host, strings::HELPERS, &parts)?;
+        add(&lua, &host, tables::HELPERS, &parts)?;
         parts.raw_set(
             "concat",
             functions(&lua, &host, tables::FUNCTIONS)?.raw_get::<Value>("concat")?,
         )?;
-        let library: Table = lua.load(TEXT).set_name(LIBRARY).call(&parts)?;
+        let library: Table = lua.load(LIBRARY_SOURCE).set_name(LIBRARY).call(&parts)?;
 
         let readonly: mlua::Function = library.raw_get("readonly")?;
         let globals = lua.create_table()?;
@@ -347,7 +347,7 @@ impl Machine {
         library
             .raw_get::<mlua::Function>("set_methods")?
             .call::<()>(strings)?;
-        Ok(Machine {
+        Ok(Interpreter {
             lua,
             host,
             library,
@@ -369,12 +369,12 @@ impl Machine {
         &self,
         text: &[u8],
         (keys, arguments): (&[&[u8]], &[&[u8]]),
-        commands: &RefCell<Commands<'_>>,
+        commands: &RefCell<CallContext<'_>>,
         finish: impl FnOnce(&Value, &Host) -> Result<R>,
     ) -> std::result::Result<R, Failure> {
         let host = &self.host;
-        host.budget.begin();
-        host.random.begin();
+        host.budget.reset();
+        host.random.reset();
         host.protocol.set(Protocol::Resp2);
         host.json.take();
         host.operand.take();
@@ -383,7 +383,7 @@ impl Machine {
             // This hook counts the script's instructions. Reinstall it for each script, so that Lua's internal counter
             // starts from zero.
             let counting = Rc::clone(host);
-            let every = HookTriggers::new().every_nth_instruction(COUNTED_TOGETHER);
+            let every = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_BATCH);
             self.lua.set_hook(every, move |_, _| {
                 counting.budget.count_instructions()?;
                 Ok(VmState::Continue)
@@ -392,9 +392,9 @@ impl Machine {
                 // Grow the table element by element, so that it gets the same capacity as in Redis. Scripts can observe
                 // the capacity: it affects `#ARGV` once an element is set to `nil`.
                 let table = self.lua.create_table()?;
-                for (place, word) in (1..).zip(words) {
-                    host.budget.make(word.len())?;
-                    table.raw_set(place, self.lua.create_string(word)?)?;
+                for (index, word) in (1..).zip(words) {
+                    host.budget.spend_on_string(word.len())?;
+                    table.raw_set(index, self.lua.create_string(word)?)?;
                 }
                 Ok::<_, Error>(table)
             };
@@ -426,9 +426,10 @@ impl Machine {
             Ok(Some(result)) => Ok(result),
             Ok(None) => {
                 let failure = host.failure.take();
-                Err(failure.unwrap_or_else(|| failed(Thrown::Text(b"execution failure".to_vec()))))
+                Err(failure
+                    .unwrap_or_else(|| failed(ScriptError::Text(b"execution failure".to_vec()))))
             }
-            Err(error) => Err(failed(of_error(&error))),
+            Err(error) => Err(failed(from_mlua_error(&error))),
         }
     }
 
@@ -437,20 +438,20 @@ impl Machine {
     ///
     /// # Errors
     /// The compiler's message, if the script does not compile.
-    pub(super) fn compiled(&self, text: &[u8]) -> std::result::Result<mlua::Function, Thrown> {
+    pub(super) fn compiled(&self, text: &[u8]) -> std::result::Result<mlua::Function, ScriptError> {
         if let Some(script) = self.scripts.borrow().get(text) {
             return self
                 .lua
                 .registry_value(script)
-                .map_err(|error| of_error(&error));
+                .map_err(|error| from_mlua_error(&error));
         }
         let script = compile(&self.lua, text, SCRIPT, self.lua.globals(), self.version());
         let script = script.map_err(|problem| {
             let text = format!("ERR Error compiling script (new function): {problem}");
-            Thrown::Reply(text.into_bytes())
+            ScriptError::Reply(text.into_bytes())
         })?;
         let key = self.lua.create_registry_value(&script);
-        let key = key.map_err(|error| of_error(&error))?;
+        let key = key.map_err(|error| from_mlua_error(&error))?;
         self.scripts.borrow_mut().insert(text.to_vec(), key);
         Ok(script)
     }
@@ -460,7 +461,7 @@ impl Machine {
     /// - The last script ran long enough that it may have recursed deeply. Lua would then let later scripts recurse
     ///   deeper than in a new state, so servers could get different results.
     /// - The state uses too much memory.
-    pub(super) fn is_like_new(&self) -> bool {
+    pub(super) fn is_reusable(&self) -> bool {
         self.host.budget.instructions() <= MAX_KEPT_INSTRUCTIONS
             && self.lua.used_memory() <= MAX_KEPT_BYTES
     }

@@ -9,7 +9,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | this one | runs a script with keys and arguments |
-//! | [`texts`] | the texts of scripts by their SHA-1 |
+//! | [`cache`] | the texts of scripts by their SHA-1 |
 //! | `header` | the first line of a script: `#!lua flags=…` |
 //! | `budget` | the steps of a script |
 //! | `operators` | rewrites `..`, `^` and `...` as calls of the library |
@@ -18,11 +18,13 @@
 //! | `strings`, `pattern`, `format` | the functions of `string` |
 //! | `tables`, `numbers`, `json` | the functions of `table`, `math`, `bit` and `cjson` |
 //! | `msgpack`, `structs` | the functions of `cmsgpack` and `struct` |
-//! | `arguments`, `thrown` | the arguments and the errors of these functions |
+//! | `arguments`, `error` | the arguments and the errors of these functions |
 
 mod arguments;
 pub mod budget;
+pub mod cache;
 mod commands;
+mod error;
 pub(super) mod format;
 mod header;
 mod json;
@@ -37,8 +39,6 @@ mod structs;
 mod tables;
 #[cfg(test)]
 mod tests;
-pub mod texts;
-mod thrown;
 
 use std::cell::{Cell, RefCell};
 
@@ -48,11 +48,11 @@ use super::errors::Error;
 use super::keyspace::clock::LATEST_VERSION;
 use super::number::integer;
 use super::reply::Reply;
-use commands::Commands;
-pub use commands::Run;
-use library::{Host, Machine};
+use commands::CallContext;
+pub use commands::RunCommand;
+use library::{Host, Interpreter};
 use mlua::Value;
-use replies::{Writer, first_part};
+use replies::{Writer, until_nul};
 
 /// A slice of a request's arguments.
 type Words<'a> = &'a [&'a [u8]];
@@ -69,24 +69,25 @@ pub fn sha1(text: &[u8]) -> String {
 /// # Errors
 /// If the script has an invalid `#!lua` line, or does not compile.
 pub fn check(text: &[u8]) -> Result<(), Error> {
-    let (_, body) = header::read(text)?;
-    let compiled = with_machine(LATEST_VERSION, |machine| {
-        machine.compiled(&body).map(|_| ())
+    let (_, body) = header::parse(text)?;
+    let compiled = with_interpreter(LATEST_VERSION, |interpreter| {
+        interpreter.compiled(&body).map(|_| ())
     });
     compiled.map_err(|thrown| Error::new(thrown.text()))
 }
 
 /// Calls `run` with a Lua state in which no effects of earlier scripts are visible.
-fn with_machine<R>(version: u32, run: impl FnOnce(&Machine) -> R) -> R {
+fn with_interpreter<R>(version: u32, run: impl FnOnce(&Interpreter) -> R) -> R {
     thread_local! {
         /// The Lua state of the last script, if it can be reused.
-        static LAST: Cell<Option<Machine>> = const { Cell::new(None) };
+        static LAST: Cell<Option<Interpreter>> = const { Cell::new(None) };
     }
-    let machine = LAST.take().filter(|machine| machine.version() == version);
-    let machine = machine.unwrap_or_else(|| Machine::new(version).expect("a state of Lua"));
-    let result = run(&machine);
-    if machine.is_like_new() {
-        LAST.set(Some(machine));
+    let interpreter = LAST.take().filter(|machine| machine.version() == version);
+    let interpreter =
+        interpreter.unwrap_or_else(|| Interpreter::new(version).expect("a state of Lua"));
+    let result = run(&interpreter);
+    if interpreter.is_reusable() {
+        LAST.set(Some(interpreter));
     }
     result
 }
@@ -95,7 +96,7 @@ fn with_machine<R>(version: u32, run: impl FnOnce(&Machine) -> R) -> R {
 ///
 /// - `version` is the log format version. It determines which Lua libraries exist, and how much of the script's step
 ///   budget `redis.call` uses.
-/// - `day_ms` is the current Unix time in milliseconds. For a script in the log, it must be the same on all members.
+/// - `unix_ms` is the current Unix time in milliseconds. For a script in the log, it must be the same on all members.
 /// - `run` executes the Redis commands that the script calls.
 ///
 /// # Errors
@@ -104,21 +105,21 @@ pub fn eval(
     version: u32,
     args: &[&[u8]],
     is_readonly: bool,
-    day_ms: u64,
-    run: &mut Run<'_>,
+    unix_ms: u64,
+    run: &mut RunCommand<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), Error> {
     let (keys, arguments) = split(args)?;
-    let (flags, body) = header::read(args[1])?;
-    if is_readonly && flags.may_write {
+    let (flags, body) = header::parse(args[1])?;
+    if is_readonly && flags.declares_writes {
         return Err(Error::constant(
             "ERR Can not execute a script with write flag using *_ro command.",
         ));
     }
-    let commands = RefCell::new(Commands {
+    let commands = RefCell::new(CallContext {
         run,
-        is_readonly: is_readonly || !flags.writes,
-        day_ms,
+        is_readonly: is_readonly || !flags.allows_writes,
+        unix_ms,
     });
     let finish = |result: &Value, host: &Host| {
         let mut writer = Writer {
@@ -129,11 +130,11 @@ pub fn eval(
         };
         writer.write(result)
     };
-    let result = with_machine(version, |machine| {
-        machine.run(&body, (keys, arguments), &commands, finish)
+    let result = with_interpreter(version, |interpreter| {
+        interpreter.run(&body, (keys, arguments), &commands, finish)
     });
     result.map_err(|failure| {
-        let mut text = first_part(&failure.error.text()).to_vec();
+        let mut text = until_nul(&failure.error.text()).to_vec();
         if let Some(line) = failure.line {
             let sha1 = sha1(args[1]);
             text.extend(format!(" script: {sha1}, on @user_script:{line}.").into_bytes());

@@ -5,10 +5,10 @@ use mlua::{MultiValue, Result, Table, Value};
 
 use super::arguments::{Arguments, truncated};
 use super::budget::Budget;
+use super::error::ScriptError;
 use super::library::{Function, Host};
-use super::numbers::canonical;
-use super::strings::{MAX_RESULTS, made};
-use super::thrown::Thrown;
+use super::numbers::canonical_nan;
+use super::strings::{MAX_RESULTS, return_string};
 
 /// The depth at which `pack` writes `nil` instead of a table. This stops the recursion for cyclic tables.
 const MAX_PACKED_DEPTH: usize = 16;
@@ -48,15 +48,15 @@ const FIX_NEGATIVE: u8 = 0xe0;
 
 fn pack(args: &Arguments, host: &Host) -> Result<MultiValue> {
     if args.count() == 0 {
-        return Err(args.wrong(0, "MessagePack pack needs input."));
+        return Err(args.bad_argument(0, "MessagePack pack needs input."));
     }
     let mut writer = Writer {
         args,
         budget: &host.budget,
         bytes: Vec::new(),
     };
-    (1..=args.count()).try_for_each(|place| writer.value(args.get(place), 0))?;
-    made(args, host, &writer.bytes)
+    (1..=args.count()).try_for_each(|position| writer.value(args.get(position), 0))?;
+    return_string(args, host, &writer.bytes)
 }
 
 struct Writer<'a> {
@@ -72,10 +72,10 @@ impl Writer<'_> {
             Value::Boolean(false) => self.bytes.push(FALSE),
             Value::Boolean(true) => self.bytes.push(TRUE),
             Value::Integer(number) => self.number(*number as f64),
-            Value::Number(number) => self.number(canonical(*number)),
+            Value::Number(number) => self.number(canonical_nan(*number)),
             Value::String(text) => {
                 let text = text.as_bytes();
-                self.budget.make(text.len())?;
+                self.budget.spend_on_string(text.len())?;
                 match text.len() {
                     len @ ..32 => self.bytes.push(FIX_STR + len as u8),
                     len => self.narrowest(STR_8, 1, len as i64),
@@ -139,20 +139,20 @@ impl Writer<'_> {
         }
         if !has_order {
             let text = "a packed table can only have strings, numbers and booleans as keys";
-            return Err(self.args.fail(text));
+            return Err(self.args.error(text));
         }
         if has_only_indexes && highest == count {
-            self.count(FIX_ARRAY, ARRAY_16, count);
+            self.collection_header(FIX_ARRAY, ARRAY_16, count);
             return (1..=count).try_for_each(|index| self.value(&table.raw_get(index)?, depth));
         }
-        self.count(FIX_MAP, MAP_16, count);
+        self.collection_header(FIX_MAP, MAP_16, count);
         table.for_each(|key: Value, value: Value| {
             self.value(&key, depth)?;
             self.value(&value, depth)
         })
     }
 
-    fn count(&mut self, short: u8, long: u8, count: i64) {
+    fn collection_header(&mut self, short: u8, long: u8, count: i64) {
         match count {
             ..16 => self.bytes.push(short + count as u8),
             _ => self.narrowest(long, 2, count),
@@ -170,11 +170,11 @@ fn unpack(args: &Arguments, host: &Host, limit: i64, offset: i64) -> Result<Mult
     let (Ok(limit), Ok(offset)) = (usize::try_from(limit), usize::try_from(offset)) else {
         // Printing `len` as the limit is deliberate: it matches Redis' error message.
         let text = format!("Invalid request to unpack with offset of {shown} and limit of {len}.");
-        return Err(args.fail(&text));
+        return Err(args.error(&text));
     };
     let Some(rest) = text.get(offset..) else {
         let text = format!("Start offset {shown} greater than input length {len}.");
-        return Err(args.fail(&text));
+        return Err(args.error(&text));
     };
     let takes_all = limit == 0 && offset == 0;
     let budget = &host.budget;
@@ -182,7 +182,7 @@ fn unpack(args: &Arguments, host: &Host, limit: i64, offset: i64) -> Result<Mult
     let mut values = MultiValue::new();
     while !reader.rest.is_empty() && (takes_all || values.len() < limit) {
         if values.len() + args.count() > MAX_RESULTS {
-            return Err(args.fail(
+            return Err(args.error(
                 "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)",
             ));
         }
@@ -216,7 +216,7 @@ impl<'a> Reader<'a> {
             _ => return self.scalar(marker),
         };
         if depth == MAX_UNPACKED_DEPTH {
-            return Err(self.args.fail("Too many nested tables in input."));
+            return Err(self.args.error("Too many nested tables in input."));
         }
         // Do not preallocate the table, because Redis does not. A script could see the difference: a table's capacity
         // affects the iteration order, and the result of `#` if the table has holes.
@@ -252,14 +252,14 @@ impl<'a> Reader<'a> {
                 let unused = 64 - 8 * width;
                 ((self.unsigned(width)? << unused).cast_signed() >> unused) as f64
             }
-            _ => return Err(self.args.fail("Bad data format in input.")),
+            _ => return Err(self.args.error("Bad data format in input.")),
         };
-        Ok(Value::Number(canonical(number)))
+        Ok(Value::Number(canonical_nan(number)))
     }
 
     fn string(&mut self, len: usize) -> Result<Value> {
         let text = self.take(len)?;
-        self.budget.make(len)?;
+        self.budget.spend_on_string(len)?;
         self.args.lua.create_string(text).map(Value::String)
     }
 
@@ -271,7 +271,7 @@ impl<'a> Reader<'a> {
 
     fn take(&mut self, len: usize) -> Result<&'a [u8]> {
         let taken = self.rest.split_off(..len);
-        taken.ok_or_else(|| self.args.fail("Missing bytes in input."))
+        taken.ok_or_else(|| self.args.error("Missing bytes in input."))
     }
 }
 
@@ -282,5 +282,5 @@ fn check_key(key: &Value) -> Result<()> {
         Value::Number(number) if number.is_nan() => "table index is NaN",
         _ => return Ok(()),
     };
-    Err(Thrown::Text(problem.into()).into())
+    Err(ScriptError::Text(problem.into()).into())
 }

@@ -12,19 +12,19 @@ use super::library::{Function, Host};
 pub(super) struct Random(Cell<u64>);
 
 /// The initial state of the random number generator, as in Redis.
-const START: u64 = 0x1234_ABCD_330E;
+const INITIAL_STATE: u64 = 0x1234_ABCD_330E;
 const MAX_RANDOM: u64 = i32::MAX as u64;
 
 impl Default for Random {
     fn default() -> Random {
-        Random(Cell::new(START))
+        Random(Cell::new(INITIAL_STATE))
     }
 }
 
 impl Random {
     /// Resets the generator, so that each script gets the same numbers.
-    pub(super) fn begin(&self) {
-        self.0.set(START);
+    pub(super) fn reset(&self) {
+        self.0.set(INITIAL_STATE);
     }
 
     fn seed(&self, seed: u32) {
@@ -46,7 +46,7 @@ impl Random {
 
 /// Gives every NaN the same bit pattern, so that a script's result does not depend on the CPU. The pattern is that of
 /// `0/0` on x86.
-pub(super) fn canonical(number: f64) -> f64 {
+pub(super) fn canonical_nan(number: f64) -> f64 {
     match number.is_nan() {
         true => f64::from_bits(0xfff8 << 48),
         false => number,
@@ -93,10 +93,10 @@ fn random(args: &Arguments, host: &Host) -> Result<MultiValue> {
         0 => return random.into_lua_multi(args.lua),
         1 => (1, args.int(1)?),
         2 => (args.int(1)?, args.int(2)?),
-        _ => return Err(args.fail("wrong number of arguments")),
+        _ => return Err(args.error("wrong number of arguments")),
     };
     if low > high {
-        return Err(args.wrong(args.count(), "interval is empty"));
+        return Err(args.bad_argument(args.count(), "interval is empty"));
     }
     let span = f64::from((high - low + 1) as i32);
     ((random * span).floor() + low as f64).into_lua_multi(args.lua)

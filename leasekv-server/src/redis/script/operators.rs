@@ -24,7 +24,7 @@ pub(super) const VALUES: &str = "__script_values";
 /// A token's position relative to a Lua function's parameter list. Inside the list, `...` only declares varargs.
 /// Elsewhere, `...` expands them.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum ParamsPosition {
     Outside,
     /// After the keyword `function`, but before the `(` of the parameter list.
     Before,
@@ -38,7 +38,7 @@ enum Place {
 pub(super) fn rewrite(text: &[u8], version: u32) -> Result<Cow<'_, [u8]>, String> {
     let mut new = Vec::new();
     let (mut at, mut copied) = (0, 0);
-    let mut place = Place::Outside;
+    let mut position = ParamsPosition::Outside;
     // Whether the previous token was `...`, now rewritten to `values(...)`. Lua would read a following statement such
     // as `(f)()` as a continuation of that call, so a semicolon must go between them.
     let mut follows_values = false;
@@ -56,15 +56,15 @@ pub(super) fn rewrite(text: &[u8], version: u32) -> Result<Cow<'_, [u8]>, String
             follows_values = false;
         }
         match token {
-            b"function" => place = Place::Before,
-            b"(" if place == Place::Before => place = Place::Inside,
-            b")" if place == Place::Inside => place = Place::Outside,
+            b"function" => position = ParamsPosition::Before,
+            b"(" if position == ParamsPosition::Before => position = ParamsPosition::Inside,
+            b")" if position == ParamsPosition::Inside => position = ParamsPosition::Outside,
             b".." | b"^" => {
                 new.extend_from_slice(&text[copied..at]);
                 new.extend_from_slice(&[token, JOINT.as_bytes(), token].concat());
                 copied = at + len;
             }
-            b"..." if place != Place::Inside => {
+            b"..." if position != ParamsPosition::Inside => {
                 new.extend_from_slice(&text[copied..at]);
                 new.extend_from_slice(format!("{VALUES}(...)").as_bytes());
                 copied = at + len;

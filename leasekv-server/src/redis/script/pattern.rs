@@ -2,7 +2,7 @@
 //! execution budget.
 
 use super::budget::Budget;
-use super::thrown::Thrown;
+use super::error::ScriptError;
 
 const MAX_CAPTURES: usize = 32;
 /// The maximum recursion depth of the matcher. It prevents a stack overflow.
@@ -14,9 +14,9 @@ const ESCAPE: u8 = b'%';
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Capture {
     /// The bytes between two positions.
-    Part(usize, usize),
+    Substring(usize, usize),
     /// A position in the text. In Lua, the empty capture `()` yields the current position.
-    Place(usize),
+    Position(usize),
     /// An unfinished capture: its `(` matched at this position, but its `)` has not been reached. Using it is an error.
     Open(usize),
 }
@@ -33,7 +33,7 @@ impl Match {
     /// The captures, or the whole match if the pattern has none.
     pub(super) fn results(&self) -> Vec<Capture> {
         match self.captures.is_empty() {
-            true => vec![Capture::Part(self.start, self.end)],
+            true => vec![Capture::Substring(self.start, self.end)],
             false => self.captures.clone(),
         }
     }
@@ -47,8 +47,8 @@ struct Search<'a> {
     budget: &'a Budget,
 }
 
-fn malformed(problem: &str) -> Thrown {
-    Thrown::Text(problem.as_bytes().to_vec())
+fn malformed(problem: &str) -> ScriptError {
+    ScriptError::Text(problem.as_bytes().to_vec())
 }
 
 /// Finds the first match that begins at `from` or later. If the pattern is anchored, the match must begin at `from`.
@@ -61,7 +61,7 @@ pub(super) fn find(
     from: usize,
     is_anchored: bool,
     budget: &Budget,
-) -> Result<Option<Match>, Thrown> {
+) -> Result<Option<Match>, ScriptError> {
     let mut search = Search {
         text,
         pattern,
@@ -87,29 +87,29 @@ pub(super) fn find(
 }
 
 impl Search<'_> {
-    /// Matches the pattern from offset `at` against the text from offset `place`. Returns the end of the match.
-    fn run(&mut self, place: usize, at: usize) -> Result<Option<usize>, Thrown> {
+    /// Matches the pattern from offset `at` against the text from offset `text_at`. Returns the end of the match.
+    fn run(&mut self, text_at: usize, at: usize) -> Result<Option<usize>, ScriptError> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
             return Err(malformed("pattern too complex"));
         }
-        let end = self.steps(place, at)?;
+        let end = self.steps(text_at, at)?;
         self.depth -= 1;
         Ok(end)
     }
 
-    fn steps(&mut self, mut place: usize, mut at: usize) -> Result<Option<usize>, Thrown> {
+    fn steps(&mut self, mut text_at: usize, mut at: usize) -> Result<Option<usize>, ScriptError> {
         loop {
             self.budget.spend(1)?;
             let rest = &self.pattern[at..];
             match rest {
-                [] => return Ok(Some(place)),
-                [b'$'] => return Ok((place == self.text.len()).then_some(place)),
-                [b'(', b')', ..] => return self.open(Capture::Place(place), place, at + 2),
-                [b'(', ..] => return self.open(Capture::Open(place), place, at + 1),
-                [b')', ..] => return self.close(place, at + 1),
-                [ESCAPE, b'b', ..] => match self.balanced(place, at + 2)? {
-                    Some(end) => (place, at) = (end, at + 4),
+                [] => return Ok(Some(text_at)),
+                [b'$'] => return Ok((text_at == self.text.len()).then_some(text_at)),
+                [b'(', b')', ..] => return self.open(Capture::Position(text_at), text_at, at + 2),
+                [b'(', ..] => return self.open(Capture::Open(text_at), text_at, at + 1),
+                [b')', ..] => return self.close(text_at, at + 1),
+                [ESCAPE, b'b', ..] => match self.balanced(text_at, at + 2)? {
+                    Some(end) => (text_at, at) = (end, at + 4),
                     None => return Ok(None),
                 },
                 [ESCAPE, b'f', ..] => {
@@ -118,8 +118,10 @@ impl Search<'_> {
                         return Err(malformed("missing '[' after '%f' in pattern"));
                     }
                     let end = self.class_end(at)?;
-                    let before = place.checked_sub(1).map_or(0, |place| self.text[place]);
-                    let next = self.text.get(place).copied().unwrap_or(0);
+                    let before = text_at
+                        .checked_sub(1)
+                        .map_or(0, |position| self.text[position]);
+                    let next = self.text.get(text_at).copied().unwrap_or(0);
                     let set = &self.pattern[at..end];
                     if in_set(before, set) || !in_set(next, set) {
                         return Ok(None);
@@ -127,31 +129,31 @@ impl Search<'_> {
                     at = end;
                 }
                 [ESCAPE, digit @ b'0'..=b'9', ..] => {
-                    let len = self.repeated(place, *digit)?;
+                    let len = self.back_reference(text_at, *digit)?;
                     match len {
-                        Some(len) => (place, at) = (place + len, at + 2),
+                        Some(len) => (text_at, at) = (text_at + len, at + 2),
                         None => return Ok(None),
                     }
                 }
                 _ => {
                     let end = self.class_end(at)?;
-                    let matches = self.matches(place, at, end);
+                    let matches = self.matches(text_at, at, end);
                     match self.pattern.get(end) {
                         Some(b'?') => {
-                            if matches && let Some(found) = self.run(place + 1, end + 1)? {
+                            if matches && let Some(found) = self.run(text_at + 1, end + 1)? {
                                 return Ok(Some(found));
                             }
                             at = end + 1;
                         }
-                        Some(b'*') => return self.most(place, at, end),
+                        Some(b'*') => return self.match_greedy(text_at, at, end),
                         Some(b'+') => {
                             return match matches {
-                                true => self.most(place + 1, at, end),
+                                true => self.match_greedy(text_at + 1, at, end),
                                 false => Ok(None),
                             };
                         }
-                        Some(b'-') => return self.fewest(place, at, end),
-                        _ if matches => (place, at) = (place + 1, end),
+                        Some(b'-') => return self.match_lazy(text_at, at, end),
+                        _ if matches => (text_at, at) = (text_at + 1, end),
                         _ => return Ok(None),
                     }
                 }
@@ -160,7 +162,7 @@ impl Search<'_> {
     }
 
     /// A character class, such as `x`, `%d` or `[a-z]`, starts at `pattern[at]`. Returns the offset just after it.
-    fn class_end(&self, at: usize) -> Result<usize, Thrown> {
+    fn class_end(&self, at: usize) -> Result<usize, ScriptError> {
         match self.pattern[at..] {
             [ESCAPE] => Err(malformed("malformed pattern (ends with '%')")),
             [ESCAPE, ..] => Ok(at + 2),
@@ -185,9 +187,9 @@ impl Search<'_> {
         }
     }
 
-    /// Whether `text[place]` belongs to the character class `pattern[at..end]`.
-    fn matches(&self, place: usize, at: usize, end: usize) -> bool {
-        let Some(&byte) = self.text.get(place) else {
+    /// Whether `text[text_at]` belongs to the character class `pattern[at..end]`.
+    fn matches(&self, text_at: usize, at: usize, end: usize) -> bool {
+        let Some(&byte) = self.text.get(text_at) else {
             return false;
         };
         match self.pattern[at..end] {
@@ -199,14 +201,19 @@ impl Search<'_> {
         }
     }
 
-    fn most(&mut self, place: usize, at: usize, end: usize) -> Result<Option<usize>, Thrown> {
+    fn match_greedy(
+        &mut self,
+        text_at: usize,
+        at: usize,
+        end: usize,
+    ) -> Result<Option<usize>, ScriptError> {
         let mut count = 0;
-        while self.matches(place + count, at, end) {
+        while self.matches(text_at + count, at, end) {
             count += 1;
             self.budget.spend(1)?;
         }
         loop {
-            if let Some(found) = self.run(place + count, end + 1)? {
+            if let Some(found) = self.run(text_at + count, end + 1)? {
                 return Ok(Some(found));
             }
             match count {
@@ -216,32 +223,42 @@ impl Search<'_> {
         }
     }
 
-    fn fewest(&mut self, mut place: usize, at: usize, end: usize) -> Result<Option<usize>, Thrown> {
+    fn match_lazy(
+        &mut self,
+        mut text_at: usize,
+        at: usize,
+        end: usize,
+    ) -> Result<Option<usize>, ScriptError> {
         loop {
-            if let Some(found) = self.run(place, end + 1)? {
+            if let Some(found) = self.run(text_at, end + 1)? {
                 return Ok(Some(found));
             }
-            match self.matches(place, at, end) {
-                true => place += 1,
+            match self.matches(text_at, at, end) {
+                true => text_at += 1,
                 false => return Ok(None),
             }
         }
     }
 
-    fn open(&mut self, capture: Capture, place: usize, at: usize) -> Result<Option<usize>, Thrown> {
+    fn open(
+        &mut self,
+        capture: Capture,
+        text_at: usize,
+        at: usize,
+    ) -> Result<Option<usize>, ScriptError> {
         if self.captures.len() >= MAX_CAPTURES {
             return Err(malformed("too many captures"));
         }
         let count = self.captures.len();
         self.captures.push(capture);
-        let found = self.run(place, at)?;
+        let found = self.run(text_at, at)?;
         if found.is_none() {
             self.captures.truncate(count);
         }
         Ok(found)
     }
 
-    fn close(&mut self, place: usize, at: usize) -> Result<Option<usize>, Thrown> {
+    fn close(&mut self, text_at: usize, at: usize) -> Result<Option<usize>, ScriptError> {
         let open = self
             .captures
             .iter()
@@ -249,9 +266,9 @@ impl Search<'_> {
         let open = open.ok_or_else(|| malformed("invalid pattern capture"))?;
         let before = self.captures[open];
         if let Capture::Open(start) = before {
-            self.captures[open] = Capture::Part(start, place);
+            self.captures[open] = Capture::Substring(start, text_at);
         }
-        let found = self.run(place, at)?;
+        let found = self.run(text_at, at)?;
         if found.is_none() {
             self.captures[open] = before;
         }
@@ -260,15 +277,15 @@ impl Search<'_> {
 
     /// Matches Lua's balanced pattern `%bxy`, and returns the end of the match. For example, `%b()` matches all of
     /// `(a(b)c)`.
-    fn balanced(&self, place: usize, at: usize) -> Result<Option<usize>, Thrown> {
+    fn balanced(&self, text_at: usize, at: usize) -> Result<Option<usize>, ScriptError> {
         let [begin, end, ..] = self.pattern[at..] else {
             return Err(malformed("unbalanced pattern"));
         };
-        if self.text.get(place) != Some(&begin) {
+        if self.text.get(text_at) != Some(&begin) {
             return Ok(None);
         }
         let mut depth = 1;
-        for (number, &byte) in self.text.iter().enumerate().skip(place + 1) {
+        for (number, &byte) in self.text.iter().enumerate().skip(text_at + 1) {
             self.budget.spend(1)?;
             if byte == end {
                 depth -= 1;
@@ -282,17 +299,17 @@ impl Search<'_> {
         Ok(None)
     }
 
-    /// Matches a back-reference such as `%1` against the text at `place`. Returns the number of bytes matched.
-    fn repeated(&self, place: usize, digit: u8) -> Result<Option<usize>, Thrown> {
+    /// Matches a back-reference such as `%1` against the text at `text_at`. Returns the number of bytes matched.
+    fn back_reference(&self, text_at: usize, digit: u8) -> Result<Option<usize>, ScriptError> {
         let number = usize::from(digit - b'0').checked_sub(1);
         let capture = number.and_then(|number| self.captures.get(number));
         let captured = match capture {
-            Some(&Capture::Part(start, end)) => &self.text[start..end],
-            Some(Capture::Place(_)) => return Ok(None),
+            Some(&Capture::Substring(start, end)) => &self.text[start..end],
+            Some(Capture::Position(_)) => return Ok(None),
             Some(Capture::Open(_)) | None => return Err(malformed("invalid capture index")),
         };
-        self.budget.make(captured.len())?;
-        let is_same = self.text[place..].starts_with(captured);
+        self.budget.spend_on_string(captured.len())?;
+        let is_same = self.text[text_at..].starts_with(captured);
         Ok(is_same.then_some(captured.len()))
     }
 }
@@ -325,17 +342,17 @@ fn in_set(byte: u8, set: &[u8]) -> bool {
     loop {
         match *rest {
             [] => return is_in != is_complement,
-            [ESCAPE, class, ref behind @ ..] => {
+            [ESCAPE, class, ref after @ ..] => {
                 is_in |= in_class(byte, class);
-                rest = behind;
+                rest = after;
             }
-            [first, b'-', last, ref behind @ ..] => {
+            [first, b'-', last, ref after @ ..] => {
                 is_in |= (first..=last).contains(&byte);
-                rest = behind;
+                rest = after;
             }
-            [single, ref behind @ ..] => {
+            [single, ref after @ ..] => {
                 is_in |= single == byte;
-                rest = behind;
+                rest = after;
             }
         }
     }
@@ -345,7 +362,7 @@ fn in_set(byte: u8, set: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    fn found(text: &str, pattern: &str) -> Result<Option<Vec<Capture>>, Thrown> {
+    fn found(text: &str, pattern: &str) -> Result<Option<Vec<Capture>>, ScriptError> {
         let budget = Budget::default();
         let found = find(text.as_bytes(), pattern.as_bytes(), 0, false, &budget)?;
         Ok(found.map(|found| found.results()))
@@ -353,7 +370,7 @@ mod tests {
 
     #[test]
     fn patterns_with_captures_sets_and_repetitions() {
-        let part = |start, end| Ok(Some(vec![Capture::Part(start, end)]));
+        let part = |start, end| Ok(Some(vec![Capture::Substring(start, end)]));
         assert_eq!(found("key: value", "%w+"), part(0, 3));
         assert_eq!(found("key: value", ":%s*(.-)e$"), part(5, 9));
         assert_eq!(found("f(a(b)c)d", "%b()"), part(1, 8));
@@ -361,7 +378,7 @@ mod tests {
         assert_eq!(found("a]b", "[]]"), part(1, 2));
         assert_eq!(found("x-1", "[a%-]"), part(1, 2));
         assert_eq!(found("abab", "(ab)%1$"), part(0, 2));
-        assert_eq!(found("ab", "b()"), Ok(Some(vec![Capture::Place(2)])));
+        assert_eq!(found("ab", "b()"), Ok(Some(vec![Capture::Position(2)])));
         assert_eq!(found("ab", "[^ab]"), Ok(None));
         for wrong in ["a)", "[a", "%", "%1", "%f", "%b"] {
             assert!(found("a", wrong).is_err(), "{wrong}");
@@ -372,6 +389,9 @@ mod tests {
     #[test]
     fn a_pattern_that_takes_exponential_time_is_stopped() {
         let pattern = "a*".repeat(20) + "b";
-        assert_eq!(found(&"a".repeat(100), &pattern), Err(Thrown::Spent));
+        assert_eq!(
+            found(&"a".repeat(100), &pattern),
+            Err(ScriptError::BudgetExhausted)
+        );
     }
 }

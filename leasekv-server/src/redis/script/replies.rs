@@ -4,8 +4,8 @@ use mlua::{IntoLua, Lua, Result, Table, Value};
 
 use super::arguments::{text, truncated};
 use super::budget::Budget;
+use super::error::ScriptError;
 use super::format;
-use super::thrown::Thrown;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::clock::SCRIPT_FIXES_VERSION;
 use crate::redis::number::integer;
@@ -14,7 +14,7 @@ use crate::redis::reply::{Protocol, Reply};
 /// The maximum nesting depth of tables in a script's result.
 const MAX_DEPTH: usize = 100;
 /// The number of steps charged to a script's execution budget for converting one value between RESP and Lua.
-const PART_STEPS: usize = 10;
+const VALUE_STEPS: usize = 10;
 
 /// Creates `{err = text}`, the Lua form of an error reply.
 pub(super) fn error_table(lua: &Lua, text: &[u8]) -> Result<Table> {
@@ -36,7 +36,7 @@ pub(super) fn status_table(lua: &Lua, text: &[u8]) -> Result<Table> {
 /// # Panics
 /// If the bytes were not encoded by [`Reply`]. Before log format 4, also for a double that is not an integer.
 pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &Budget, version: u32) -> Result<Value> {
-    budget.spend(PART_STEPS)?;
+    budget.spend(VALUE_STEPS)?;
     let kind = bytes[0];
     let end = memchr::memchr(b'\r', bytes).expect("each line has an end");
     let line = &bytes[1..end];
@@ -61,7 +61,7 @@ pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &Budget, version: u32
             let Ok(len) = usize::try_from(number()) else {
                 return Ok(Value::Boolean(false));
             };
-            budget.make(len)?;
+            budget.spend_on_string(len)?;
             let text = &bytes[..len];
             *bytes = &bytes[len + 2..];
             match kind {
@@ -91,8 +91,8 @@ pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &Budget, version: u32
         }
         _ => {
             let table = lua.create_table()?;
-            for place in 1..=number() {
-                table.raw_set(place, to_lua(lua, bytes, budget, version)?)?;
+            for index in 1..=number() {
+                table.raw_set(index, to_lua(lua, bytes, budget, version)?)?;
             }
             Ok(Value::Table(table))
         }
@@ -106,7 +106,7 @@ fn wrapped(lua: &Lua, name: &str, inner: impl IntoLua) -> Result<Value> {
 }
 
 /// Cuts a text at its first zero byte, as Redis does for error and status replies.
-pub(super) fn first_part(text: &[u8]) -> &[u8] {
+pub(super) fn until_nul(text: &[u8]) -> &[u8] {
     text.split(|&byte| byte == 0).next().unwrap_or(text)
 }
 
@@ -126,13 +126,13 @@ impl Writer<'_, '_> {
     /// # Errors
     /// If the value is too large or too deeply nested. Also if a map key or set member is a table or a function.
     pub(super) fn write(&mut self, value: &Value) -> Result<()> {
-        self.budget.spend(PART_STEPS)?;
+        self.budget.spend(VALUE_STEPS)?;
         match value {
             Value::Integer(number) => self.reply.integer(*number),
             Value::Number(number) => self.reply.integer(truncated(*number)),
             Value::String(text) => {
                 let text = text.as_bytes();
-                self.budget.make(text.len())?;
+                self.budget.spend_on_string(text.len())?;
                 self.reply.bulk(&text);
             }
             Value::Boolean(value) => match (self.protocol, value) {
@@ -144,7 +144,7 @@ impl Writer<'_, '_> {
                 self.depth += 1;
                 if self.depth > MAX_DEPTH {
                     let text = format!("the result has more than {MAX_DEPTH} levels");
-                    return Err(Thrown::Text(text.into_bytes()).into());
+                    return Err(ScriptError::Text(text.into_bytes()).into());
                 }
                 self.table(table)?;
                 self.depth -= 1;
@@ -157,11 +157,11 @@ impl Writer<'_, '_> {
     fn table(&mut self, table: &Table) -> Result<()> {
         let field = |name: &str| table.raw_get::<Value>(name);
         if let Value::String(error) = field("err")? {
-            self.reply.error(&Error::new(first_part(&error.as_bytes())));
+            self.reply.error(&Error::new(until_nul(&error.as_bytes())));
             return Ok(());
         }
         if let Value::String(status) = field("ok")? {
-            let mut status = first_part(&status.as_bytes()).to_vec();
+            let mut status = until_nul(&status.as_bytes()).to_vec();
             for byte in &mut status {
                 if matches!(byte, b'\r' | b'\n') {
                     *byte = b' ';
@@ -200,20 +200,20 @@ impl Writer<'_, '_> {
             let parts = (verbatim.raw_get("format")?, verbatim.raw_get("string")?);
             if let (Value::String(format), Value::String(string)) = parts {
                 let string = string.as_bytes();
-                self.budget.make(string.len())?;
+                self.budget.spend_on_string(string.len())?;
                 self.reply.verbatim_as(&format.as_bytes(), &string);
                 return Ok(());
             }
         }
         // Read the elements one by one. `mlua` can hold references to only a few thousand Lua values at a time.
-        let value = |place: usize| table.raw_get::<Value>(place);
+        let value = |index: usize| table.raw_get::<Value>(index);
         let mut len = 0;
         while !value(len + 1)?.is_nil() {
             len += 1;
             self.budget.spend(1)?;
         }
         self.reply.array(len);
-        (1..=len).try_for_each(|place| self.write(&value(place)?))
+        (1..=len).try_for_each(|index| self.write(&value(index)?))
     }
 
     /// Returns the number of keys in a map or a set. Fails if a key is a table or a function: Lua orders such keys by
@@ -221,11 +221,11 @@ impl Writer<'_, '_> {
     fn count(&self, table: &Table) -> Result<usize> {
         let mut count = 0;
         for pair in table.pairs::<Value, Value>() {
-            self.budget.spend(PART_STEPS)?;
+            self.budget.spend(VALUE_STEPS)?;
             let (key, _) = pair?;
             if text(&key).is_none() && !key.is_boolean() {
                 let text = "a map or set can only have strings, numbers and booleans";
-                return Err(Thrown::Text(text.into()).into());
+                return Err(ScriptError::Text(text.into()).into());
             }
             count += 1;
         }

@@ -3,11 +3,11 @@
 use mlua::{IntoLuaMulti, MultiValue, Result, Value};
 
 use super::arguments::{Arguments, truncated};
+use super::error::ScriptError;
 use super::format::Options;
 use super::library::{Function, Host};
 use super::pattern::{self, Capture, Match};
-use super::replies::first_part;
-use super::thrown::Thrown;
+use super::replies::until_nul;
 
 /// The maximum number of return values of a library function such as `string.byte`. Lua has such a limit too.
 pub(super) const MAX_RESULTS: usize = 7_900;
@@ -32,23 +32,23 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     }),
 ];
 /// The Rust helpers with which `library.lua` implements `string.gsub` and `string.gmatch`.
-pub(super) const PARTS: &[(&str, Function)] = &[("gsub", gsub), ("gmatch", gmatch)];
+pub(super) const HELPERS: &[(&str, Function)] = &[("gsub", gsub), ("gmatch", gmatch)];
 
 /// Returns `text` as a Lua string. Its length counts towards the limit on how much work a script may do.
-pub(super) fn made(args: &Arguments, host: &Host, text: &[u8]) -> Result<MultiValue> {
-    host.budget.make(text.len())?;
+pub(super) fn return_string(args: &Arguments, host: &Host, text: &[u8]) -> Result<MultiValue> {
+    host.budget.spend_on_string(text.len())?;
     args.lua.create_string(text)?.into_lua_multi(args.lua)
 }
 
 fn map(args: &Arguments, host: &Host, change: fn(&[u8]) -> Vec<u8>) -> Result<MultiValue> {
     let text = args.text(1)?;
-    host.budget.make(text.len())?;
-    made(args, host, &change(&text))
+    host.budget.spend_on_string(text.len())?;
+    return_string(args, host, &change(&text))
 }
 
 /// Converts a negative string index to a 1-based one: -1 becomes `len`, and anything before the start becomes 0. Other
 /// indices are unchanged.
-fn place(position: i64, len: usize) -> i64 {
+fn absolute_index(position: i64, len: usize) -> i64 {
     match position < 0 {
         true => (position + len as i64 + 1).max(0),
         false => position,
@@ -57,24 +57,24 @@ fn place(position: i64, len: usize) -> i64 {
 
 /// Converts Lua string indices (1-based, inclusive, possibly negative) to a Rust range.
 fn range(first: i64, last: i64, len: usize) -> std::ops::Range<usize> {
-    let first = place(first, len).max(1) as usize - 1;
-    let last = (place(last, len) as usize).min(len);
+    let first = absolute_index(first, len).max(1) as usize - 1;
+    let last = (absolute_index(last, len) as usize).min(len);
     first.min(last)..last
 }
 
 fn sub(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let text = args.text(1)?;
     let (first, last) = (args.integer(2)?, args.integer_or(3, -1)?);
-    made(args, host, &text[range(first, last, text.len())])
+    return_string(args, host, &text[range(first, last, text.len())])
 }
 
 fn byte(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let text = args.text(1)?;
     let first = args.integer_or(2, 1)?;
-    let last = args.integer_or(3, place(first, text.len()))?;
+    let last = args.integer_or(3, absolute_index(first, text.len()))?;
     let bytes = &text[range(first, last, text.len())];
     if bytes.len() > MAX_RESULTS {
-        return Err(args.fail("stack overflow (string slice too long)"));
+        return Err(args.error("stack overflow (string slice too long)"));
     }
     host.budget.spend(bytes.len())?;
     let bytes = bytes.iter().map(|&byte| Value::Integer(byte.into()));
@@ -85,22 +85,23 @@ fn char(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let mut text = Vec::with_capacity(args.count());
     for number in 1..=args.count() {
         let byte = u8::try_from(args.int(number)?);
-        text.push(byte.map_err(|_| args.wrong(number, "invalid value"))?);
+        text.push(byte.map_err(|_| args.bad_argument(number, "invalid value"))?);
     }
-    made(args, host, &text)
+    return_string(args, host, &text)
 }
 
 fn rep(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let text = args.text(1)?;
     let count = usize::try_from(args.int(2)?).unwrap_or(0);
-    host.budget.make(text.len().saturating_mul(count))?;
-    made(args, host, &text.repeat(count))
+    host.budget
+        .spend_on_string(text.len().saturating_mul(count))?;
+    return_string(args, host, &text.repeat(count))
 }
 
 /// If pattern matching has failed, adds the current location in the script to the error message.
-fn placed<T>(args: &Arguments, found: std::result::Result<T, Thrown>) -> Result<T> {
+fn with_location<T>(args: &Arguments, found: std::result::Result<T, ScriptError>) -> Result<T> {
     found.map_err(|error| match error {
-        Thrown::Text(text) => args.fail(&String::from_utf8_lossy(&text)),
+        ScriptError::Text(text) => args.error(&String::from_utf8_lossy(&text)),
         error => error.into(),
     })
 }
@@ -108,25 +109,25 @@ fn placed<T>(args: &Arguments, found: std::result::Result<T, Thrown>) -> Result<
 /// Converts a capture group of a Lua pattern to a Lua value: the matched substring, or a position for the group `()`.
 fn captured(args: &Arguments, host: &Host, text: &[u8], capture: Capture) -> Result<Value> {
     match capture {
-        Capture::Part(start, end) => {
-            host.budget.make(end - start)?;
+        Capture::Substring(start, end) => {
+            host.budget.spend_on_string(end - start)?;
             let part = args.lua.create_string(&text[start..end])?;
             Ok(Value::String(part))
         }
-        Capture::Place(place) => Ok(Value::Integer(place as i64 + 1)),
-        Capture::Open(_) => Err(args.fail("unfinished capture")),
+        Capture::Position(position) => Ok(Value::Integer(position as i64 + 1)),
+        Capture::Open(_) => Err(args.error("unfinished capture")),
     }
 }
 
 /// Runs `string.find` or `string.match`.
 fn search(args: &Arguments, host: &Host, is_find: bool) -> Result<MultiValue> {
     let (text, pattern) = (args.text(1)?, args.text(2)?);
-    let from = place(args.integer_or(3, 1)?, text.len()) - 1;
+    let from = absolute_index(args.integer_or(3, 1)?, text.len()) - 1;
     let from = (from.max(0) as usize).min(text.len());
     let is_plain = matches!(args.get(4), Value::Nil | Value::Boolean(false));
     let is_plain = !is_plain || !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte));
     if is_find && is_plain {
-        host.budget.make(text.len() - from)?;
+        host.budget.spend_on_string(text.len() - from)?;
         let found = memchr::memmem::find(&text[from..], &pattern);
         return match found.map(|found| from + found) {
             Some(start) => (start + 1, start + pattern.len()).into_lua_multi(args.lua),
@@ -138,7 +139,7 @@ fn search(args: &Arguments, host: &Host, is_find: bool) -> Result<MultiValue> {
         None => (false, &pattern[..]),
     };
     let found = pattern::find(&text, pattern, from, is_anchored, &host.budget);
-    let Some(found) = placed(args, found)? else {
+    let Some(found) = with_location(args, found)? else {
         return Value::Nil.into_lua_multi(args.lua);
     };
     let mut results = Vec::new();
@@ -165,7 +166,7 @@ fn gmatch(args: &Arguments, host: &Host) -> Result<MultiValue> {
         return Ok(MultiValue::new());
     }
     let found = pattern::find(&text, &pattern, from, false, &host.budget);
-    let Some(found) = placed(args, found)? else {
+    let Some(found) = with_location(args, found)? else {
         return Ok(MultiValue::new());
     };
     let next = found.end + usize::from(found.end == found.start);
@@ -176,13 +177,13 @@ fn gmatch(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(results.into_iter().collect())
 }
 
-/// Finds the matches of `pattern` in `text`, for `string.gsub`. Stops after `most` matches.
+/// Finds the matches of `pattern` in `text`, for `string.gsub`. Stops after `limit` matches.
 fn matches(
     args: &Arguments,
     host: &Host,
     text: &[u8],
     pattern: &[u8],
-    most: usize,
+    limit: usize,
 ) -> Result<Vec<Match>> {
     let (is_anchored, pattern) = match pattern.strip_prefix(b"^") {
         Some(pattern) => (true, pattern),
@@ -190,9 +191,9 @@ fn matches(
     };
     let mut all = Vec::new();
     let mut from = 0;
-    while all.len() < most && from <= text.len() {
+    while all.len() < limit && from <= text.len() {
         let found = pattern::find(text, pattern, from, is_anchored, &host.budget);
-        let Some(found) = placed(args, found)? else {
+        let Some(found) = with_location(args, found)? else {
             break;
         };
         from = found.end + usize::from(found.end == found.start);
@@ -204,7 +205,7 @@ fn matches(
     Ok(all)
 }
 
-fn most(args: &Arguments) -> Result<usize> {
+fn gsub_limit(args: &Arguments) -> Result<usize> {
     Ok(usize::try_from(args.int_or(4, i64::MAX)?).unwrap_or(0))
 }
 
@@ -216,9 +217,9 @@ fn gsub(args: &Arguments, host: &Host) -> Result<MultiValue> {
         return split(args, host, &text, &pattern);
     }
     let Ok(new) = args.text(3) else {
-        return Err(args.wrong(3, "string/function/table expected"));
+        return Err(args.bad_argument(3, "string/function/table expected"));
     };
-    let matches = matches(args, host, &text, &pattern, most(args)?)?;
+    let matches = matches(args, host, &text, &pattern, gsub_limit(args)?)?;
     let mut result = Vec::new();
     let mut copied = 0;
     for found in &matches {
@@ -236,15 +237,15 @@ fn gsub(args: &Arguments, host: &Host) -> Result<MultiValue> {
                             let captures = found.results();
                             let capture = captures.get(usize::from(digit - b'1'));
                             let capture =
-                                capture.ok_or_else(|| args.fail("invalid capture index"))?;
+                                capture.ok_or_else(|| args.error("invalid capture index"))?;
                             match *capture {
-                                Capture::Part(start, end) => {
+                                Capture::Substring(start, end) => {
                                     result.extend_from_slice(&text[start..end]);
                                 }
-                                Capture::Place(place) => {
-                                    result.extend_from_slice((place + 1).to_string().as_bytes());
+                                Capture::Position(position) => {
+                                    result.extend_from_slice((position + 1).to_string().as_bytes());
                                 }
-                                Capture::Open(_) => return Err(args.fail("unfinished capture")),
+                                Capture::Open(_) => return Err(args.error("unfinished capture")),
                             }
                         }
                         other => result.push(other),
@@ -253,11 +254,11 @@ fn gsub(args: &Arguments, host: &Host) -> Result<MultiValue> {
                 (b'%', None) => result.push(0),
                 (byte, _) => result.push(byte),
             }
-            host.budget.make(result.len() - before)?;
+            host.budget.spend_on_string(result.len() - before)?;
         }
     }
     result.extend_from_slice(&text[copied..]);
-    let mut results = made(args, host, &result)?;
+    let mut results = return_string(args, host, &result)?;
     results.push_back(Value::Integer(matches.len() as i64));
     Ok(results)
 }
@@ -271,23 +272,23 @@ fn split(args: &Arguments, host: &Host, text: &[u8], pattern: &[u8]) -> Result<M
     let parts = lua.create_table()?;
     let all = lua.create_table()?;
     let mut copied = 0;
-    for (number, found) in (1..).zip(matches(args, host, text, pattern, most(args)?)?) {
+    for (number, found) in (1..).zip(matches(args, host, text, pattern, gsub_limit(args)?)?) {
         host.budget.spend(20)?;
-        let part = |start, end| captured(args, host, text, Capture::Part(start, end));
+        let part = |start, end| captured(args, host, text, Capture::Substring(start, end));
         parts.raw_set(2 * number - 1, part(copied, found.start)?)?;
         // Reserve a slot for this match's replacement, which `library.lua` fills in. Use `false` as the placeholder,
         // because a Lua table with `nil` holes has no defined length.
         parts.raw_set(2 * number, false)?;
         copied = found.end;
         let captures = lua.create_table()?;
-        for (place, capture) in (1..).zip(found.results()) {
-            captures.raw_set(place, captured(args, host, text, capture)?)?;
+        for (index, capture) in (1..).zip(found.results()) {
+            captures.raw_set(index, captured(args, host, text, capture)?)?;
         }
         captures.raw_set("count", found.results().len())?;
         captures.raw_set("whole", part(found.start, found.end)?)?;
         all.raw_set(number, captures)?;
     }
-    let rest = captured(args, host, text, Capture::Part(copied, text.len()))?;
+    let rest = captured(args, host, text, Capture::Substring(copied, text.len()))?;
     parts.raw_push(rest)?;
     (parts, all).into_lua_multi(lua)
 }
@@ -297,26 +298,26 @@ fn format(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let mut result = Vec::new();
     let mut rest = &template[..];
     let mut number = 1;
-    while let Some((&byte, behind)) = rest.split_first() {
-        rest = behind;
+    while let Some((&byte, after)) = rest.split_first() {
+        rest = after;
         if byte != b'%' {
             result.push(byte);
             continue;
         }
-        if let Some(behind) = rest.strip_prefix(b"%") {
-            rest = behind;
+        if let Some(after) = rest.strip_prefix(b"%") {
+            rest = after;
             result.push(b'%');
             continue;
         }
         number += 1;
         if number > args.count() {
-            return Err(args.wrong(number, "no value"));
+            return Err(args.bad_argument(number, "no value"));
         }
         let options = options(args, &mut rest)?;
         let kind = rest.first().copied().unwrap_or(0);
         rest = rest.get(1..).unwrap_or_default();
         let text = match kind {
-            b'c' => first_part(&options.text(&[args.int(number)? as u8])).to_vec(),
+            b'c' => until_nul(&options.text(&[args.int(number)? as u8])).to_vec(),
             b'd' | b'i' => options.signed(args.integer(number)?),
             b'o' | b'u' | b'x' | b'X' => {
                 let value = args.number(number)?;
@@ -329,34 +330,34 @@ fn format(args: &Arguments, host: &Host) -> Result<MultiValue> {
             b'e' | b'E' | b'f' | b'g' | b'G' => options.float(kind, args.number(number)?),
             b'q' => {
                 let text = args.text(number)?;
-                host.budget.make(2 * text.len())?;
+                host.budget.spend_on_string(2 * text.len())?;
                 quoted(&text)
             }
             b's' => {
                 let text = args.text(number)?;
-                host.budget.make(text.len())?;
+                host.budget.spend_on_string(text.len())?;
                 match options.precision.is_none() && text.len() >= 100 {
                     true => text.to_vec(),
                     // Standard Lua formats this case with C's `sprintf`, which stops at the first zero byte.
-                    false => options.text(first_part(&text)),
+                    false => options.text(until_nul(&text)),
                 }
             }
             kind => {
                 let kind = char::from(kind);
-                return Err(args.fail(&format!("invalid option '%{kind}' to 'format'")));
+                return Err(args.error(&format!("invalid option '%{kind}' to 'format'")));
             }
         };
         result.extend_from_slice(&text);
-        host.budget.make(text.len())?;
+        host.budget.spend_on_string(text.len())?;
     }
-    made(args, host, &result)
+    return_string(args, host, &result)
 }
 
 /// Parses the flags, width and precision of a format specifier, such as the `-5.2` in `%-5.2f`.
 fn options(args: &Arguments, rest: &mut &[u8]) -> Result<Options> {
     let mut options = Options::default();
     let mut flags = 0;
-    while let [flag @ (b'-' | b'+' | b' ' | b'#' | b'0'), behind @ ..] = *rest {
+    while let [flag @ (b'-' | b'+' | b' ' | b'#' | b'0'), after @ ..] = *rest {
         match flag {
             b'-' => options.is_left = true,
             b'+' => options.has_plus = true,
@@ -365,18 +366,18 @@ fn options(args: &Arguments, rest: &mut &[u8]) -> Result<Options> {
             _ => options.has_zeros = true,
         }
         flags += 1;
-        *rest = behind;
+        *rest = after;
     }
     if flags > 5 {
-        return Err(args.fail("invalid format (repeated flags)"));
+        return Err(args.error("invalid format (repeated flags)"));
     }
     options.width = two_digits(rest).unwrap_or(0);
-    if let Some(behind) = rest.strip_prefix(b".") {
-        *rest = behind;
+    if let Some(after) = rest.strip_prefix(b".") {
+        *rest = after;
         options.precision = Some(two_digits(rest).unwrap_or(0));
     }
     match rest.first() {
-        Some(b'0'..=b'9') => Err(args.fail("invalid format (width or precision too long)")),
+        Some(b'0'..=b'9') => Err(args.error("invalid format (width or precision too long)")),
         _ => Ok(options),
     }
 }
@@ -384,9 +385,9 @@ fn options(args: &Arguments, rest: &mut &[u8]) -> Result<Options> {
 fn two_digits(rest: &mut &[u8]) -> Option<usize> {
     let mut number = None;
     for _ in 0..2 {
-        if let [digit @ b'0'..=b'9', behind @ ..] = *rest {
+        if let [digit @ b'0'..=b'9', after @ ..] = *rest {
             number = Some(number.unwrap_or(0) * 10 + usize::from(digit - b'0'));
-            *rest = behind;
+            *rest = after;
         }
     }
     number

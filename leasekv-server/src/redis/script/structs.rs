@@ -4,8 +4,8 @@ use mlua::{IntoLuaMulti, MultiValue, Result, Value};
 
 use super::arguments::{Arguments, number, truncated};
 use super::library::{Function, Host};
-use super::numbers::canonical;
-use super::strings::{MAX_RESULTS, made};
+use super::numbers::canonical_nan;
+use super::strings::{MAX_RESULTS, return_string};
 
 /// The maximum size of an integer, in bytes.
 const MAX_INTEGER_BYTES: usize = 32;
@@ -37,7 +37,7 @@ impl Field {
         let bits = match self.letter {
             b'f' if number.is_nan() => NAN_32.into(),
             b'f' => (number as f32).to_bits().into(),
-            b'd' => canonical(number).to_bits(),
+            b'd' => canonical_nan(number).to_bits(),
             _ if number >= 2_f64.powi(64) => 0,
             _ if number >= 0.0 => number as u64,
             _ => truncated(number).cast_unsigned(),
@@ -57,8 +57,8 @@ impl Field {
             false => bytes.iter().rfold(0, append),
         };
         match self.letter {
-            b'f' => canonical(f32::from_bits(bits as u32).into()),
-            b'd' => canonical(f64::from_bits(bits)),
+            b'f' => canonical_nan(f32::from_bits(bits as u32).into()),
+            b'd' => canonical_nan(f64::from_bits(bits)),
             b'A'..=b'Z' => bits as f64,
             _ => {
                 let unused = 64 - 8 * self.size.clamp(1, 8);
@@ -86,7 +86,7 @@ fn fields(args: &Arguments, host: &Host) -> Result<Vec<Field>> {
                 max_alignment = digits(args, &mut rest)?.unwrap_or(8);
                 if !max_alignment.is_power_of_two() {
                     let text = format!("alignment {max_alignment} is not a power of 2");
-                    return Err(args.fail(&text));
+                    return Err(args.error(&text));
                 }
                 continue;
             }
@@ -99,14 +99,14 @@ fn fields(args: &Arguments, host: &Host) -> Result<Vec<Field>> {
             b'i' | b'I' => digits(args, &mut rest)?.unwrap_or(4),
             _ => {
                 let problem = format!("invalid format option '{}'", letter.escape_ascii());
-                return Err(args.wrong(1, &problem));
+                return Err(args.bad_argument(1, &problem));
             }
         };
         let alignment = match letter {
             b'c' => 1,
             _ if size <= MAX_INTEGER_BYTES => size.clamp(1, max_alignment),
             _ => {
-                return Err(args.fail(&format!(
+                return Err(args.error(&format!(
                     "integral size {size} is larger than limit of {MAX_INTEGER_BYTES}"
                 )));
             }
@@ -127,7 +127,7 @@ fn digits(args: &Arguments, rest: &mut &[u8]) -> Result<Option<usize>> {
     while let [digit @ b'0'..=b'9', after @ ..] = *rest {
         let longer = number.unwrap_or(0) * 10 + u64::from(digit - b'0');
         if i32::try_from(longer).is_err() {
-            return Err(args.fail("integral size overflow"));
+            return Err(args.error("integral size overflow"));
         }
         (number, *rest) = (Some(longer), after);
     }
@@ -137,53 +137,54 @@ fn digits(args: &Arguments, rest: &mut &[u8]) -> Result<Option<usize>> {
 /// `struct.pack(format, value, ...)`.
 fn pack(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let mut bytes = Vec::new();
-    let mut place = 1;
+    let mut position = 1;
     for field in fields(args, host)? {
         bytes.resize(field.start(bytes.len()), 0);
-        place += usize::from(field.letter != b'x');
+        position += usize::from(field.letter != b'x');
         match field.letter {
             b'x' => bytes.push(0),
             b'c' | b's' => {
-                let text = args.text(place)?;
+                let text = args.text(position)?;
                 let part = match field.size {
                     0 => Some(&*text),
                     size => text.get(..size),
                 };
                 // The argument number in this error is off by one on purpose, to match Redis.
-                let part = part.ok_or_else(|| args.wrong(place + 1, "string too short"))?;
-                host.budget.make(part.len())?;
+                let part =
+                    part.ok_or_else(|| args.bad_argument(position + 1, "string too short"))?;
+                host.budget.spend_on_string(part.len())?;
                 bytes.extend_from_slice(part);
                 bytes.extend((field.letter == b's').then_some(0));
             }
-            _ => field.write_number(args.number(place)?, &mut bytes),
+            _ => field.write_number(args.number(position)?, &mut bytes),
         }
     }
-    made(args, host, &bytes)
+    return_string(args, host, &bytes)
 }
 
 /// Implements Lua's `struct.unpack(format, data, position)`. Returns the decoded values, followed by the position of
 /// the first unread byte of `data`.
 fn unpack(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let (fields, data) = (fields(args, host)?, args.text(2)?);
-    let too_short = || args.wrong(2, "data string too short");
+    let too_short = || args.bad_argument(2, "data string too short");
     let mut at = match args.integer_or(3, 1)? {
-        0 => return Err(args.wrong(3, "offset must be 1 or greater")),
+        0 => return Err(args.bad_argument(3, "offset must be 1 or greater")),
         position => usize::try_from(position).map_err(|_| too_short())? - 1,
     };
     let mut values = MultiValue::new();
     for field in fields {
         if values.len() + args.count() > MAX_RESULTS {
-            return Err(args.fail("stack overflow (too many results)"));
+            return Err(args.error("stack overflow (too many results)"));
         }
         at = field.start(at);
         let rest = data.get(at..).ok_or_else(too_short)?;
         let len = match (field.letter, field.size) {
             (b's', _) => {
-                memchr::memchr(0, rest).ok_or_else(|| args.fail("unfinished string in data"))?
+                memchr::memchr(0, rest).ok_or_else(|| args.error("unfinished string in data"))?
             }
             (b'c', 0) => {
                 let len = values.pop_back().and_then(|len| number(args.lua, &len));
-                let len = len.ok_or_else(|| args.fail("format 'c0' needs a previous size"))?;
+                let len = len.ok_or_else(|| args.error("format 'c0' needs a previous size"))?;
                 usize::try_from(truncated(len)).map_err(|_| too_short())?
             }
             (_, size) => size,
@@ -192,7 +193,7 @@ fn unpack(args: &Arguments, host: &Host) -> Result<MultiValue> {
         at += len + usize::from(field.letter == b's');
         match field.letter {
             b'x' => {}
-            b'c' | b's' => values.extend(made(args, host, bytes)?),
+            b'c' | b's' => values.extend(return_string(args, host, bytes)?),
             _ => values.push_back(Value::Number(field.read_number(bytes))),
         }
     }
@@ -205,8 +206,8 @@ fn size(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let mut end = 0;
     for field in fields(args, host)? {
         end = match (field.letter, field.size) {
-            (b's', _) => return Err(args.wrong(1, "option 's' has no fixed size")),
-            (b'c', 0) => return Err(args.wrong(1, "option 'c0' has no fixed size")),
+            (b's', _) => return Err(args.bad_argument(1, "option 's' has no fixed size")),
+            (b'c', 0) => return Err(args.bad_argument(1, "option 'c0' has no fixed size")),
             (_, size) => field.start(end).saturating_add(size),
         };
     }

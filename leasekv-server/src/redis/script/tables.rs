@@ -7,7 +7,7 @@ use mlua::{IntoLuaMulti, MultiValue, Result, Table, Value};
 use super::arguments::{Arguments, text, type_name};
 use super::budget::BYTES_PER_STEP;
 use super::library::{Function, Host};
-use super::strings::made;
+use super::strings::return_string;
 
 /// The functions that scripts can call as `table.concat`, `table.getn` and so on.
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
@@ -17,10 +17,10 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     }),
     ("insert", insert),
     ("remove", remove),
-    ("setn", |args, _| Err(args.fail("'setn' is obsolete"))),
+    ("setn", |args, _| Err(args.error("'setn' is obsolete"))),
 ];
 /// Helpers for the part of the `table` library that is written in Lua (`library.lua`).
-pub(super) const PARTS: &[(&str, Function)] = &[("sort", sort)];
+pub(super) const HELPERS: &[(&str, Function)] = &[("sort", sort)];
 
 fn concat(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let separator = match args.has(2) {
@@ -31,72 +31,72 @@ fn concat(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let first = args.int_or(3, 1)?;
     let last = args.int_or(4, table.raw_len() as i64)?;
     let mut result = Vec::new();
-    for place in first..=last {
+    for index in first..=last {
         host.budget.spend(4)?;
-        let value: Value = table.raw_get(place)?;
+        let value: Value = table.raw_get(index)?;
         let Some(text) = text(&value) else {
             let kind = type_name(&value);
-            return Err(args.fail(&format!(
-                "invalid value ({kind}) at index {place} in table for 'concat'"
+            return Err(args.error(&format!(
+                "invalid value ({kind}) at index {index} in table for 'concat'"
             )));
         };
-        let separator = separator.as_deref().filter(|_| place < last);
+        let separator = separator.as_deref().filter(|_| index < last);
         let separator = separator.unwrap_or_default();
-        host.budget.make(text.len() + separator.len())?;
+        host.budget.spend_on_string(text.len() + separator.len())?;
         result.extend_from_slice(&text);
         result.extend_from_slice(separator);
     }
-    made(args, host, &result)
+    return_string(args, host, &result)
 }
 
 /// Returns the table in the first argument. Fails if the table is read-only, as libraries such as `string` are.
-fn changed<'a>(args: &'a Arguments) -> Result<&'a Table> {
+fn writable_table<'a>(args: &'a Arguments) -> Result<&'a Table> {
     let table = args.table(1)?;
     let metatable = table.metatable();
     let visible = metatable.map(|metatable| metatable.raw_get("__metatable"));
     match visible.transpose()? {
-        Some(Value::Boolean(false)) => Err(args.fail("Attempt to modify a readonly table")),
+        Some(Value::Boolean(false)) => Err(args.error("Attempt to modify a readonly table")),
         _ => Ok(table),
     }
 }
 
 fn insert(args: &Arguments, host: &Host) -> Result<MultiValue> {
-    let table = changed(args)?;
+    let table = writable_table(args)?;
     let len = table.raw_len() as i64;
     match args.count() {
         2 => table.raw_set(len + 1, args.get(2))?,
         3 => {
-            let place = args.int(2)?;
-            host.budget.spend((len - place).max(0) as usize)?;
-            match (1..=len).contains(&place) {
-                true => table.raw_insert(place, args.get(3))?,
-                false => insert_outside(table, len, place, args.get(3))?,
+            let index = args.int(2)?;
+            host.budget.spend((len - index).max(0) as usize)?;
+            match (1..=len).contains(&index) {
+                true => table.raw_insert(index, args.get(3))?,
+                false => insert_outside(table, len, index, args.get(3))?,
             }
         }
-        _ => return Err(args.fail("wrong number of arguments to 'insert'")),
+        _ => return Err(args.error("wrong number of arguments to 'insert'")),
     }
     Ok(MultiValue::new())
 }
 
 /// Runs `table.insert` for a position outside `1..=len`, which is legal in Redis' version of Lua.
-fn insert_outside(table: &Table, len: i64, place: i64, value: &Value) -> Result<()> {
-    for place in (place..=len).rev() {
-        let moved: Value = table.raw_get(place)?;
-        table.raw_set(place + 1, moved)?;
+fn insert_outside(table: &Table, len: i64, index: i64, value: &Value) -> Result<()> {
+    for index in (index..=len).rev() {
+        let moved: Value = table.raw_get(index)?;
+        table.raw_set(index + 1, moved)?;
     }
-    table.raw_set(place, value)
+    table.raw_set(index, value)
 }
 
 fn remove(args: &Arguments, host: &Host) -> Result<MultiValue> {
-    let table = changed(args)?;
+    let table = writable_table(args)?;
     let len = table.raw_len() as i64;
-    let place = args.int_or(2, len)?;
-    if !(1..=len).contains(&place) {
+    let index = args.int_or(2, len)?;
+    if !(1..=len).contains(&index) {
         return Ok(MultiValue::new());
     }
-    host.budget.spend((len - place) as usize)?;
-    let removed: Value = table.raw_get(place)?;
-    table.raw_remove(place)?;
+    host.budget.spend((len - index) as usize)?;
+    let removed: Value = table.raw_get(index)?;
+    table.raw_remove(index)?;
     removed.into_lua_multi(args.lua)
 }
 
@@ -108,12 +108,12 @@ fn sort(args: &Arguments, host: &Host) -> Result<MultiValue> {
     // Sorting takes about log2(len) comparisons per element. They count towards the script's work limit.
     let comparisons = len.checked_ilog2().unwrap_or(0) as usize + 1;
     let (mut texts, mut numbers) = (Vec::new(), Vec::new());
-    for place in 1..=len {
+    for index in 1..=len {
         host.budget.spend(4 + comparisons)?;
-        match table.raw_get(place)? {
+        match table.raw_get(index)? {
             Value::String(text) => {
                 let text = text.as_bytes();
-                host.budget.make(text.len())?;
+                host.budget.spend_on_string(text.len())?;
                 host.budget
                     .spend(text.len() / BYTES_PER_STEP * comparisons)?;
                 texts.push(text.to_vec());
@@ -130,11 +130,11 @@ fn sort(args: &Arguments, host: &Host) -> Result<MultiValue> {
     }
     texts.sort_unstable();
     numbers.sort_unstable_by(f64::total_cmp);
-    for (place, text) in (1..).zip(texts) {
-        table.raw_set(place, args.lua.create_string(text)?)?;
+    for (index, text) in (1..).zip(texts) {
+        table.raw_set(index, args.lua.create_string(text)?)?;
     }
-    for (place, number) in (1..).zip(numbers) {
-        table.raw_set(place, number)?;
+    for (index, number) in (1..).zip(numbers) {
+        table.raw_set(index, number)?;
     }
     true.into_lua_multi(args.lua)
 }

@@ -16,7 +16,7 @@ mod text;
 
 use crate::rope::{ELEMENT_BYTES, Rope};
 pub(super) use stream::Stream;
-pub(super) use table::{Field, Hash, Scored, Set, Slot, SortedSet, Table};
+pub(super) use table::{Field, Hash, ScoredMember, Set, Slot, SortedSet, Table};
 pub(super) use text::Text;
 
 pub(super) type List = Rope<Text>;
@@ -32,30 +32,30 @@ pub(crate) enum Collection {
 }
 
 /// A concrete type that a [`Collection`] can hold, such as a list or a hash.
-pub(crate) trait Type: Clone + Default {
-    fn of(collection: &Collection) -> Option<&Self>;
-    fn of_mut(collection: &mut Collection) -> Option<&mut Self>;
-    fn wrapped(self) -> Collection;
+pub(crate) trait CollectionType: Clone + Default {
+    fn downcast(collection: &Collection) -> Option<&Self>;
+    fn downcast_mut(collection: &mut Collection) -> Option<&mut Self>;
+    fn into_collection(self) -> Collection;
 }
 
 macro_rules! types {
     ($($name:ident),*) => {$(
-        impl Type for $name {
-            fn of(collection: &Collection) -> Option<&Self> {
+        impl CollectionType for $name {
+            fn downcast(collection: &Collection) -> Option<&Self> {
                 match collection {
                     Collection::$name(it) => Some(it),
                     _ => None,
                 }
             }
 
-            fn of_mut(collection: &mut Collection) -> Option<&mut Self> {
+            fn downcast_mut(collection: &mut Collection) -> Option<&mut Self> {
                 match collection {
                     Collection::$name(it) => Some(it),
                     _ => None,
                 }
             }
 
-            fn wrapped(self) -> Collection {
+            fn into_collection(self) -> Collection {
                 Collection::$name(Box::new(self))
             }
         }
@@ -78,13 +78,13 @@ impl Collection {
 
     /// The number of [rows] that encode this collection in a snapshot: one per element, plus some for a stream's
     /// metadata. A key whose collection has no rows is deleted.
-    pub(super) fn rows(&self) -> usize {
+    pub(super) fn row_count(&self) -> usize {
         match self {
             Collection::List(list) => list.len(),
             Collection::Hash(hash) => hash.fields.len(),
             Collection::Set(set) => set.len(),
             Collection::SortedSet(set) => set.len(),
-            Collection::Stream(stream) => stream.rows(),
+            Collection::Stream(stream) => stream.row_count(),
         }
     }
 

@@ -25,7 +25,7 @@ fn encoded<'a>(row: impl Serialize) -> Cow<'a, [u8]> {
 }
 
 impl Collection {
-    pub(crate) fn letter(&self) -> &'static [u8] {
+    pub(crate) fn type_tag(&self) -> &'static [u8] {
         match self {
             Collection::List(_) => b"l",
             Collection::Set(_) => b"e",
@@ -36,8 +36,8 @@ impl Collection {
     }
 
     /// Creates an empty collection from its type tag in a snapshot, such as `l` for a list. `None` for an unknown tag.
-    pub(crate) fn of_letter(letter: &[u8]) -> Option<Collection> {
-        Some(match letter {
+    pub(crate) fn from_type_tag(tag: &[u8]) -> Option<Collection> {
+        Some(match tag {
             b"l" => Collection::List(Box::default()),
             b"e" => Collection::Set(Box::default()),
             b"h" => Collection::Hash(Box::default()),
@@ -94,15 +94,15 @@ impl Collection {
 /// A list of Redis command arguments.
 pub(crate) type Words = Vec<Vec<u8>>;
 
-/// Converts a collection from a snapshot to the Redis command that recreates it. `letter` names the collection's type,
-/// which must not be a stream. `rows` are the encoded elements.
+/// Converts a collection from a snapshot to the Redis command that recreates it. `type_tag` names the collection's
+/// type, which must not be a stream. `rows` are the encoded elements.
 ///
 /// Returns the command's name and the arguments for each element: for a hash, `HSET` and `[field, value]` pairs.
-pub(crate) fn restoring(
-    letter: &[u8],
+pub(crate) fn restore_command(
+    tag: &[u8],
     rows: &[&[u8]],
 ) -> postcard::Result<(&'static [u8], Vec<Words>)> {
-    Ok(match letter {
+    Ok(match tag {
         b"h" => {
             let mut fields: Vec<HashRow> = rows
                 .iter()
@@ -128,7 +128,7 @@ pub(crate) fn restoring(
             )
         }
         _ => (
-            if letter == b"l" { b"RPUSH" } else { b"SADD" },
+            if tag == b"l" { b"RPUSH" } else { b"SADD" },
             rows.iter().map(|row| vec![row.to_vec()]).collect(),
         ),
     })
@@ -136,12 +136,12 @@ pub(crate) fn restoring(
 
 /// Builds the Redis requests that restore one part of the stream `key`. `row` is that part, such as an entry or group.
 ///
-/// `is_first` marks the stream's first row. `since_1970` converts stored times to Unix milliseconds.
-pub(crate) fn restoring_stream(
+/// `is_first` marks the stream's first row. `to_unix_ms` converts stored times to Unix milliseconds.
+pub(crate) fn restore_stream_requests(
     key: &[u8],
     row: &[u8],
     is_first: bool,
-    since_1970: impl Fn(u64) -> u64,
+    to_unix_ms: impl Fn(u64) -> u64,
 ) -> postcard::Result<Vec<Words>> {
     // Builds `command key names… rest`. `command` and `rest` are split at spaces; `names` may contain any bytes.
     let request = |command: &str, names: &[&[u8]], rest: &str| {
@@ -159,7 +159,11 @@ pub(crate) fn restoring_stream(
     Ok(match postcard::from_bytes(row)? {
         Row::Entry(entry) => vec![request(
             "XADD",
-            &[&[entry.id.to_string().as_bytes()], &entry.words()[..]].concat(),
+            &[
+                &[entry.id.to_string().as_bytes()],
+                &entry.fields_and_values()[..],
+            ]
+            .concat(),
             "",
         )],
         Row::Past(past) => {
@@ -186,7 +190,7 @@ pub(crate) fn restoring_stream(
             let rest = format!(
                 "0 {} TIME {} RETRYCOUNT {} JUSTID FORCE",
                 it.id,
-                since_1970(it.delivered_ms),
+                to_unix_ms(it.delivered_ms),
                 it.deliveries
             );
             vec![request("XCLAIM", &[&it.group, &it.consumer], &rest)]

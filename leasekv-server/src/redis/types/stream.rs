@@ -39,7 +39,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    pub(crate) fn words(&self) -> Args<'_> {
+    pub(crate) fn fields_and_values(&self) -> Args<'_> {
         unpack(&self.packed)
             .map(|(words, _)| words)
             .unwrap_or_default()
@@ -48,7 +48,7 @@ impl Entry {
 
 /// Stream metadata that survives the deletion of entries.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Past {
+pub(crate) struct Metadata {
     pub last_id: EntryId,
     /// The highest ID that XDEL has deleted.
     pub max_deleted: EntryId,
@@ -114,7 +114,7 @@ impl Element for Pending {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Row {
     Entry(Entry),
-    Past(Past),
+    Past(Metadata),
     Group(Group),
     Consumer(Consumer),
     Pending(Pending),
@@ -123,7 +123,7 @@ pub(super) enum Row {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stream {
     pub entries: Rope<Entry>,
-    pub past: Past,
+    pub metadata: Metadata,
     /// The groups, sorted by name.
     groups: Rope<Group>,
     /// The consumers, sorted by group and name.
@@ -131,14 +131,14 @@ pub(crate) struct Stream {
     /// The pending entries, sorted by group and ID.
     pending: Rope<Pending>,
     /// The same pending entries, sorted by group, consumer and ID.
-    owned: Rope<Pending>,
+    pending_by_consumer: Rope<Pending>,
 }
 
-/// Replaces the element at `places.start`. If the range `places` is empty, inserts `element` there instead.
-fn put<T: Element>(rope: &mut Rope<T>, places: Range<usize>, element: T) {
-    match places.is_empty() {
-        true => rope.insert(places.start, element),
-        false => rope.set(places.start, element),
+/// Replaces the element at `positions.start`. If the range `positions` is empty, inserts `element` there instead.
+fn put<T: Element>(rope: &mut Rope<T>, positions: Range<usize>, element: T) {
+    match positions.is_empty() {
+        true => rope.insert(positions.start, element),
+        false => rope.set(positions.start, element),
     }
 }
 
@@ -150,7 +150,7 @@ macro_rules! places {
 }
 
 impl Stream {
-    pub(super) fn rows(&self) -> usize {
+    pub(super) fn row_count(&self) -> usize {
         self.entries.len() + 1 + self.groups.len() + self.consumers.len() + self.pending.len()
     }
 
@@ -173,7 +173,7 @@ impl Stream {
             .range(rest(self.entries.len()))
             .cloned()
             .map(Row::Entry))
-        .chain(rest(1).map(|_| Row::Past(self.past)))
+        .chain(rest(1).map(|_| Row::Past(self.metadata)))
         .chain(
             self.groups
                 .range(rest(self.groups.len()))
@@ -197,14 +197,14 @@ impl Stream {
     /// Restores the next part of the stream from a snapshot. Returns `None` if it contradicts the earlier parts.
     pub(super) fn add_row(&mut self, row: Row) -> Option<()> {
         match row {
-            Row::Entry(entry) if entry.id > self.past.last_id => self.add(entry),
-            Row::Past(past) if past.last_id >= self.past.last_id && past.added >= 0 => {
-                self.past = past
+            Row::Entry(entry) if entry.id > self.metadata.last_id => self.add(entry),
+            Row::Past(past) if past.last_id >= self.metadata.last_id && past.added >= 0 => {
+                self.metadata = past
             }
             Row::Entry(_) | Row::Past(_) => return None,
             Row::Group(group) => self.set_group(group),
             Row::Consumer(it) => {
-                drop(self.see(&self.group(&it.group)?.clone(), &it.name, it.seen_ms))
+                drop(self.touch_consumer(&self.group(&it.group)?.clone(), &it.name, it.seen_ms))
             }
             Row::Pending(pending) => {
                 let Consumer { group, name, .. } =
@@ -221,19 +221,19 @@ impl Stream {
 
     /// Appends an entry. Its ID must be higher than the stream's last ID.
     pub(crate) fn add(&mut self, entry: Entry) {
-        assert!(entry.id > self.past.last_id);
-        self.past.last_id = entry.id;
-        self.past.added = self.past.added.saturating_add(1);
+        assert!(entry.id > self.metadata.last_id);
+        self.metadata.last_id = entry.id;
+        self.metadata.added = self.metadata.added.saturating_add(1);
         self.entries.push(entry);
     }
 
     /// Converts a range of IDs to a range of indices in `entries`.
-    pub(crate) fn places(&self, ids: RangeInclusive<EntryId>) -> Range<usize> {
+    pub(crate) fn positions(&self, ids: RangeInclusive<EntryId>) -> Range<usize> {
         places!(self.entries, |it| it.id, *ids.start(), *ids.end())
     }
 
     pub(crate) fn entry(&self, id: EntryId) -> Option<&Entry> {
-        self.entries.range(self.places(id..=id)).next()
+        self.entries.range(self.positions(id..=id)).next()
     }
 
     /// The entries whose IDs are higher than `id`.
@@ -250,26 +250,26 @@ impl Stream {
         self.groups.iter()
     }
 
-    fn group_place(&self, name: &[u8]) -> Range<usize> {
+    fn group_position(&self, name: &[u8]) -> Range<usize> {
         places!(self.groups, |it| &*it.name, name, name)
     }
 
     pub(crate) fn group(&self, name: &[u8]) -> Option<&Group> {
-        self.groups.range(self.group_place(name)).next()
+        self.groups.range(self.group_position(name)).next()
     }
 
     pub(crate) fn set_group(&mut self, group: Group) {
-        let place = self.group_place(&group.name);
-        put(&mut self.groups, place, group);
+        let position = self.group_position(&group.name);
+        put(&mut self.groups, position, group);
     }
 
     pub(crate) fn remove_group(&mut self, name: &[u8]) {
-        self.groups.remove_range(self.group_place(name));
+        self.groups.remove_range(self.group_position(name));
         self.consumers
             .remove_range(places!(self.consumers, |it| &*it.group, name, name));
-        let pending = self.pending_places(name, EntryId::ALL);
+        let pending = self.pending_positions(name, EntryId::ALL);
         self.pending.remove_range(pending.clone());
-        self.owned.remove_range(pending);
+        self.pending_by_consumer.remove_range(pending);
     }
 
     pub(crate) fn consumers(&self, group: &[u8]) -> Iter<'_, Consumer> {
@@ -277,7 +277,7 @@ impl Stream {
             .range(places!(self.consumers, |it| &*it.group, group, group))
     }
 
-    fn consumer_place(&self, group: &[u8], name: &[u8]) -> Range<usize> {
+    fn consumer_position(&self, group: &[u8], name: &[u8]) -> Range<usize> {
         places!(
             self.consumers,
             |it| (&*it.group, &*it.name),
@@ -288,18 +288,18 @@ impl Stream {
 
     pub(crate) fn consumer(&self, group: &[u8], name: &[u8]) -> Option<&Consumer> {
         self.consumers
-            .range(self.consumer_place(group, name))
+            .range(self.consumer_position(group, name))
             .next()
     }
 
     /// Updates a consumer's last-seen time, creating the consumer if necessary. Returns the consumer's name.
-    pub(crate) fn see(&mut self, group: &Group, name: &[u8], seen_ms: u64) -> Text {
-        let place = self.consumer_place(&group.name, name);
-        let known = self.consumers.range(place.clone()).next();
+    pub(crate) fn touch_consumer(&mut self, group: &Group, name: &[u8], seen_ms: u64) -> Text {
+        let position = self.consumer_position(&group.name, name);
+        let known = self.consumers.range(position.clone()).next();
         let name = known.map_or_else(|| Text::new(name), |it| it.name.clone());
         put(
             &mut self.consumers,
-            place,
+            position,
             Consumer {
                 group: group.name.clone(),
                 name: name.clone(),
@@ -312,9 +312,9 @@ impl Stream {
     /// Removes a consumer, and returns how many pending entries it had.
     pub(crate) fn remove_consumer(&mut self, group: &[u8], name: &[u8]) -> usize {
         self.consumers
-            .remove_range(self.consumer_place(group, name));
+            .remove_range(self.consumer_position(group, name));
         let ids: Vec<EntryId> = self
-            .owned(group, name, EntryId::ALL)
+            .consumer_pending(group, name, EntryId::ALL)
             .map(|it| it.id)
             .collect();
         ids.into_iter()
@@ -322,7 +322,7 @@ impl Stream {
             .count()
     }
 
-    fn pending_places(&self, group: &[u8], ids: RangeInclusive<EntryId>) -> Range<usize> {
+    fn pending_positions(&self, group: &[u8], ids: RangeInclusive<EntryId>) -> Range<usize> {
         places!(
             self.pending,
             |it| (&*it.group, it.id),
@@ -331,14 +331,14 @@ impl Stream {
         )
     }
 
-    fn owned_places(
+    fn consumer_pending_positions(
         &self,
         group: &[u8],
         name: &[u8],
         ids: RangeInclusive<EntryId>,
     ) -> Range<usize> {
         places!(
-            self.owned,
+            self.pending_by_consumer,
             |it| (&*it.group, &*it.consumer, it.id),
             (group, name, *ids.start()),
             (group, name, *ids.end())
@@ -346,28 +346,29 @@ impl Stream {
     }
 
     pub(crate) fn pending(&self, group: &[u8], ids: RangeInclusive<EntryId>) -> Iter<'_, Pending> {
-        self.pending.range(self.pending_places(group, ids))
+        self.pending.range(self.pending_positions(group, ids))
     }
 
     /// A consumer's pending entries in a range of IDs.
-    pub(crate) fn owned(
+    pub(crate) fn consumer_pending(
         &self,
         group: &[u8],
         name: &[u8],
         ids: RangeInclusive<EntryId>,
     ) -> Iter<'_, Pending> {
-        self.owned.range(self.owned_places(group, name, ids))
+        self.pending_by_consumer
+            .range(self.consumer_pending_positions(group, name, ids))
     }
 
     /// Assigns a pending entry to a consumer, replacing any previous owner in the group.
     pub(crate) fn set_pending(&mut self, new: Pending) {
         self.acknowledge(&new.group, new.id);
         self.pending.insert(
-            self.pending_places(&new.group, new.id..=new.id).start,
+            self.pending_positions(&new.group, new.id..=new.id).start,
             new.clone(),
         );
-        self.owned.insert(
-            self.owned_places(&new.group, &new.consumer, new.id..=new.id)
+        self.pending_by_consumer.insert(
+            self.consumer_pending_positions(&new.group, &new.consumer, new.id..=new.id)
                 .start,
             new,
         );
@@ -375,24 +376,24 @@ impl Stream {
 
     /// Removes a pending entry, and returns whether there was one.
     pub(crate) fn acknowledge(&mut self, group: &[u8], id: EntryId) -> bool {
-        let place = self.pending_places(group, id..=id);
-        let Some(old) = self.pending.range(place.clone()).next() else {
+        let position = self.pending_positions(group, id..=id);
+        let Some(old) = self.pending.range(position.clone()).next() else {
             return false;
         };
-        self.owned
-            .remove_range(self.owned_places(group, &old.consumer, id..=id));
-        self.pending.remove_range(place);
+        self.pending_by_consumer
+            .remove_range(self.consumer_pending_positions(group, &old.consumer, id..=id));
+        self.pending.remove_range(position);
         true
     }
 
     /// Whether XDEL may have left a gap in the stream at or after `id`.
     pub(crate) fn has_gaps_from(&self, id: EntryId) -> bool {
-        !self.entries.is_empty() && self.past.max_deleted >= id.max(self.first_id())
+        !self.entries.is_empty() && self.metadata.max_deleted >= id.max(self.first_id())
     }
 
     /// The number of entries up to `id`, including deleted ones. `None` if it cannot be derived from the metadata.
     pub(crate) fn added_through(&self, id: EntryId) -> Option<i64> {
-        let Past { last_id, added, .. } = self.past;
+        let Metadata { last_id, added, .. } = self.metadata;
         if added == 0 || id == last_id || self.entries.is_empty() && id < last_id {
             return Some(added);
         }
@@ -404,9 +405,9 @@ impl Stream {
     pub(crate) fn lag(&self, group: &Group) -> Option<i64> {
         let read = group
             .read
-            .filter(|_| self.past.added > 0 && !self.has_gaps_from(group.last_id));
+            .filter(|_| self.metadata.added > 0 && !self.has_gaps_from(group.last_id));
         Some(
-            self.past
+            self.metadata
                 .added
                 .saturating_sub(read.or_else(|| self.added_through(group.last_id))?),
         )

@@ -71,7 +71,7 @@ impl<V: Element> Table<V> {
         let Some(value) = change(found.ok().map(|(_, slot)| &slot.value)) else {
             return false;
         };
-        let (place, slot) = (
+        let (position, slot) = (
             found.map(|(at, _)| at),
             Slot {
                 cursor,
@@ -79,11 +79,11 @@ impl<V: Element> Table<V> {
                 value,
             },
         );
-        match place {
+        match position {
             Ok(at) => self.0.set(at, slot),
             Err(at) => self.0.insert(at, slot),
         }
-        place.is_err()
+        position.is_err()
     }
 
     pub(crate) fn remove(&mut self, name: &[u8]) -> Option<V> {
@@ -153,11 +153,11 @@ impl Hash {
 pub(crate) struct SortedSet {
     scores: Table<f64>,
     /// The members in the order of their scores, and then of their names.
-    ranked: Rope<Scored>,
+    ranked: Rope<ScoredMember>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Scored {
+pub(crate) struct ScoredMember {
     pub score: f64,
     pub name: Text,
 }
@@ -168,13 +168,13 @@ impl Element for f64 {
     }
 }
 
-impl Element for Scored {
+impl Element for ScoredMember {
     fn bytes(&self) -> usize {
         self.name.len()
     }
 }
 
-fn rank(ranked: &Rope<Scored>, score: f64, name: &[u8]) -> usize {
+fn rank(ranked: &Rope<ScoredMember>, score: f64, name: &[u8]) -> usize {
     ranked.partition_point(|it| it.score < score || it.score == score && *it.name < *name)
 }
 
@@ -187,7 +187,7 @@ impl SortedSet {
         &self.scores
     }
 
-    pub(crate) fn ranked(&self) -> &Rope<Scored> {
+    pub(crate) fn ranked(&self) -> &Rope<ScoredMember> {
         &self.ranked
     }
 
@@ -214,7 +214,7 @@ impl SortedSet {
             if let Some(old) = old {
                 ranked.remove(rank(ranked, *old, &name));
             }
-            ranked.insert(rank(ranked, score, &name), Scored { score, name });
+            ranked.insert(rank(ranked, score, &name), ScoredMember { score, name });
             Some(score)
         })
     }

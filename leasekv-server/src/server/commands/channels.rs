@@ -43,15 +43,15 @@ impl Subscriptions {
         self.channels.len() + self.patterns.len()
     }
 
-    /// Unsubscribes a client from all its channels and patterns. `number` identifies the client's connection.
-    pub fn end(&self, number: u64, member: &Member) {
+    /// Unsubscribes a client from all its channels and patterns. `connection_id` identifies the client's connection.
+    pub fn unsubscribe_all(&self, connection_id: u64, member: &Member) {
         let mut all = member.keyspace().channels();
         self.channels
             .iter()
-            .for_each(|name| leave(&mut all.named, name, number));
+            .for_each(|name| leave(&mut all.by_name, name, connection_id));
         self.patterns
             .iter()
-            .for_each(|name| leave(&mut all.patterns, name, number));
+            .for_each(|name| leave(&mut all.by_pattern, name, connection_id));
     }
 }
 
@@ -103,8 +103,8 @@ pub(super) fn run(
     } = &mut caller.client.subscriptions;
     let mut all = shared.node.member.keyspace().channels();
     let (changed, other, subscribers) = match spec.command {
-        Command::Subscribe | Command::Unsubscribe => (channels, patterns, &mut all.named),
-        _ => (patterns, channels, &mut all.patterns),
+        Command::Subscribe | Command::Unsubscribe => (channels, patterns, &mut all.by_name),
+        _ => (patterns, channels, &mut all.by_pattern),
     };
     let mut replies = Vec::new();
     if matches!(spec.command, Command::Subscribe | Command::Psubscribe) {
@@ -123,7 +123,7 @@ pub(super) fn run(
                 subscribers
                     .entry(name.clone())
                     .or_default()
-                    .insert(caller.number);
+                    .insert(caller.connection_id);
             }
             replies.push((Some(name), changed.len() + other.len()));
         }
@@ -135,7 +135,7 @@ pub(super) fn run(
         for name in removed {
             if changed.remove(&name) {
                 *bytes -= name.len() + OVERHEAD_BYTES;
-                leave(subscribers, &name, caller.number);
+                leave(subscribers, &name, caller.connection_id);
             }
             replies.push((Some(name), changed.len() + other.len()));
         }
@@ -158,18 +158,18 @@ pub(super) fn run(
 pub(super) fn describe(spec: &Spec, args: &[&[u8]], shared: &Shared, reply: &mut Reply<'_>) {
     let all = shared.node.member.keyspace().channels();
     match (spec.command, &args[2..]) {
-        (Command::PubsubNumpat, _) => reply.count(all.patterns.len()),
+        (Command::PubsubNumpat, _) => reply.count(all.by_pattern.len()),
         (Command::PubsubNumsub, names) => {
             reply.array(2 * names.len());
             for name in names {
                 reply.bulk(name);
-                reply.count(all.named.get(*name).map_or(0, BTreeSet::len));
+                reply.count(all.by_name.get(*name).map_or(0, BTreeSet::len));
             }
         }
         (_, [_, _, ..]) => reply.error(&Error::wrong_subcommand(args)),
         (_, pattern) => {
             let names = all
-                .named
+                .by_name
                 .keys()
                 .filter(|name| pattern.iter().all(|it| matches(it, name)));
             reply.array(names.clone().count());
@@ -197,12 +197,15 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
         shared.node.member.keyspace().channels(),
         &mut shared.connections,
     );
-    let (room, mut used) = (shared.settings.max_buffer_bytes, connections.held.replies);
+    let (room, mut used) = (
+        shared.settings.max_buffer_bytes,
+        connections.buffer_usage.replies,
+    );
     let share = room / connections.clients.max(1);
     let mut slow = BTreeSet::new();
     for (channel, text) in std::mem::take(&mut all.messages) {
         for (number, pattern) in all.receivers(&channel) {
-            let Some(connection) = connections.numbered(number) else {
+            let Some(connection) = connections.by_id(number) else {
                 continue;
             };
             let Remote::Client(client) = &mut connection.remote else {
@@ -220,7 +223,7 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
                 continue;
             }
             used += bytes;
-            client.message(&mut connection.output, |reply| {
+            client.push_message(&mut connection.output, |reply| {
                 reply.push(3 + usize::from(pattern.is_some()));
                 reply.bulk(pattern.map_or(b"message", |_| b"pmessage"));
                 pattern

@@ -15,7 +15,7 @@ use leasekv::id::Id;
 const LAST_SLOT: i64 = 16_383;
 
 /// The details of a member that are reported to Redis clients.
-pub(super) struct Seen {
+pub(super) struct NodeInfo {
     pub(super) id: Id,
     pub(super) name: String,
     pub(super) host: String,
@@ -25,7 +25,7 @@ pub(super) struct Seen {
 
 /// Returns the members to report to clients, the leader first. Learners are omitted, because they may have no data yet.
 /// But a server always lists itself.
-pub(super) fn members(shared: &Shared) -> Vec<Seen> {
+pub(super) fn members(shared: &Shared) -> Vec<NodeInfo> {
     let (node, leader) = (&shared.node, shared.node.leader());
     let mut ids = [
         node.member.consensus().members().voters(),
@@ -34,15 +34,15 @@ pub(super) fn members(shared: &Shared) -> Vec<Seen> {
     .concat();
     ids.sort_by_key(|id| (*id != leader, *id));
     ids.dedup();
-    ids.into_iter().map(|id| seen(node, id)).collect()
+    ids.into_iter().map(|id| node_info(node, id)).collect()
 }
 
-pub(super) fn seen(node: &Node, id: Id) -> Seen {
+pub(super) fn node_info(node: &Node, id: Id) -> NodeInfo {
     let address = node
         .address(id)
         .and_then(|address| address.rsplit_once(':'));
     let (host, port) = address.unwrap_or_default();
-    Seen {
+    NodeInfo {
         id,
         name: node_id(node, id),
         host: host.trim_matches(['[', ']']).to_owned(),
@@ -79,7 +79,7 @@ pub(super) fn slots(shared: &Shared, reply: &mut Reply<'_>) {
 
 pub(super) fn shards(shared: &Shared, reply: &mut Reply<'_>) {
     let members = members(shared);
-    let applied = shared.node.member.numbers().applied.0;
+    let applied = shared.node.member.stats().applied.0;
     reply.array(1);
     reply.map(2);
     reply.bulk(b"slots");
@@ -88,13 +88,13 @@ pub(super) fn shards(shared: &Shared, reply: &mut Reply<'_>) {
     reply.integer(LAST_SLOT);
     reply.bulk(b"nodes");
     reply.array(members.len());
-    for (place, member) in members.iter().enumerate() {
+    for (position, member) in members.iter().enumerate() {
         reply.map(7);
         let texts = [
             ("id", member.name.as_str()),
             ("ip", &member.host),
             ("endpoint", &member.host),
-            ("role", if place == 0 { "master" } else { "replica" }),
+            ("role", if position == 0 { "master" } else { "replica" }),
             (
                 "health",
                 if member.is_reachable {
@@ -119,8 +119,8 @@ pub(super) fn nodes(shared: &Shared) -> String {
     let members = members(shared);
     let term = shared.node.member.consensus().term();
     let master = &members[0].name;
-    let lines = members.iter().enumerate().map(|(place, member)| {
-        let Seen {
+    let lines = members.iter().enumerate().map(|(position, member)| {
+        let NodeInfo {
             id,
             name,
             host,
@@ -132,7 +132,7 @@ pub(super) fn nodes(shared: &Shared) -> String {
         } else {
             ""
         };
-        let (role, of, slots) = match place {
+        let (role, of, slots) = match position {
             0 => ("master", "-", " 0-16383"),
             _ => ("slave", master.as_str(), ""),
         };

@@ -40,7 +40,7 @@ pub(super) fn check_set(words: &[&[u8]], shared: &Shared) -> Result<(), Error> {
             }
             None => "ERR Unknown option or number of arguments for CONFIG SET - '%'",
         };
-        return Err(Error::quoting(problem, &[name]));
+        return Err(Error::from_template(problem, &[name]));
     }
     Ok(())
 }

@@ -31,7 +31,7 @@ pub(super) fn mode(shared: &Shared) -> &'static str {
 
 fn is_cluster(shared: &Shared) -> bool {
     let members = shared.node.member.consensus().members();
-    !members.votes_alone() || !members.peers().is_empty()
+    !members.is_sole_voter() || !members.peers().is_empty()
 }
 
 /// Whether the store was created as a single server, and therefore supports several databases. Later membership changes
@@ -41,14 +41,14 @@ fn has_databases(shared: &Shared) -> bool {
     match node.member.consensus().log().configuration() {
         Some(configuration) => configuration
             .ids()
-            .any(|id| node.identity.is_only_founder(id)),
+            .any(|id| node.identity.is_only_initial_member(id)),
         None => !is_cluster(shared),
     }
 }
 
 fn is_held_back(shared: &Shared) -> bool {
     let node = &shared.node;
-    node.peers.version() == FIRST_VERSION && !node.member.has_switched()
+    node.peers.version() == FIRST_VERSION && !node.member.has_upgraded_format()
 }
 
 pub(super) fn select(

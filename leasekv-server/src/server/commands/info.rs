@@ -58,7 +58,7 @@ fn sections(shared: &Shared) -> [(&'static str, Lines); 8] {
             node.now().since_epoch().as_secs().to_string(),
         ),
     ];
-    let numbers = member.numbers();
+    let numbers = member.stats();
     let clients = vec![
         ("connected_clients", connections.clients.to_string()),
         ("maxclients", settings.max_clients.to_string()),
@@ -84,17 +84,17 @@ fn sections(shared: &Shared) -> [(&'static str, Lines); 8] {
         ("total_connections_received", connections.total.to_string()),
         (
             "total_commands_processed",
-            shared.figures.commands.to_string(),
+            shared.metrics.commands.to_string(),
         ),
     ];
     let day = SystemTime::now().duration_since(UNIX_EPOCH);
     let day_ms = u64::try_from(day.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
-    let keys = keyspace.figures(day_ms).map(|its| {
+    let keys = keyspace.stats(day_ms).map(|counts| {
         let text = format!(
             "keys={},expires={},avg_ttl={}",
-            its.keys, its.ending, its.ttl_ms
+            counts.keys, counts.expiring_keys, counts.ttl_ms
         );
-        (DATABASES[its.database], text)
+        (DATABASES[counts.database], text)
     });
     [
         ("Server", server),
@@ -111,7 +111,7 @@ fn sections(shared: &Shared) -> [(&'static str, Lines); 8] {
 fn replication(shared: &Shared) -> Lines {
     let node = &shared.node;
     let consensus = node.member.consensus();
-    let leads = consensus.leads();
+    let leads = consensus.is_leader();
     let raft_role = match consensus.role() {
         RoleName::Follower if !consensus.members().is_voter(node.identity.id) => "learner",
         RoleName::Follower => "follower",
@@ -124,7 +124,7 @@ fn replication(shared: &Shared) -> Lines {
         .map_or("-".to_owned(), |id| id.to_string());
     let lease = consensus.lease_left().map_or(0, |left| left.as_millis());
     let age = node
-        .age()
+        .staleness()
         .map_or("-1".to_owned(), |age| age.as_millis().to_string());
     let mut lines = vec![("role", (if leads { "master" } else { "slave" }).to_owned())];
     if leads {
@@ -153,10 +153,13 @@ fn replication(shared: &Shared) -> Lines {
         ("term", consensus.term().to_string()),
         ("lease_ms", lease.to_string()),
         ("last_index", consensus.log().last_index().to_string()),
-        ("commit_index", consensus.log().commit().to_string()),
-        ("applied_index", node.member.numbers().applied.to_string()),
+        ("commit_index", consensus.log().commit_index().to_string()),
+        ("applied_index", node.member.stats().applied.to_string()),
         ("state_age_ms", age),
-        ("master_repl_offset", consensus.log().commit().to_string()),
+        (
+            "master_repl_offset",
+            consensus.log().commit_index().to_string(),
+        ),
     ]);
     lines
 }

@@ -27,7 +27,7 @@ const REDIS_VERSION: &str = "7.0.15";
 /// The client that has sent a command.
 #[derive(Debug)]
 pub struct Caller<'a> {
-    pub number: u64,
+    pub connection_id: u64,
     pub from: SocketAddr,
     /// The time at which the client connected.
     pub since: Time,
@@ -58,7 +58,7 @@ pub fn run(
 ) -> bool {
     match answer(&mut caller, spec, args, shared, now) {
         Ok(()) => {
-            shared.is_to_end |= spec.command == Command::Shutdown;
+            shared.is_shutdown_requested |= spec.command == Command::Shutdown;
             if matches!(
                 spec.command,
                 Command::Discard | Command::Reset | Command::Unwatch
@@ -98,11 +98,11 @@ fn answer(
         Command::Readwrite => caller.client.is_readonly = false,
         Command::ClientList => return own::list(caller, args, shared, now),
         Command::ClientId | Command::ClientGetname | Command::ClientInfo => {
-            own::tell(caller, spec.command, now);
+            own::describe_client(caller, spec.command, now);
             return Ok(());
         }
         Command::Reset => {
-            caller.client.subscriptions.end(caller.number, &shared.node.member);
+            caller.client.subscriptions.unsubscribe_all(caller.connection_id, &shared.node.member);
             own::reset(caller.client, shared);
         }
         Command::Subscribe | Command::Unsubscribe | Command::Psubscribe | Command::Punsubscribe => {
@@ -110,7 +110,7 @@ fn answer(
         }
         Command::Multi => transactions::begin(caller.client)?,
         Command::Discard => transactions::discard(caller.client)?,
-        Command::ClientNoevict | Command::ClientNotouch if !is_switch(args[2]) => return Err(Error::SYNTAX),
+        Command::ClientNoevict | Command::ClientNotouch if !is_on_or_off(args[2]) => return Err(Error::SYNTAX),
         Command::Ping if args.len() > 2 => return Err(Error::wrong_arity(spec.name)),
         Command::ScriptExists | Command::ScriptFlush | Command::ScriptKill | Command::ScriptLoad => {
             return scripts::answer(caller, spec, args, shared);
@@ -134,7 +134,7 @@ fn answer(
             None => reply.simple("PONG"),
         },
         Command::Echo => reply.bulk(args[1]),
-        Command::Time => tell_time(reply),
+        Command::Time => reply_time(reply),
         Command::Reset => reply.simple("RESET"),
         Command::Readonly | Command::Readwrite | Command::Asking | Command::Quit | Command::Multi | Command::Discard
         | Command::Unwatch | Command::ClientNoevict | Command::ClientNotouch | Command::ConfigResetstat
@@ -165,7 +165,7 @@ fn answer(
 }
 
 /// Replies with this machine's time of day: the seconds since 1970, and the microseconds of the present second.
-fn tell_time(reply: &mut Reply<'_>) {
+fn reply_time(reply: &mut Reply<'_>) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap_or_default();
     reply.array(2);
@@ -173,7 +173,7 @@ fn tell_time(reply: &mut Reply<'_>) {
     reply.bulk(now.subsec_micros().to_string().as_bytes());
 }
 
-fn is_switch(word: &[u8]) -> bool {
+fn is_on_or_off(word: &[u8]) -> bool {
     word.eq_ignore_ascii_case(b"on") || word.eq_ignore_ascii_case(b"off")
 }
 
@@ -193,7 +193,7 @@ fn check_shutdown(words: &[&[u8]], shared: &Shared) -> Result<(), Error> {
         .any(|word| !word.eq_ignore_ascii_case(b"ABORT"));
     match words.iter().all(is_known) {
         true if (has(b"NOSAVE") && has(b"SAVE")) || (aborts && has_others) => Err(Error::SYNTAX),
-        true if aborts && shared.is_to_end => Err(Error::constant(
+        true if aborts && shared.is_shutdown_requested => Err(Error::constant(
             "ERR The shutdown cannot be aborted any more.",
         )),
         true if aborts => Err(Error::constant("ERR No shutdown in progress.")),

@@ -9,7 +9,7 @@ use super::{Caller, REDIS_VERSION, text};
 use crate::redis::{Command, Error, Protocol};
 use crate::server::Shared;
 use crate::server::client::Client;
-use crate::server::connections::Held;
+use crate::server::connections::BufferUsage;
 use leasekv::consensus::Time;
 
 /// The name of the only user.
@@ -39,7 +39,7 @@ fn authenticate(
     shared: &Shared,
 ) -> Result<(), Error> {
     let expected = shared.settings.password.as_ref();
-    let is_right = expected.is_none_or(|expected| expected.is(password));
+    let is_right = expected.is_none_or(|expected| expected.matches(password));
     if !is_right || user != USER {
         return Err(Error::new(
             "WRONGPASS invalid username-password pair or user is disabled.",
@@ -66,15 +66,15 @@ pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) ->
     };
     let mut name = None;
     let mut rest = args.get(2..).unwrap_or_default();
-    while let Some((word, behind)) = rest.split_first() {
-        rest = match (word.to_ascii_uppercase().as_slice(), behind) {
-            (b"AUTH", [user, password, behind @ ..]) => {
+    while let Some((word, after)) = rest.split_first() {
+        rest = match (word.to_ascii_uppercase().as_slice(), after) {
+            (b"AUTH", [user, password, after @ ..]) => {
                 authenticate(caller.client, user, password, shared)?;
-                behind
+                after
             }
-            (b"SETNAME", [given, behind @ ..]) => {
+            (b"SETNAME", [given, after @ ..]) => {
                 name = Some(client_name(given)?);
-                behind
+                after
             }
             _ => {
                 let option = text(word);
@@ -96,7 +96,7 @@ pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) ->
     }
     let leads = shared.node.leader() == shared.node.identity.id;
     let mode = databases::mode(shared);
-    let number = i64::try_from(caller.number).unwrap_or(i64::MAX);
+    let number = i64::try_from(caller.connection_id).unwrap_or(i64::MAX);
     caller.reply(|reply| {
         reply.map(7);
         for (name, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
@@ -159,8 +159,8 @@ fn client_name(arg: &[u8]) -> Result<String, Error> {
 }
 
 /// Replies to `CLIENT ID`, `CLIENT GETNAME` or `CLIENT INFO`.
-pub(super) fn tell(caller: &mut Caller<'_>, command: Command, now: Time) {
-    let (number, name) = (caller.number, caller.client.name.clone());
+pub(super) fn describe_client(caller: &mut Caller<'_>, command: Command, now: Time) {
+    let (number, name) = (caller.connection_id, caller.client.name.clone());
     let own = own_line(caller, now);
     caller.reply(|reply| match command {
         Command::ClientId => reply.integer(i64::try_from(number).unwrap_or(i64::MAX)),
@@ -180,15 +180,15 @@ pub(super) fn list(
 ) -> Result<(), Error> {
     let is_wanted = filter(&args[2..])?;
     let mut lines = Vec::new();
-    if is_wanted(caller.number, caller.client) {
-        lines.push((caller.number, own_line(caller, now)));
+    if is_wanted(caller.connection_id, caller.client) {
+        lines.push((caller.connection_id, own_line(caller, now)));
     }
     for it in shared.connections.iter() {
         if let Some(client) = it.client()
-            && is_wanted(it.number, client)
+            && is_wanted(it.id, client)
         {
-            let line = line(it.number, it.from, it.since, it.counted, client, now);
-            lines.push((it.number, line));
+            let line = line(it.id, it.from, it.since, it.measured_usage, client, now);
+            lines.push((it.id, line));
         }
     }
     lines.sort_unstable();
@@ -228,23 +228,23 @@ fn filter(words: &[&[u8]]) -> Result<impl Fn(u64, &Client) -> bool, Error> {
 }
 
 fn own_line(caller: &mut Caller<'_>, now: Time) -> String {
-    let held = Held {
+    let held = BufferUsage {
         requests: 0,
         replies: caller.output.len() + caller.client.held_bytes(),
     };
-    let (number, from, since) = (caller.number, caller.from, caller.since);
+    let (number, from, since) = (caller.connection_id, caller.from, caller.since);
     line(number, from, since, held, caller.client, now)
 }
 
 fn line(
-    number: u64,
+    connection_id: u64,
     from: SocketAddr,
     since: Time,
-    held: Held,
+    held: BufferUsage,
     client: &Client,
     now: Time,
 ) -> String {
-    let (command, last_at) = client.last;
+    let (command, last_at) = client.last_command;
     let (age, idle) = (now.since(since).as_secs(), now.since(last_at).as_secs());
     let (channels, patterns) = (
         &client.subscriptions.channels,
@@ -262,11 +262,11 @@ fn line(
         2
     };
     let (name, (library, version)) = (&client.name, &client.library);
-    let Held { requests, replies } = held;
+    let BufferUsage { requests, replies } = held;
     let queued = client.transaction.as_ref();
     let queued = queued.map_or(-1, |transaction| transaction.count().cast_signed());
     format!(
-        "id={number} addr={from} name={name} age={age} idle={idle} flags={flags} db={} sub={} psub={} ssub=0 multi={queued} \
+        "id={connection_id} addr={from} name={name} age={age} idle={idle} flags={flags} db={} sub={} psub={} ssub=0 multi={queued} \
          qbuf={requests} omem={replies} tot-mem={} events=r cmd={command} user=default redir=-1 resp={protocol} \
          lib-name={library} lib-ver={version}\n",
         client.database,

@@ -11,7 +11,7 @@ use crate::redis::{Args, Command, Error, Spec, find, script};
 use crate::server::Shared;
 
 /// The index of the command name in a request: 0, or 2 if the command is wrapped as `ONCE token command …`.
-fn name_place(args: &[&[u8]]) -> usize {
+fn name_position(args: &[&[u8]]) -> usize {
     match args[0].eq_ignore_ascii_case(b"once") {
         true => 2,
         false => 0,
@@ -22,13 +22,13 @@ fn name_place(args: &[&[u8]]) -> usize {
 /// any other command.
 ///
 /// As a side effect, the script of an `EVAL` request is added to the cache.
-pub fn text_of(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<Arc<[u8]>> {
+pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<Arc<[u8]>> {
     // Rule out most requests by their first letter. A script call starts with `EVAL`, or with `ONCE`, our prefix for
     // running a command at most once.
     if !matches!(args[0].first(), Some(b'e' | b'E' | b'o' | b'O')) || args.len() < 3 {
         return None;
     }
-    let [name, script, ..] = args.get(name_place(args)..)? else {
+    let [name, script, ..] = args.get(name_position(args)..)? else {
         return None;
     };
     if !caller.client.is_authenticated {
@@ -36,9 +36,9 @@ pub fn text_of(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<A
     }
     let keyspace = shared.node.member.keyspace();
     match find(name)?.command {
-        Command::Evalsha | Command::EvalshaRo => keyspace.texts().get(&sha1(script)),
+        Command::Evalsha | Command::EvalshaRo => keyspace.script_cache().get(&sha1(script)),
         Command::Eval | Command::EvalRo => {
-            keyspace.texts().add(script);
+            keyspace.script_cache().add(script);
             None
         }
         _ => None,
@@ -46,14 +46,14 @@ pub fn text_of(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<A
 }
 
 /// Replaces the SHA-1 in a request by the text of the script.
-pub fn with_text<'a>(args: &[&'a [u8]], text: &'a [u8]) -> Args<'a> {
-    let place = name_place(args);
+pub fn with_source<'a>(args: &[&'a [u8]], text: &'a [u8]) -> Args<'a> {
+    let position = name_position(args);
     let mut args = Args::from(args);
-    args[place] = match args[place].len() == "evalsha".len() {
+    args[position] = match args[position].len() == "evalsha".len() {
         true => b"eval",
         false => b"eval_ro",
     };
-    args[place + 1] = text;
+    args[position + 1] = text;
     args
 }
 
@@ -75,7 +75,7 @@ pub(super) fn answer(
     let keyspace = shared.node.member.keyspace();
     match spec.command {
         Command::ScriptExists => {
-            let texts = keyspace.texts();
+            let texts = keyspace.script_cache();
             let known = args[2..].iter().map(|arg| texts.has(&sha1(arg)));
             let known: Vec<bool> = known.collect();
             caller.reply(|reply| {
@@ -94,12 +94,12 @@ pub(super) fn answer(
                     "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
                 ));
             }
-            keyspace.texts().clear();
+            keyspace.script_cache().clear();
             caller.reply(|reply| reply.ok());
         }
         Command::ScriptLoad => {
             script::check(args[2])?;
-            let sha1 = keyspace.texts().add(args[2]);
+            let sha1 = keyspace.script_cache().add(args[2]);
             caller.reply(|reply| reply.bulk(sha1.as_bytes()));
         }
         _ => {

@@ -7,7 +7,7 @@
 //! `SENTINEL` does not list followers as replicas, because many client libraries would send reads to them. A follower
 //! would answer with a redirect, which only Redis Cluster clients understand.
 
-use super::cluster::{self, Seen};
+use super::cluster::{self, NodeInfo};
 use crate::redis::{Error, Reply};
 use crate::server::Shared;
 use leasekv::id::Id;
@@ -29,7 +29,7 @@ pub(super) fn check_name(name: &[u8]) -> Result<(), Error> {
 
 /// Replies to `SENTINEL GET-MASTER-ADDR-BY-NAME`.
 pub(super) fn address(name: &[u8], shared: &Shared, reply: &mut Reply<'_>) {
-    if check_name(name).is_err() || !shared.node.is_led() {
+    if check_name(name).is_err() || !shared.node.has_working_leader() {
         return reply.null();
     }
     let leader = &cluster::members(shared)[0];
@@ -41,7 +41,7 @@ pub(super) fn address(name: &[u8], shared: &Shared, reply: &mut Reply<'_>) {
 /// Replies to `SENTINEL MASTER`.
 pub(super) fn master(shared: &Shared, reply: &mut Reply<'_>) {
     let members = cluster::members(shared);
-    let flags = match shared.node.is_led() {
+    let flags = match shared.node.has_working_leader() {
         true => "master",
         false => "s_down,o_down,master",
     };
@@ -76,7 +76,7 @@ pub(super) fn sentinels(shared: &Shared, reply: &mut Reply<'_>) {
 /// Returns the two Pub/Sub messages that announce a failover, as (channel, payload). `before` is the old master. Both
 /// messages are needed, because some clients subscribe to only one of the channels.
 pub(super) fn messages(before: Id, shared: &Shared) -> [(&'static str, String); 2] {
-    let [old, new] = [before, shared.node.leader()].map(|id| cluster::seen(&shared.node, id));
+    let [old, new] = [before, shared.node.leader()].map(|id| cluster::node_info(&shared.node, id));
     let (old_host, old_port) = (&old.host, old.port);
     let new = format!("{} {}", new.host, new.port);
     [
@@ -92,7 +92,7 @@ pub(super) fn messages(before: Id, shared: &Shared) -> [(&'static str, String); 
 }
 
 /// Describes a member in a `SENTINEL` reply. `more` holds extra fields as (name, value).
-fn state(name: &str, member: &Seen, flags: &str, more: &[(&str, &str)], reply: &mut Reply<'_>) {
+fn state(name: &str, member: &NodeInfo, flags: &str, more: &[(&str, &str)], reply: &mut Reply<'_>) {
     let port = member.port.to_string();
     let common = [
         ("name", name),
@@ -112,11 +112,11 @@ fn state(name: &str, member: &Seen, flags: &str, more: &[(&str, &str)], reply: &
 pub(super) fn role(shared: &Shared, reply: &mut Reply<'_>) {
     let members = cluster::members(shared);
     let consensus = shared.node.member.consensus();
-    let commit = consensus.log().commit().0;
+    let commit = consensus.log().commit_index().0;
     let offset = i64::try_from(commit).unwrap_or(i64::MAX);
-    if consensus.leads() {
+    if consensus.is_leader() {
         let followers = members[1..].iter().filter(|member| member.is_reachable);
-        let followers: Vec<&Seen> = followers.collect();
+        let followers: Vec<&NodeInfo> = followers.collect();
         reply.array(3);
         reply.bulk(b"master");
         reply.integer(offset);

@@ -8,7 +8,7 @@ use std::mem::take;
 
 use super::databases;
 use crate::member::{self, Member};
-use crate::redis::database::{address, split};
+use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::redis::transaction::{EXEC_READS, EXEC_WRITES, watches};
 use crate::redis::{Args, Command, Error, Kind, Protocol, Spec, pack};
@@ -101,7 +101,7 @@ impl Transaction {
             Kind::Connection => 0,
             Kind::Read | Kind::Write => self.database,
         };
-        pack(&address(database, args), &mut self.packed);
+        pack(&with_prefix(database, args), &mut self.packed);
         self.count += 1;
         self.needs_entry |= spec.kind == Kind::Write || spec.command == Command::Select;
         match self.packed.len() > MAX_BYTES || self.count > MAX_COMMANDS {
@@ -175,7 +175,7 @@ pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<b
     }
     // Skip a `WATCH` that adds no new keys. The exception is a cluster that still uses log format 1. That format has no
     // watches, so every `WATCH` must be passed on to get its error reply.
-    if shared.node.member.has_switched() && watches_all(client, &args[1..]) {
+    if shared.node.member.has_upgraded_format() && watches_all(client, &args[1..]) {
         return Ok(false);
     }
     let bytes: usize = args.iter().map(|arg| arg.len() + 1).sum();
@@ -191,7 +191,7 @@ pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<b
 fn watches_all(client: &Client, keys: &[&[u8]]) -> bool {
     let mut watched = BTreeSet::new();
     for watch in watches(&[b"exec", b"", &client.watches]) {
-        if let (database, [_, keys @ .., _number]) = split(&watch)
+        if let (database, [_, keys @ .., _number]) = split_prefix(&watch)
             && database == client.database
         {
             watched.extend(keys.iter().copied());
@@ -208,13 +208,13 @@ pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
     }
     let request = member::Request {
         // No client waits for the reply, so address it to connection 0, which does not exist.
-        connection: member::Connection(0),
+        connection: member::ConnectionId(0),
         protocol: Protocol::Resp2,
         is_readonly: false,
         spec: &EXEC_WRITES,
         arrived_at: now,
     };
-    member.ask(request, &[b"exec", b"", watches]);
+    member.submit(request, &[b"exec", b"", watches]);
 }
 
 /// Queues a command of a transaction.

@@ -3,15 +3,15 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-use crate::server::export::{COMMAND, identity};
+use crate::server::export::{COMMAND, directory_id};
 use crate::server::identity::Identity;
 use crate::server::remote::{Server, own_address};
 use crate::server::settings::Settings;
 
 /// The longest wait for a connection, and for each read or write.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of redirects to follow while looking for the leader.
-const MAX_LEADERS: usize = 8;
+const MAX_REDIRECTS: usize = 8;
 
 /// Downloads all keys from the server that is running on `settings.data`, and writes them to `to`. If that server is a
 /// follower, the keys come from its leader.
@@ -22,25 +22,25 @@ const MAX_LEADERS: usize = 8;
 pub(super) fn copy(settings: &Settings, to: &mut impl Write) -> Result<(), String> {
     let (directory, listen) = (settings.data.display(), settings.listen);
     let own = &settings.own_address(Identity::read(settings)?.id, None);
-    let mut server = Server::connect(own_address(listen), own, settings, PATIENCE).map_err(|error| {
+    let mut server = Server::connect(own_address(listen), own, settings, TIMEOUT).map_err(|error| {
         format!(
             "a server uses {directory}, but cannot be reached at --listen {listen}: {error}. Use the same --listen and TLS files \
              as it was started with, or stop it: then its files are read"
         )
     })?;
-    let identity = identity(&settings.data).map_err(|error| format!("{directory}: {error}"))?;
+    let identity = directory_id(&settings.data).map_err(|error| format!("{directory}: {error}"))?;
     server
-        .ask(&[COMMAND, "DIRECTORY", &identity])
+        .request(&[COMMAND, "DIRECTORY", &identity])
         .map_err(|problem| match problem.to_string().contains("unknown command") {
             true => format!(
                 "the server at {listen} is of another release, which cannot send its keys: stop it, then its files are read"
             ),
             false => format!("a server uses {directory}, but not the one at --listen {listen}: {problem}"),
         })?;
-    for _ in 0..MAX_LEADERS {
+    for _ in 0..MAX_REDIRECTS {
         // Check that this server has the latest data: `DBSIZE` succeeds only on a leader that has applied all
         // acknowledged writes.
-        let Err(problem) = server.ask(&["DBSIZE"]) else {
+        let Err(problem) = server.request(&["DBSIZE"]) else {
             return copy_keys(&mut server, settings.max_request_bytes, to).map_err(|error| {
                 format!(
                     "not all keys of the server at {} were copied: {error}",
@@ -53,7 +53,7 @@ pub(super) fn copy(settings: &Settings, to: &mut impl Write) -> Result<(), Strin
             .strip_prefix("MOVED ")
             .and_then(|moved| moved.split(' ').nth(1));
         let leader = leader.ok_or(format!("the server at {}: {problem}", server.address))?;
-        let found = Server::find(leader, settings, PATIENCE);
+        let found = Server::resolve_and_connect(leader, settings, TIMEOUT);
         server = found.map_err(|error| format!("the leader at {leader}: {error}"))?;
     }
     Err("the members report different leaders: try again".to_owned())
@@ -62,7 +62,7 @@ pub(super) fn copy(settings: &Settings, to: &mut impl Write) -> Result<(), Strin
 fn copy_keys(server: &mut Server, max_request_bytes: usize, to: &mut impl Write) -> io::Result<()> {
     server.send(&[COMMAND, "KEYS", &max_request_bytes.to_string()])?;
     loop {
-        let line = server.line()?;
+        let line = server.read_line()?;
         if server.copy_bulk(&line, u64::MAX, to)? == 0 {
             return Ok(());
         }

@@ -4,7 +4,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::Path;
 
-use crate::member::{Memory, run_without_replies};
+use crate::member::{Recovered, run_without_replies};
 use crate::redis::Keyspace;
 use crate::server::identity::{self, Identity};
 use crate::server::settings::Settings;
@@ -44,12 +44,12 @@ pub(super) fn open(settings: &Settings) -> Result<Option<Keyspace>, String> {
         disk::Settings::default(),
         identity.starting(),
     );
-    let memory: Option<Memory> = opened?.1.memory;
-    let Some(memory) = memory else {
+    let recovered: Option<Recovered> = opened?.1.recovered;
+    let Some(recovered) = recovered else {
         return Ok(Some(Keyspace::new(identity.seed)));
     };
-    let mut keyspace = memory.store;
-    for entry in &memory.consensus.entries {
+    let mut keyspace = recovered.store;
+    for entry in &recovered.consensus.entries {
         if let Some(batch) = entry.command() {
             run_without_replies(&mut keyspace, batch);
         }
@@ -64,7 +64,7 @@ pub(crate) struct ReadOnly<'a>(pub &'a Path);
 impl Files for ReadOnly<'_> {
     type File = ();
 
-    fn place(&self, name: &str) -> String {
+    fn display_path(&self, name: &str) -> String {
         self.0.join(name).display().to_string()
     }
 

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::redis::database::split;
-use crate::redis::types::rows::{Words, restoring, restoring_stream};
+use crate::redis::database::split_prefix;
+use crate::redis::types::rows::{Words, restore_command, restore_stream_requests};
 use crate::redis::{Frozen, Keyspace, unpack};
 
 /// The keyspace is dumped in parts of about this many bytes.
@@ -63,52 +63,53 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
     let (mut next, mut selected) = (0, 0);
     // The key being written, and its expiry time. A large value is written over several iterations of the loop.
     let mut open: Option<(Vec<u8>, Option<u64>)> = None;
-    while next < frozen.items() {
-        let (part, behind) = frozen.part(next, PART_BYTES);
-        next = behind;
+    while next < frozen.end_number() {
+        let (part, after) = frozen.encode_chunk(next, PART_BYTES);
+        next = after;
         let mut rest = &part[..];
         while !rest.is_empty() {
-            let (item, behind) = unpack(rest).map_err(io::Error::other)?;
-            rest = behind;
-            let (database, item) = split(&item);
+            let (item, after) = unpack(rest).map_err(io::Error::other)?;
+            rest = after;
+            let (database, item) = split_prefix(&item);
             // An item is one record of the snapshot: a letter for its type, the expiry time, the key, and all or part
             // of the value. Dump only keys. Skip the server's own bookkeeping: its clock (`t`), `ONCE` tokens (`o`) and
             // watches (`w`).
-            let &[letter, end, key, ref rows @ ..] = item else {
+            let &[tag, expiry, key, ref rows @ ..] = item else {
                 continue;
             };
-            if matches!(letter, b"t" | b"o" | b"w") {
+            if matches!(tag, b"t" | b"o" | b"w") {
                 continue;
             }
             let is_first =
                 database != selected || open.as_ref().is_none_or(|(last, _)| last != key);
             if is_first {
-                let end_ms = end
+                let end_ms = expiry
                     .try_into()
                     .ok()
-                    .map(|end| frozen.since_1970_ms(u64::from_le_bytes(end)));
-                write_end(open.replace((key.to_vec(), end_ms)), to)?;
+                    .map(|end| frozen.to_unix_ms(u64::from_le_bytes(end)));
+                write_expiry(open.replace((key.to_vec(), end_ms)), to)?;
                 if database != selected {
                     select(database, to)?;
                     selected = database;
                 }
-                if letter != b"s" {
+                if tag != b"s" {
                     request(&[b"DEL", key], to)?;
                 }
             }
             let max_bytes =
                 max_request_bytes.min(MAX_BYTES.max(key.len() * MAX_BYTES_PER_KEY_BYTE));
-            match letter {
+            match tag {
                 b"s" => write_string(key, rows[0], max_bytes, to)?,
                 b"x" => write_stream(key, rows, is_first, frozen, to)?,
                 _ => {
-                    let (command, elements) = restoring(letter, rows).map_err(io::Error::other)?;
+                    let (command, elements) =
+                        restore_command(tag, rows).map_err(io::Error::other)?;
                     write_elements(command, key, &elements, max_bytes, to)?;
                 }
             }
         }
     }
-    write_end(open, to)?;
+    write_expiry(open, to)?;
     match selected {
         0 => Ok(()),
         _ => select(0, to),
@@ -117,7 +118,7 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
 
 /// Writes `PEXPIREAT` for a key, if the key has an expiry time. Call this only after writing the whole value:
 /// `PEXPIREAT` deletes a key that has already expired, and later parts of the value would bring the key back.
-fn write_end(last: Option<(Vec<u8>, Option<u64>)>, to: &mut impl Write) -> io::Result<()> {
+fn write_expiry(last: Option<(Vec<u8>, Option<u64>)>, to: &mut impl Write) -> io::Result<()> {
     let Some((key, Some(end_ms))) = last else {
         return Ok(());
     };
@@ -140,8 +141,8 @@ fn write_stream(
     to: &mut impl Write,
 ) -> io::Result<()> {
     for row in rows {
-        let requests = restoring_stream(key, row, std::mem::take(&mut is_first), |ms| {
-            frozen.since_1970_ms(ms)
+        let requests = restore_stream_requests(key, row, std::mem::take(&mut is_first), |ms| {
+            frozen.to_unix_ms(ms)
         });
         for words in requests.map_err(io::Error::other)? {
             request(&words.iter().map(Vec::as_slice).collect::<Vec<_>>(), to)?;
@@ -160,8 +161,8 @@ fn write_string(key: &[u8], value: &[u8], max_bytes: usize, to: &mut impl Write)
     let (first, mut rest) = value.split_at(value.len().min(room.max(OVERHEAD_BYTES)));
     request(&[b"SET", key, first], to)?;
     while !rest.is_empty() {
-        let (next, behind) = rest.split_at(rest.len().min(first.len()));
-        rest = behind;
+        let (next, after) = rest.split_at(rest.len().min(first.len()));
+        rest = after;
         request(&[b"APPEND", key, next], to)?;
     }
     Ok(())
@@ -183,8 +184,8 @@ fn write_elements(
                 .sum::<usize>();
             bytes <= max_bytes
         });
-        let (some, behind) = elements.split_at(fitting.count().max(1));
-        elements = behind;
+        let (some, after) = elements.split_at(fitting.count().max(1));
+        elements = after;
         let mut words = vec![command, key];
         words.extend(some.iter().flatten().map(Vec::as_slice));
         request(&words, to)?;
@@ -217,7 +218,7 @@ mod tests {
     /// Returns the keyspace's snapshot encoding, without the metadata at its start.
     fn items(keyspace: &Keyspace) -> Vec<u8> {
         let frozen = keyspace.freeze();
-        frozen.part(1, usize::MAX).0
+        frozen.encode_chunk(1, usize::MAX).0
     }
 
     /// Dumps and restores strings and lists of many lengths. No request in the dump may exceed 2,000 bytes.

@@ -11,7 +11,7 @@
 use std::net::SocketAddr;
 
 use super::{COMMAND, TRY_AGAIN};
-use crate::member::goal::{Goal, Health, Unreached};
+use crate::member::goal::{Goal, GoalError, Health};
 use crate::redis::Error;
 use crate::server::Shared;
 use crate::server::commands::Caller;
@@ -32,8 +32,8 @@ pub fn answer(caller: &mut Caller<'_>, args: &[&[u8]], shared: &mut Shared) -> b
     let answer = match leader.and_then(|id| member.address(id)) {
         Some(address) => Err(Error::moved(0, address)),
         None => run(&words.collect::<Vec<_>>(), shared).map_err(|unreached| match unreached {
-            Unreached::Waiting(reason) => Error::new(format!("{TRY_AGAIN}{reason}")),
-            Unreached::Refused(reason) => Error::new(format!("ERR {reason}")),
+            GoalError::Waiting(reason) => Error::new(format!("{TRY_AGAIN}{reason}")),
+            GoalError::Refused(reason) => Error::new(format!("ERR {reason}")),
         }),
     };
     caller.reply(|reply| match answer {
@@ -43,8 +43,8 @@ pub fn answer(caller: &mut Caller<'_>, args: &[&[u8]], shared: &mut Shared) -> b
     true
 }
 
-fn run(words: &[&str], shared: &mut Shared) -> Result<String, Unreached> {
-    let invalid = || Unreached::Refused("syntax error".to_owned());
+fn run(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
+    let invalid = || GoalError::Refused("syntax error".to_owned());
     let id = |text: &str| read_id(text).ok_or_else(invalid);
     let new = |text: &str, old| match read_address(text) {
         Some(address) => find(&address, old, &shared.node),
@@ -55,12 +55,12 @@ fn run(words: &[&str], shared: &mut Shared) -> Result<String, Unreached> {
         ["JOIN", address, ticket, wanted, cluster] => {
             let own = format!("{:032x}", shared.node.identity.cluster);
             if !cluster.is_empty() && cluster != own {
-                return Err(Unreached::Refused(format!(
+                return Err(GoalError::Refused(format!(
                     "these members belong to the cluster {own}, but --cluster names another one"
                 )));
             }
             let address = read_address(address).ok_or_else(invalid)?;
-            check_growth(&address, shared).map_err(Unreached::Refused)?;
+            check_growth(&address, shared).map_err(GoalError::Refused)?;
             Goal::Join {
                 id: (!wanted.is_empty()).then(|| id(wanted)).transpose()?,
                 address,
@@ -89,20 +89,20 @@ fn run(words: &[&str], shared: &mut Shared) -> Result<String, Unreached> {
 ///
 /// A previous member with the same address may still be in the configuration. So the search skips the member being
 /// replaced (`old`) and all unreachable voters.
-fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, Unreached> {
-    let seats = node
+fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, GoalError> {
+    let members = node
         .member
         .consensus()
         .log()
         .configuration()
         .into_iter()
         .flat_map(|it| &it.seats);
-    let there = seats.filter(|(id, seat)| seat.address == address && Some(**id) != old);
+    let there = members.filter(|(id, member)| member.address == address && Some(**id) != old);
     let found = there
-        .filter(|(id, seat)| !seat.is_voter || node.is_reachable(**id))
-        .min_by_key(|(_, seat)| seat.is_voter);
+        .filter(|(id, member)| !member.is_voter || node.is_reachable(**id))
+        .min_by_key(|(_, member)| member.is_voter);
     found.map(|(id, _)| *id).ok_or_else(|| {
-        Unreached::Waiting(format!(
+        GoalError::Waiting(format!(
             "no new member at {address} has joined yet; start it with --join"
         ))
     })
@@ -139,7 +139,7 @@ fn check_growth(address: &str, shared: &Shared) -> Result<(), String> {
 fn list(node: &Node) -> String {
     let (member, consensus) = (&node.member, node.member.consensus());
     let members = consensus.members();
-    let mut ids = [members.peers(), &[members.own()]].concat();
+    let mut ids = [members.peers(), &[members.own_id()]].concat();
     ids.sort_unstable();
     let address = |id| node.address(id).unwrap_or("-");
     let width = ids.iter().map(|id| address(*id).len()).fold(7, usize::max);
@@ -150,11 +150,11 @@ fn list(node: &Node) -> String {
             true => "follower",
             false => "learner",
         };
-        let has_all = |(other, index)| other == id && index >= consensus.log().commit();
+        let has_all = |(other, index)| other == id && index >= consensus.log().commit_index();
         let state = match member.health(id, &node.peers) {
             Health::Lost => "unreachable",
-            _ if !consensus.leads() => "no leader",
-            Health::Behind if !consensus.matched().any(has_all) => "catching up",
+            _ if !consensus.is_leader() => "no leader",
+            Health::Behind if !consensus.match_indices().any(has_all) => "catching up",
             Health::Behind | Health::Current => "up to date",
         };
         text += &format!("{id}  {:width$}  {role:8}  {state}\n", address(id));

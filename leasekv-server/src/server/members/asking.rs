@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use log::info;
 
 use super::{COMMAND, TRY_AGAIN};
-use crate::server::remote::{Server, Trouble};
+use crate::server::remote::{RequestError, Server};
 use crate::server::settings::{Settings, read_address, read_id};
 use leasekv::disk::header::LATEST_FORMAT;
 use leasekv::disk::real::RealFiles;
@@ -16,9 +16,9 @@ use leasekv::disk::{self, Directory, DirectoryOwner};
 /// The pause before a membership request is retried.
 const PAUSE: Duration = Duration::from_millis(40);
 /// The longest wait for a connection or a reply, after which another member is tried.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a new member keeps trying to join the cluster.
-const JOIN_PATIENCE: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The minimum interval between two progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of member addresses that are remembered for retries.
@@ -30,7 +30,7 @@ const MAX_ADDRESSES: usize = 64;
 /// # Errors
 ///
 /// An error message: no member can be reached, the leader refuses, or `timeout` has passed.
-pub fn ask(
+pub fn submit(
     at: Vec<String>,
     request: &[&str],
     settings: &Settings,
@@ -41,9 +41,9 @@ pub fn ask(
         addresses: at.into(),
         settings,
         until: Instant::now() + timeout,
-        is_patient: false,
+        retries_unreachable: false,
     };
-    let list = cluster.insist(&["LIST"], &report)?;
+    let list = cluster.submit_with_retries(&["LIST"], &report)?;
     if request == ["LIST"] {
         return Ok(list);
     }
@@ -51,7 +51,7 @@ pub fn ask(
     cluster
         .addresses
         .extend(list.split_whitespace().filter_map(read_address));
-    cluster.insist(request, &report)
+    cluster.submit_with_retries(request, &report)
 }
 
 /// Joins the cluster given by `--join` as a learner, and creates the data directory.
@@ -81,8 +81,8 @@ pub fn join(settings: &Settings) -> Result<(), String> {
     let mut cluster = Cluster {
         addresses: others,
         settings,
-        until: Instant::now() + JOIN_PATIENCE,
-        is_patient: true,
+        until: Instant::now() + JOIN_TIMEOUT,
+        retries_unreachable: true,
     };
     let ticket = rand::random::<u64>().to_string();
     let wanted = settings.id.map_or(String::new(), |id| id.to_string());
@@ -90,15 +90,15 @@ pub fn join(settings: &Settings) -> Result<(), String> {
         .cluster
         .map_or(String::new(), |id| format!("{id:032x}"));
     let request = ["JOIN", &address, &ticket, &wanted, &expected];
-    let reply = cluster.insist(&request, |reason| info!("waiting to join: {reason}"));
+    let reply = cluster.submit_with_retries(&request, |reason| info!("waiting to join: {reason}"));
     let reply = reply.map_err(|problem| format!("--join: {problem}"))?;
-    let whose = read_owner(&reply).ok_or_else(|| format!("--join: unexpected reply {reply:?}"))?;
+    let owner = read_owner(&reply).ok_or_else(|| format!("--join: unexpected reply {reply:?}"))?;
     let latest = disk::Settings {
         first_format: LATEST_FORMAT,
         ..disk::Settings::default()
     };
-    Directory::open_in(files, whose, latest, |_| Ok(())).map_err(|error| error.to_string())?;
-    let id = whose.replica;
+    Directory::open_in(files, owner, latest, |_| Ok(())).map_err(|error| error.to_string())?;
+    let id = owner.replica;
     info!(
         "joined as member {id}, without a vote; `leasekv-server member add {id}` or `member replace OLD {id}` gives it one"
     );
@@ -123,35 +123,39 @@ struct Cluster<'s> {
     until: Instant,
     /// Whether to keep retrying when no member is reachable. A joining server always does. A command typed by an
     /// operator does so only once some member has replied, so that a mistyped address fails at once.
-    is_patient: bool,
+    retries_unreachable: bool,
 }
 
 impl Cluster<'_> {
-    fn insist(&mut self, request: &[&str], report: impl Fn(&str)) -> Result<String, String> {
+    fn submit_with_retries(
+        &mut self,
+        request: &[&str],
+        report: impl Fn(&str),
+    ) -> Result<String, String> {
         let request = [&[COMMAND], request].concat();
         let mut reported = (Instant::now(), String::new());
         let (mut reason, mut failures) = (String::new(), 0);
         loop {
             let address = self.addresses[0].clone();
-            let server = Server::find(&address, self.settings, PATIENCE);
+            let server = Server::resolve_and_connect(&address, self.settings, TIMEOUT);
             // If a retry is needed, send it to another member: the one at `address` may be cut off from the majority.
             self.addresses.rotate_left(1);
-            match server.and_then(|mut server| server.ask(&request)) {
+            match server.and_then(|mut server| server.request(&request)) {
                 Ok(text) => {
                     self.prefer(&address);
                     return Ok(text);
                 }
-                Err(Trouble::Connection(problem)) => {
+                Err(RequestError::Connection(problem)) => {
                     failures += 1;
                     let are_all_down = failures >= self.addresses.len();
                     if are_all_down || reason.is_empty() {
                         reason = format!("the server at {address} cannot be reached: {problem}");
                     }
-                    if are_all_down && !self.is_patient {
+                    if are_all_down && !self.retries_unreachable {
                         return Err(reason);
                     }
                 }
-                Err(Trouble::Reply(error)) => {
+                Err(RequestError::Reply(error)) => {
                     failures = 0;
                     if let Some(leader) = error.strip_prefix("MOVED 0 ") {
                         self.prefer(leader);
@@ -176,7 +180,7 @@ impl Cluster<'_> {
     /// Makes `address` the next one to try, and enables retries for when no member is reachable. Call this only once a
     /// reply has shown that the cluster exists.
     fn prefer(&mut self, address: &str) {
-        self.is_patient = true;
+        self.retries_unreachable = true;
         self.addresses.retain(|other| other != address);
         self.addresses.push_front(address.to_owned());
         self.addresses.truncate(MAX_ADDRESSES);

@@ -7,7 +7,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::member::{Batch, Memory, Options, run_without_replies};
+use crate::member::{Batch, Options, Recovered, run_without_replies};
 use crate::redis::Keyspace;
 use crate::server::identity::{self, Identity};
 use crate::server::settings::Settings;
@@ -41,18 +41,20 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
     let identity = Identity::read(settings)?;
     let (mut directory, contents) =
         opening::read(files, disk::Settings::default(), identity.starting())?;
-    let memory = contents.memory.filter(|it| it.consensus.last_index().0 > 0);
-    let Memory {
+    let recovered = contents
+        .recovered
+        .filter(|it| it.consensus.last_index().0 > 0);
+    let Recovered {
         consensus: log,
         mut store,
-        beside,
-    } = memory.ok_or_else(no_data)?;
+        attachment,
+    } = recovered.ok_or_else(no_data)?;
     log.check(&identity.starting().members)?;
     let cluster = rand::random();
     directory
         .move_to_cluster(cluster)
         .map_err(|failure| failure.to_string())?;
-    for job in jobs(&last_write(&log, &identity, settings), &beside) {
+    for job in jobs(&last_write(&log, &identity, settings), &attachment) {
         if let Job::Write(batch) = job {
             directory
                 .write([&batch])
@@ -107,11 +109,11 @@ fn last_write(log: &Restored<Batch>, identity: &Identity, settings: &Settings) -
         });
     let before = logged.or_else(|| log.snapshot.as_ref()?.configuration.as_ref());
     let own = (identity.id, settings.own_address(identity.id, None));
-    let mut alone = Configuration::first([own], Options::default().consensus.timing.lease);
+    let mut alone = Configuration::initial([own], Options::default().consensus.timing.lease);
     alone
         .removed
         .extend(before.into_iter().flat_map(Configuration::ids));
-    alone.removed.extend(identity.founders.keys());
+    alone.removed.extend(identity.initial_members.keys());
     alone.removed.remove(&identity.id);
     let last_term = log
         .entries
@@ -132,7 +134,7 @@ fn last_write(log: &Restored<Batch>, identity: &Identity, settings: &Settings) -
             voted_for: None,
             incarnation: log.hard_state.incarnation,
             is_newcomer: false,
-            known: Vec::new(),
+            peer_incarnations: Vec::new(),
         }),
     }
 }
@@ -143,5 +145,5 @@ fn age_in_seconds(keyspace: &Keyspace) -> u64 {
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
     now.as_secs()
-        .saturating_sub(keyspace.clock().day_ms() / 1_000)
+        .saturating_sub(keyspace.clock().unix_ms() / 1_000)
 }

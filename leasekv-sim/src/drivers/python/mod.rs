@@ -8,10 +8,10 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `sitecustomize.py` | runs inside the replica's process |
-//! | [`pace`] | simulated execution times |
+//! | [`timings`] | simulated execution times |
 //! | `process` | one replica's process, and the connection to it |
 //! | [`run`] | makes one run: the main loop in virtual time |
 
-pub mod pace;
 mod process;
 pub mod run;
+pub mod timings;

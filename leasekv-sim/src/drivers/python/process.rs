@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::drivers::real::strays::{self, Mark};
+use crate::drivers::real::strays::{self, ProcessTag};
 use crate::record::time::nanoseconds;
 use leasekv::course::arguments::DIRECTORY_VARIABLE;
 use leasekv::course::state;
@@ -23,16 +23,16 @@ pub(super) const MODULE: &str = include_str!("sitecustomize.py");
 /// The environment variable that passes the virtual-time settings to a replica's process.
 const VARIABLE: &str = "LEASEKV_VIRTUAL_TIME";
 /// A replica counts as hung if it neither blocks nor reads the clock for this much real time.
-const PATIENCE: Duration = Duration::from_secs(10);
+const HANG_TIMEOUT: Duration = Duration::from_secs(10);
 /// How much real time a new process gets to start up. On an overloaded machine, Python can take many seconds.
-const PATIENCE_AT_START: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much real time a hung replica gets to report where in its source code it is stuck.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const TRACEBACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// A dummy port number for the replica's command line. The network is simulated, so no socket is bound to it.
 const PORT: u16 = 33_000;
 /// The most datagrams that a replica may send without blocking. The same limit applies to printed lines. A replica that
 /// exceeds it is killed, and the limit is reported in place of its exit status.
-const MAX_PARTS: u32 = 1_000_000;
+const MAX_OUTPUTS_PER_TURN: u32 = 1_000_000;
 
 /// A line that a replica has printed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,21 +68,21 @@ pub(super) enum Next {
 pub(super) struct Settings<'s> {
     pub program: &'s Path,
     pub index: usize,
-    pub own: Id,
+    pub id: Id,
     pub peers: Vec<Id>,
     pub seed: u64,
     /// The virtual time at which the program starts.
     pub start: Duration,
     /// The drift of the replica's clock, in parts per billion. A positive value makes it run fast.
-    pub rate_ppb: i64,
+    pub drift_ppb: i64,
     /// The directory to prepend to `PYTHONPATH`. It holds `sitecustomize.py`, which makes Python use virtual time.
-    pub module: &'s Path,
+    pub module_directory: &'s Path,
     /// The replica's data directory; `None` if it runs without a disk.
     pub directory: Option<PathBuf>,
     /// Whether the program is asked to report changes of its state.
     pub reports_state: bool,
     /// A unique tag in the process's environment, by which leftover processes can be found and killed.
-    pub mark: Mark,
+    pub tag: ProcessTag,
 }
 
 /// A replica's process. Dropping this value kills the process.
@@ -92,16 +92,17 @@ pub(super) struct Process {
     stream: UnixStream,
     /// Whether the process has finished starting up and has reported to the simulator.
     has_begun: bool,
-    /// Whether the process has exceeded [`MAX_PARTS`].
+    /// Whether the process has exceeded [`MAX_OUTPUTS_PER_TURN`].
     has_flooded: bool,
 }
 
 impl Process {
-    /// Starts a replica's process. Call [`listen`](Self::listen) afterwards to wait until it first blocks.
+    /// Starts a replica's process. Call [`wait_for_turn`](Self::wait_for_turn) afterwards to wait until it first
+    /// blocks.
     pub(super) fn start(settings: &Settings<'_>) -> io::Result<Process> {
         let (stream, theirs) = UnixStream::pair()?;
-        stream.set_read_timeout(Some(PATIENCE_AT_START))?;
-        let mut path = settings.module.as_os_str().to_owned();
+        stream.set_read_timeout(Some(STARTUP_TIMEOUT))?;
+        let mut path = settings.module_directory.as_os_str().to_owned();
         if let Some(more) = std::env::var_os("PYTHONPATH").filter(|more| !more.is_empty()) {
             path.push(":");
             path.push(more);
@@ -109,7 +110,7 @@ impl Process {
         let Settings {
             index,
             seed,
-            rate_ppb,
+            drift_ppb,
             ..
         } = settings;
         let start_ns = nanoseconds(settings.start);
@@ -123,15 +124,15 @@ impl Process {
         }
         let child = command
             .arg(PORT.to_string())
-            .arg(settings.own.to_string())
+            .arg(settings.id.to_string())
             .args(settings.peers.iter().map(Id::to_string))
-            .env(strays::VARIABLE, settings.mark.to_string())
+            .env(strays::VARIABLE, settings.tag.to_string())
             .env("PYTHONPATH", path)
             .env("PYTHONHASHSEED", (seed % (1 << 32)).to_string())
             .env("PYTHONDONTWRITEBYTECODE", "1")
             .env(
                 VARIABLE,
-                format!("{PORT} {index} {seed} {start_ns} {rate_ppb}"),
+                format!("{PORT} {index} {seed} {start_ns} {drift_ppb}"),
             )
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .stdout(Stdio::null())
@@ -147,7 +148,7 @@ impl Process {
 
     /// Resumes the process at virtual time `now`, and gives it `datagrams`. Returns what it did until it blocked again
     /// or exited.
-    pub(super) fn go_on(
+    pub(super) fn resume(
         &mut self,
         now: Duration,
         datagrams: &[impl AsRef<[u8]>],
@@ -159,7 +160,7 @@ impl Process {
             frame.extend(datagram);
         }
         match self.stream.write_all(&frame) {
-            Ok(()) => self.listen(now),
+            Ok(()) => self.wait_for_turn(now),
             // The process has exited without notifying the simulator.
             Err(_) => Ok(ended(now)),
         }
@@ -171,14 +172,14 @@ impl Process {
     /// # Errors
     ///
     /// A one-line message if the program cannot run in virtual time.
-    pub(super) fn listen(&mut self, now: Duration) -> Result<Turn, String> {
+    pub(super) fn wait_for_turn(&mut self, now: Duration) -> Result<Turn, String> {
         match self.read_turn() {
             Ok(turn) => {
                 self.has_begun = true;
                 turn
             }
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                Err(self.ask_where())
+                Err(self.diagnose_hang())
             }
             Err(_) => Ok(ended(now)),
         }
@@ -186,19 +187,19 @@ impl Process {
 
     /// Sends SIGUSR1 to a hung process, which makes it report where in its source code it is stuck. Returns the error
     /// message for the user.
-    fn ask_where(&mut self) -> String {
+    fn diagnose_hang(&mut self) -> String {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         let asked = pid.is_some_and(|pid| kill_process(pid, Signal::USR1).is_ok());
-        let _ = self.stream.set_read_timeout(Some(LAST_WORDS));
+        let _ = self.stream.set_read_timeout(Some(TRACEBACK_TIMEOUT));
         match self.read_turn() {
             Ok(Err(why)) if asked => why,
             _ if !self.has_begun => format!(
                 "it has not waited for anything in {} s, or its Python ignores PYTHONPATH: leave out the options -I and -E",
-                PATIENCE_AT_START.as_secs()
+                STARTUP_TIMEOUT.as_secs()
             ),
             _ => format!(
                 "it has neither waited nor looked at the clock for {} s",
-                PATIENCE.as_secs()
+                HANG_TIMEOUT.as_secs()
             ),
         }
     }
@@ -250,7 +251,7 @@ impl Process {
                     self.stream.set_read_timeout(None)?;
                 }
                 [kind] => {
-                    self.stream.set_read_timeout(Some(PATIENCE))?;
+                    self.stream.set_read_timeout(Some(HANG_TIMEOUT))?;
                     return Ok(kind);
                 }
             }
@@ -269,7 +270,7 @@ impl Process {
 
     fn read_count(&mut self) -> io::Result<u32> {
         let count = u32::from_le_bytes(self.read_array()?);
-        if count > MAX_PARTS {
+        if count > MAX_OUTPUTS_PER_TURN {
             self.has_flooded = true;
             return Err(io::Error::from(ErrorKind::InvalidData));
         }
@@ -288,9 +289,11 @@ impl Process {
     }
 
     /// Waits for the end of the process. Returns its exit status as text, or the reason why it is killed.
-    pub(super) fn end(mut self) -> String {
+    pub(super) fn wait_for_exit(mut self) -> String {
         if self.has_flooded {
-            return format!("killed for more than {MAX_PARTS} datagrams or lines without waiting");
+            return format!(
+                "killed for more than {MAX_OUTPUTS_PER_TURN} datagrams or lines without waiting"
+            );
         }
         // Give up after half a second, so that a stuck process cannot hold up the run.
         for _ in 0..100 {
@@ -336,9 +339,14 @@ mod tests {
         };
         // The type byte and two times come before the number of datagrams.
         theirs.write_all(&[0; 17]).unwrap();
-        theirs.write_all(&(MAX_PARTS + 1).to_le_bytes()).unwrap();
-        assert_eq!(process.listen(Duration::ZERO).unwrap().next, Next::Ends);
-        let how = process.end();
+        theirs
+            .write_all(&(MAX_OUTPUTS_PER_TURN + 1).to_le_bytes())
+            .unwrap();
+        assert_eq!(
+            process.wait_for_turn(Duration::ZERO).unwrap().next,
+            Next::Ends
+        );
+        let how = process.wait_for_exit();
         assert!(how.contains("more than 1000000 datagrams"), "{how}");
     }
 }

@@ -12,27 +12,27 @@ use std::time::{Duration, Instant};
 
 use rand::RngExt;
 
-use super::pace::{Machine, Pace};
 use super::process::{self, Next, Process, Settings, Turn};
+use super::timings::{MachineLoad, Timings};
 use crate::config::Config;
 use crate::drivers::real::directories::Directories;
 use crate::drivers::real::printed::Outputs;
-use crate::drivers::real::processes::{Stage, keep};
+use crate::drivers::real::processes::{RunContext, to_owned_envelope};
 use crate::drivers::real::state_lines::{StateLines, StateSender};
-use crate::drivers::real::strays::Mark;
+use crate::drivers::real::strays::ProcessTag;
 use crate::drivers::virtual_time::inboxes::Inboxes;
+use crate::drivers::virtual_time::oversleep::Oversleep;
 use crate::drivers::virtual_time::queue::Queue;
-use crate::drivers::virtual_time::waits::Waits;
 use crate::fault::FaultKind;
-use crate::protocol::datagram::{self, Refused};
+use crate::protocol::datagram::{self, DecodeError};
 use crate::protocol::roster::Roster;
-use crate::record::ended::Ended;
-use crate::record::journal::{Fate, Number};
-use crate::record::lateness::Lateness;
+use crate::record::host_delays::HostDelays;
+use crate::record::journal::{Fate, MessageNumber};
+use crate::record::run_data::RunData;
 use crate::trace::Recording;
-use crate::trace::recording::raw;
+use crate::trace::recording::to_raw_json;
 use crate::verdict::report::Report;
-use crate::world::border::{Action, Input};
+use crate::world::interface::{Action, Input};
 use crate::world::random::{Stream, StreamRng};
 use crate::world::simulation::Simulation;
 
@@ -46,15 +46,15 @@ const TAIL_LINES: usize = 60;
 /// and the run is aborted.
 const MAX_TURNS: u64 = 5_000_000;
 /// The interval, in real time, at which signals are checked and the progress bar is updated.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
-pub struct Order<'o> {
+pub struct RunSpec<'o> {
     pub program: &'o Path,
     pub config: Arc<Config>,
     pub seed: u64,
     /// The speed of the simulated machine.
-    pub machine: Machine,
+    pub machine: MachineLoad,
     /// Whether to record all messages and changes of state.
     pub keep_recording: bool,
     /// Whether to show the simulator's own log lines.
@@ -69,23 +69,23 @@ pub struct Order<'o> {
 ///
 /// A one-line message if the program cannot run in virtual time, or the run cannot be set up.
 pub fn run(
-    order: &Order<'_>,
-    stage: &mut Stage<'_>,
+    spec: &RunSpec<'_>,
+    context: &mut RunContext<'_>,
 ) -> Result<(Report, Option<Recording>), String> {
-    let mark = stage.watchdog.mark_of_next_run();
-    let directories = Directories::temporary(stage.watchdog.mark(), &mark);
+    let tag = context.watchdog.next_run_tag();
+    let directories = Directories::temporary(context.watchdog.tag(), &tag);
     let directories = directories.map_err(|error| error.to_string())?;
     let module = directories.path().join("sitecustomize.py");
     fs::write(&module, process::MODULE)
         .map_err(|error| format!("{}: {error}", module.display()))?;
-    let mut driver = Driver::new(order, mark, directories, stage)?;
-    let result = driver.play(stage);
-    stage.terminal.end_progress();
+    let mut driver = Driver::new(spec, tag, directories, context)?;
+    let result = driver.play(context);
+    context.terminal.end_progress();
     result?;
     let (mut report, recording) = driver.finish();
     // If the user pressed Ctrl-C, mark the run as interrupted. The signal may have killed a replica during its startup,
     // and that must not count as a failed run.
-    report.complete &= !stage.signals.stop_requested();
+    report.complete &= !context.signals.stop_requested();
     Ok((report, recording))
 }
 
@@ -93,140 +93,140 @@ struct Replica {
     /// The process; `None` after its end.
     process: Option<Process>,
     /// How many times this replica has been started so far.
-    life: u32,
+    start_count: u32,
     /// The virtual time until which the replica is busy. Datagrams that arrive earlier have to wait.
     busy_until: Duration,
     /// The time at which the replica wakes up, unless a datagram arrives first.
     waits_until: Duration,
     /// The next simulated stall of the process, as `(start, duration)`.
-    standstill: Option<(Duration, Duration)>,
+    next_stall: Option<(Duration, Duration)>,
     /// Datagrams that the replica has not read yet, each with its sequence number within the run.
-    waiting: VecDeque<(Rc<[u8]>, Number)>,
+    waiting: VecDeque<(Rc<[u8]>, MessageNumber)>,
     is_paused: bool,
     /// The arrival time of the last datagram to this replica, used to keep datagrams in order. Only an injected network
     /// delay can reorder them.
-    last_in: Duration,
+    last_arrival: Duration,
     /// The last lines that the replica has printed on stderr.
-    tail: VecDeque<String>,
+    stderr_tail: VecDeque<String>,
     /// Forwards the replica's reported Raft state to the trace; `None` if states are not recorded.
     states: Option<StateSender>,
 }
 
 /// A scheduled event: a datagram reaches a replica, or the simulation learns that a replica has died.
 enum Event {
-    Datagram(Rc<[u8]>, Number),
+    Datagram(Rc<[u8]>, MessageNumber),
     /// The process has ended by itself, with this exit status.
     Died(String),
 }
 
 struct Driver<'o> {
-    order: &'o Order<'o>,
+    spec: &'o RunSpec<'o>,
     simulation: Simulation<Rc<[u8]>>,
     roster: Roster,
-    mark: Mark,
+    tag: ProcessTag,
     replicas: Vec<Replica>,
     outputs: Outputs,
     states: Option<StateLines>,
     directories: Directories,
     queue: Queue<(usize, Event)>,
     inboxes: Inboxes<Vec<u8>>,
-    hops: StreamRng,
-    rates: StreamRng,
-    pace: Pace,
+    hop_rng: StreamRng,
+    drift_rng: StreamRng,
+    timings: Timings,
     /// Makes the simulator wake up slightly late for client requests and planned faults, as on a real machine.
     /// `None` if the config sets `punctual`.
-    waits: Option<Waits>,
+    oversleep: Option<Oversleep>,
     now: Duration,
 }
 
 impl<'o> Driver<'o> {
     fn new(
-        order: &'o Order<'o>,
-        mark: Mark,
+        spec: &'o RunSpec<'o>,
+        tag: ProcessTag,
         directories: Directories,
-        stage: &Stage<'_>,
+        context: &RunContext<'_>,
     ) -> Result<Driver<'o>, String> {
-        let roster = order.config.roster();
-        let mut simulation = Simulation::new(Arc::clone(&order.config), order.seed, true);
-        if order.keep_recording {
-            simulation.keep_journal();
+        let roster = spec.config.roster();
+        let mut simulation = Simulation::new(Arc::clone(&spec.config), spec.seed, true);
+        if spec.keep_recording {
+            simulation.enable_journal();
         }
-        let lines = order.show_output.then(|| stage.terminal.lines());
+        let lines = spec.show_output.then(|| context.terminal.lines());
         let ids = (0..roster.replicas()).map(|index| roster.replica(index));
         let mut driver = Driver {
-            order,
+            spec,
             simulation,
             roster,
-            mark,
+            tag,
             replicas: Vec::new(),
-            outputs: Outputs::new(ids, lines.as_ref(), order.keep_recording),
-            states: order.keep_recording.then(StateLines::new),
+            outputs: Outputs::new(ids, lines.as_ref(), spec.keep_recording),
+            states: spec.keep_recording.then(StateLines::new),
             directories,
             queue: Queue::new(),
             inboxes: Inboxes::new(roster.replicas()),
-            hops: Stream::Hops.rng(order.seed),
-            rates: Stream::ClockRates.rng(order.seed),
-            pace: Pace::new(order.machine, order.seed),
-            waits: (!order.config.punctual).then(|| Waits::new(order.seed)),
+            hop_rng: Stream::LoopbackLatency.rng(spec.seed),
+            drift_rng: Stream::ClockRates.rng(spec.seed),
+            timings: Timings::new(spec.machine, spec.seed),
+            oversleep: (!spec.config.punctual).then(|| Oversleep::new(spec.seed)),
             now: Duration::ZERO,
         };
         for index in 0..roster.replicas() {
             driver.replicas.push(Replica {
                 process: None,
-                life: 0,
+                start_count: 0,
                 busy_until: Duration::ZERO,
                 waits_until: Duration::ZERO,
-                standstill: driver.pace.standstill(),
+                next_stall: driver.timings.next_stall(),
                 waiting: VecDeque::new(),
                 is_paused: false,
-                last_in: Duration::ZERO,
-                tail: VecDeque::new(),
+                last_arrival: Duration::ZERO,
+                stderr_tail: VecDeque::new(),
                 states: driver.states.as_ref().map(|states| states.sender(index)),
             });
             driver.start(index, true)?;
         }
         // Wait for the processes in a separate loop, so that they all start up in parallel.
         for index in 0..roster.replicas() {
-            driver.listen(index)?;
+            driver.run_first_turn(index)?;
         }
         Ok(driver)
     }
 
     /// Executes the run to its end, or until the simulator is asked to stop.
-    fn play(&mut self, stage: &mut Stage<'_>) -> Result<(), String> {
+    fn play(&mut self, context: &mut RunContext<'_>) -> Result<(), String> {
         let mut turns = 0;
         let mut looked = Instant::now();
         while !self.simulation.is_finished() {
-            if looked.elapsed() >= LOOK_EVERY {
+            if looked.elapsed() >= POLL_INTERVAL {
                 looked = Instant::now();
-                if stage.signals.stop_requested() || stage.terminal.is_closed() {
+                if context.signals.stop_requested() || context.terminal.is_closed() {
                     return Ok(());
                 }
-                stage.terminal.progress(self.simulation.status());
+                context.terminal.progress(self.simulation.status());
             }
             let event_at = self.queue.next_at();
-            let heard_at = self.inboxes.next_at();
+            let inbox_at = self.inboxes.next_at();
             let deadline = self.simulation.next_deadline();
-            let fires_at = match &self.waits {
-                Some(waits) => waits.end(deadline),
+            let fires_at = match &self.oversleep {
+                Some(oversleep) => oversleep.wake_up_time(deadline),
                 None => deadline,
             };
             let (replica_at, replica) = self.next_replica();
-            let next = event_at.min(heard_at).min(fires_at).min(replica_at);
+            let next = event_at.min(inbox_at).min(fires_at).min(replica_at);
             self.now = self.now.max(next);
             if event_at == next {
-                self.arrive();
-            } else if heard_at == next {
+                self.handle_next_event();
+            } else if inbox_at == next {
                 for replica in 0..self.roster.replicas() {
                     if let Some(bytes) = self.inboxes.take(replica, self.now) {
-                        self.hear(replica, &bytes, stage)?;
+                        self.receive(replica, &bytes, context)?;
                     }
                 }
-                self.fire(stage)?;
+                self.fire(context)?;
             } else if fires_at == next {
-                self.fire(stage)?;
-                if let Some(waits) = &mut self.waits {
-                    waits.draw();
+                self.fire(context)?;
+                if let Some(oversleep) = &mut self.oversleep {
+                    oversleep.draw();
                 }
             } else {
                 turns += 1;
@@ -254,15 +254,15 @@ impl<'o> Driver<'o> {
     }
 
     /// Triggers the client requests and planned faults whose time has come.
-    fn fire(&mut self, stage: &mut Stage<'_>) -> Result<(), String> {
+    fn fire(&mut self, context: &mut RunContext<'_>) -> Result<(), String> {
         while self.simulation.fire(self.now) {
-            self.carry_out(stage)?;
+            self.carry_out(context)?;
         }
-        self.carry_out(stage)
+        self.carry_out(context)
     }
 
     /// Processes the next event in the queue.
-    fn arrive(&mut self) {
+    fn handle_next_event(&mut self) {
         let Some((index, event)) = self.queue.pop() else {
             return;
         };
@@ -271,16 +271,16 @@ impl<'o> Driver<'o> {
             Event::Datagram(bytes, number) => {
                 if replica.process.is_none() {
                     if let Some(journal) = self.simulation.journal() {
-                        journal.failed(number, Fate::Dead);
+                        journal.note_undelivered(number, Fate::Dead);
                     }
                 } else if replica.waiting.len() < MAX_WAITING {
                     replica.waiting.push_back((bytes, number));
                 }
             }
             Event::Died(how) => {
-                let words = std::mem::take(&mut replica.tail);
+                let words = std::mem::take(&mut replica.stderr_tail);
                 self.simulation.step(self.now, Input::Died(index, how));
-                let words = Input::LastWords(index, words.into());
+                let words = Input::StderrTail(index, words.into());
                 self.simulation.step(self.now, words);
             }
         }
@@ -289,37 +289,37 @@ impl<'o> Driver<'o> {
     /// Lets a replica run until it waits again.
     fn take_turn(&mut self, index: usize) -> Result<(), String> {
         let replica = &mut self.replicas[index];
-        if let Some((start, lasts)) = replica.standstill
+        if let Some((start, lasts)) = replica.next_stall
             && self.now >= start
         {
             replica.busy_until = self.now + lasts;
-            let next = self.pace.standstill();
-            replica.standstill = next.map(|(after, lasts)| (replica.busy_until + after, lasts));
+            let next = self.timings.next_stall();
+            replica.next_stall = next.map(|(after, lasts)| (replica.busy_until + after, lasts));
             return Ok(());
         }
-        let received: Vec<(Rc<[u8]>, Number)> = replica.waiting.drain(..).collect();
+        let received: Vec<(Rc<[u8]>, MessageNumber)> = replica.waiting.drain(..).collect();
         let mut now = self.now;
         for (_, number) in &received {
-            now += self.pace.datagram();
+            now += self.timings.processing_time();
             if let Some(journal) = self.simulation.journal() {
-                journal.arrived(*number, self.now);
+                journal.note_arrived(*number, self.now);
             }
         }
         let datagrams: Vec<_> = received.into_iter().map(|(bytes, _)| bytes).collect();
         let Some(process) = &mut replica.process else {
             return Ok(());
         };
-        let turn = process.go_on(now, &datagrams);
+        let turn = process.resume(now, &datagrams);
         self.note_turn(index, turn)
     }
 
     /// Lets a newly started replica run until it first waits, and handles what it has sent and printed.
-    fn listen(&mut self, index: usize) -> Result<(), String> {
+    fn run_first_turn(&mut self, index: usize) -> Result<(), String> {
         let replica = &mut self.replicas[index];
         let Some(process) = &mut replica.process else {
             return Ok(());
         };
-        let turn = process.listen(replica.busy_until);
+        let turn = process.wait_for_turn(replica.busy_until);
         self.note_turn(index, turn)
     }
 
@@ -340,25 +340,25 @@ impl<'o> Driver<'o> {
             }
             let is_stderr = printed.stream == "stderr";
             let states = replica.states.as_ref().filter(|_| is_stderr);
-            if states.is_some_and(|states| states.take(printed.time, &printed.text)) {
+            if states.is_some_and(|states| states.try_record(printed.time, &printed.text)) {
                 continue;
             }
-            output.take(printed.time, printed.stream, &printed.text);
+            output.record(printed.time, printed.stream, &printed.text);
             if is_stderr {
-                if replica.tail.len() == TAIL_LINES {
-                    replica.tail.pop_front();
+                if replica.stderr_tail.len() == TAIL_LINES {
+                    replica.stderr_tail.pop_front();
                 }
-                replica.tail.push_back(printed.text);
+                replica.stderr_tail.push_back(printed.text);
             }
         }
         replica.busy_until = turn.now;
         match turn.next {
             Next::Waits(until) if until > turn.now => {
-                replica.waits_until = until.saturating_add(self.pace.waking());
+                replica.waits_until = until.saturating_add(self.timings.wake_up_delay());
             }
             Next::Waits(until) => replica.waits_until = until,
             Next::Ends => {
-                let how = replica.process.take().map(Process::end);
+                let how = replica.process.take().map(Process::wait_for_exit);
                 // Report the exit with a delay, so that the replica's last datagrams arrive first.
                 let known_at = turn.now + 2 * HOP[1];
                 let died = Event::Died(how.unwrap_or_default());
@@ -369,71 +369,76 @@ impl<'o> Driver<'o> {
     }
 
     fn draw_hop(&mut self) -> Duration {
-        self.hops.random_range(HOP[0]..=HOP[1])
+        self.hop_rng.random_range(HOP[0]..=HOP[1])
     }
 
     fn refusal(&self, why: &str) -> String {
-        let program = self.order.program.display();
+        let program = self.spec.program.display();
         format!("replica {program} cannot be played in virtual time: {why}")
     }
 
-    fn hear(&mut self, from: usize, bytes: &[u8], stage: &mut Stage<'_>) -> Result<(), String> {
-        let input = match datagram::read(bytes, &self.roster) {
-            Err(Refused::Unreadable(why)) => Input::Unreadable(from, why),
-            Err(Refused::Malformed(why)) => Input::Malformed(from, why),
-            Ok(envelope) => Input::Message(from, keep(envelope)),
+    fn receive(
+        &mut self,
+        from: usize,
+        bytes: &[u8],
+        context: &mut RunContext<'_>,
+    ) -> Result<(), String> {
+        let input = match datagram::decode(bytes, &self.roster) {
+            Err(DecodeError::Unreadable(why)) => Input::Unreadable(from, why),
+            Err(DecodeError::Malformed(why)) => Input::Malformed(from, why),
+            Ok(envelope) => Input::Message(from, to_owned_envelope(envelope)),
         };
         self.simulation.step(self.now, input);
-        self.carry_out(stage)
+        self.carry_out(context)
     }
 
     /// Starts a replica's process, with an empty directory if `wiped` is set.
     fn start(&mut self, index: usize, wiped: bool) -> Result<(), String> {
-        let own = self.roster.replica(index);
-        if wiped && self.order.config.has_disks() {
-            let made = self.directories.empty(own);
+        let id = self.roster.replica(index);
+        if wiped && self.spec.config.has_disks() {
+            let made = self.directories.create_empty(id);
             made.map_err(|error| error.to_string())?;
         }
-        let at = self.now + self.pace.start();
+        let at = self.now + self.timings.startup_time();
         let others = (0..self.roster.replicas()).filter(|&other| other != index);
-        let drift_ppb = i64::from(self.order.config.faults.clock_drift_ppm) * 1_000;
-        let life = self.replicas[index].life;
+        let drift_ppb = i64::from(self.spec.config.faults.clock_drift_ppm) * 1_000;
+        let start_count = self.replicas[index].start_count;
         let process = Process::start(&Settings {
-            program: self.order.program,
+            program: self.spec.program,
             index,
-            own,
+            id,
             peers: others.map(|other| self.roster.replica(other)).collect(),
             // Each process has its own seed, so that a restarted replica does not repeat its random numbers.
-            seed: (self.order.seed << 16) + (u64::from(life) << 8) + index as u64,
+            seed: (self.spec.seed << 16) + (u64::from(start_count) << 8) + index as u64,
             start: at,
-            rate_ppb: self.rates.random_range(-drift_ppb..=drift_ppb),
-            module: self.directories.path(),
+            drift_ppb: self.drift_rng.random_range(-drift_ppb..=drift_ppb),
+            module_directory: self.directories.path(),
             directory: self
-                .order
+                .spec
                 .config
                 .has_disks()
-                .then(|| self.directories.of(own)),
-            reports_state: self.order.keep_recording,
-            mark: self.mark.replica(own, life),
+                .then(|| self.directories.of(id)),
+            reports_state: self.spec.keep_recording,
+            tag: self.tag.for_replica(id, start_count),
         });
         let process = process.map_err(|error| {
-            let program = self.order.program.display();
+            let program = self.spec.program.display();
             format!("replica {program}: cannot be started: {error}")
         })?;
         let replica = &mut self.replicas[index];
         replica.process = Some(process);
-        replica.life += 1;
+        replica.start_count += 1;
         replica.busy_until = at;
         replica.is_paused = false;
         Ok(())
     }
 
-    fn carry_out(&mut self, stage: &mut Stage<'_>) -> Result<(), String> {
+    fn carry_out(&mut self, context: &mut RunContext<'_>) -> Result<(), String> {
         while let Some((action, number)) = self.simulation.next_action() {
             match action {
-                Action::Deliver { to, payload, after } => self.post(to, payload, number, after),
+                Action::Deliver { to, payload, delay } => self.post(to, payload, number, delay),
                 Action::Request { to, request } => {
-                    let bytes = datagram::write(&request, self.roster.replica(to));
+                    let bytes = datagram::encode(&request, self.roster.replica(to));
                     self.post(to, bytes.into(), number, Duration::ZERO);
                 }
                 Action::Fault(replica, fault) => match fault {
@@ -445,17 +450,17 @@ impl<'o> Driver<'o> {
                     FaultKind::Start { wiped, .. } => {
                         self.start(replica, wiped)?;
                         let states = &mut self.replicas[replica].states;
-                        *states = states.take().map(|states| states.of_next_life(self.now));
-                        self.listen(replica)?;
+                        *states = states.take().map(|states| states.after_restart(self.now));
+                        self.run_first_turn(replica)?;
                     }
                     FaultKind::Pause { .. } => self.replicas[replica].is_paused = true,
                     FaultKind::Resume { .. } => self.replicas[replica].is_paused = false,
                     _ => unreachable!("not a fault of a process"),
                 },
                 Action::Note(text) => {
-                    if self.order.show_notes {
+                    if self.spec.show_notes {
                         let time = self.now.as_secs_f64();
-                        stage
+                        context
                             .terminal
                             .line(format!("[{time:.4}  Simulator]: {text}"));
                     }
@@ -465,11 +470,11 @@ impl<'o> Driver<'o> {
         Ok(())
     }
 
-    /// Sends a datagram to a replica, with an extra network delay of `after`. Datagrams without an extra delay arrive
+    /// Sends a datagram to a replica, with an extra network delay of `delay`. Datagrams without an extra delay arrive
     /// in order. Delayed ones may be reordered.
-    fn post(&mut self, to: usize, bytes: Rc<[u8]>, number: Number, after: Duration) {
+    fn post(&mut self, to: usize, bytes: Rc<[u8]>, number: MessageNumber, after: Duration) {
         let hop = self.draw_hop();
-        let last_in = &mut self.replicas[to].last_in;
+        let last_in = &mut self.replicas[to].last_arrival;
         let at = match after.is_zero() {
             true => {
                 *last_in = (*last_in).max(self.now + hop);
@@ -492,15 +497,15 @@ impl<'o> Driver<'o> {
             Recording {
                 output,
                 output_left_out,
-                ..Recording::new(journal, states, |_, _, payload| raw(payload))
+                ..Recording::new(journal, states, |_, _, payload| to_raw_json(payload))
             }
         });
-        let mut ended = Ended {
-            lateness: Lateness {
+        let mut ended = RunData {
+            host_delays: HostDelays {
                 is_estimated: true,
-                ..Lateness::default()
+                ..HostDelays::default()
             },
-            ..simulation.into_ended()
+            ..simulation.finish()
         };
         for (replica, printed) in ended.observed.replicas.iter_mut().zip(printed) {
             replica.printed = printed;

@@ -13,20 +13,20 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 
 use super::directories::Directories;
-pub use super::life::Ending;
-use super::life::{GRACE, LAST_WORDS, Life};
 use super::reading::Reader;
-use super::strays::{self, Mark};
+pub use super::replica_process::ExitEvent;
+use super::replica_process::{DRAIN_TIMEOUT, GRACE_PERIOD, ReplicaProcess};
+use super::strays::{self, ProcessTag};
 use super::watchdog::Watchdog;
 use leasekv::course::arguments::DIRECTORY_VARIABLE;
 use leasekv::course::state;
 use leasekv::id::Id;
 
 /// When the simulator's executable is started with this name as `argv[0]`, it runs as the built-in leasekv replica.
-pub const OWN_REPLICA: &str = "leasekv";
+pub const BUILT_IN_REPLICA: &str = "leasekv";
 
 /// The polling interval while the simulator waits for a replica to exit.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The arguments with which a replica is started, and restarted.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ pub struct Arguments {
     pub program: PathBuf,
     /// The port of the simulator's socket for this replica.
     pub port: u16,
-    pub own: Id,
+    pub id: Id,
     /// The IDs of the other replicas.
     pub peers: Vec<Id>,
 }
@@ -44,7 +44,7 @@ pub struct Arguments {
 pub struct Children<'w> {
     watchdog: &'w Watchdog,
     /// A unique tag for this run. Every process has it in its environment, so leftovers can be found and killed.
-    mark: Mark,
+    tag: ProcessTag,
     /// The replicas' directories, if they have any.
     directories: Option<Directories>,
     replicas: Vec<Replica>,
@@ -57,13 +57,13 @@ struct Replica {
     /// The replica's directory, if it has one.
     directory: Option<PathBuf>,
     /// The number of earlier starts of this replica.
-    before: u32,
-    life: Life,
+    restarts: u32,
+    process: ReplicaProcess,
 }
 
 /// Where the replicas' data directories are created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place<'p> {
+pub enum DirectoryMode<'p> {
     /// The replicas have no directories.
     Nowhere,
     /// Temporary directories, which are removed after the run.
@@ -73,21 +73,21 @@ pub enum Place<'p> {
 }
 
 impl<'w> Children<'w> {
-    /// Prepares for a run, without starting a replica yet. `place` says where the replicas' data directories go.
+    /// Prepares for a run, without starting a replica yet. `mode` says where the replicas' data directories go.
     ///
     /// # Errors
     ///
     /// If the directories cannot be created. The error names the path.
-    pub fn new(watchdog: &'w Watchdog, place: Place<'_>) -> io::Result<Self> {
-        let mark = watchdog.mark_of_next_run();
-        let directories = match place {
-            Place::Nowhere => None,
-            Place::Temporary => Some(Directories::temporary(watchdog.mark(), &mark)?),
-            Place::Kept(path) => Some(Directories::kept(path)?),
+    pub fn new(watchdog: &'w Watchdog, mode: DirectoryMode<'_>) -> io::Result<Self> {
+        let tag = watchdog.next_run_tag();
+        let directories = match mode {
+            DirectoryMode::Nowhere => None,
+            DirectoryMode::Temporary => Some(Directories::temporary(watchdog.tag(), &tag)?),
+            DirectoryMode::Kept(path) => Some(Directories::kept(path)?),
         };
         Ok(Children {
             watchdog,
-            mark,
+            tag,
             directories,
             replicas: Vec::new(),
         })
@@ -101,64 +101,68 @@ impl<'w> Children<'w> {
     /// If the program cannot be started.
     pub fn start(&mut self, arguments: Arguments, reader: Reader) -> io::Result<u32> {
         let directory = self.directories.as_ref();
-        let directory = directory.map(|all| all.empty(arguments.own)).transpose()?;
+        let directory = directory
+            .map(|all| all.create_empty(arguments.id))
+            .transpose()?;
         let command = command(&arguments, &reader, directory.as_deref());
-        let mark = self.mark.replica(arguments.own, 0);
-        let life = Life::begin(command, mark, self.watchdog)?;
+        let tag = self.tag.for_replica(arguments.id, 0);
+        let process = ReplicaProcess::spawn(command, tag, self.watchdog)?;
         // From here on, dropping `self` kills the process.
         self.replicas.push(Replica {
             arguments,
             reader,
             directory,
-            before: 0,
-            life,
+            restarts: 0,
+            process,
         });
-        self.listen_to(self.replicas.len() - 1)
+        self.read_output_of(self.replicas.len() - 1)
     }
 
-    /// Restarts a replica that has [fully exited](Self::is_over), and returns the new process ID. If `wiped` is set,
+    /// Restarts a replica that has [fully exited](Self::has_exited), and returns the new process ID. If `wiped` is set,
     /// the replica's data directory is emptied first.
     ///
     /// # Errors
     ///
     /// If the directory cannot be emptied, or the program cannot be started.
-    pub fn start_again(&mut self, replica: usize, wiped: bool) -> io::Result<u32> {
+    pub fn restart(&mut self, replica: usize, wiped: bool) -> io::Result<u32> {
         let one = &mut self.replicas[replica];
-        assert!(one.life.is_over(), "one life at a time");
+        assert!(one.process.has_exited(), "one life at a time");
         if let Some(all) = self.directories.as_ref().filter(|_| wiped) {
-            all.empty(one.arguments.own)?;
+            all.create_empty(one.arguments.id)?;
         }
-        one.before += 1;
+        one.restarts += 1;
         let now = one.reader.began.elapsed();
         let states = one.reader.states.as_ref();
-        one.reader.states = states.map(|states| states.of_next_life(now));
+        one.reader.states = states.map(|states| states.after_restart(now));
         let command = command(&one.arguments, &one.reader, one.directory.as_deref());
-        let mark = self.mark.replica(one.arguments.own, one.before);
-        one.life = Life::begin(command, mark, self.watchdog)?;
-        self.listen_to(replica)
+        let tag = self.tag.for_replica(one.arguments.id, one.restarts);
+        one.process = ReplicaProcess::spawn(command, tag, self.watchdog)?;
+        self.read_output_of(replica)
     }
 
-    fn listen_to(&mut self, replica: usize) -> io::Result<u32> {
-        let Replica { life, reader, .. } = &mut self.replicas[replica];
-        life.listen(reader)?;
-        Ok(life.process())
+    fn read_output_of(&mut self, replica: usize) -> io::Result<u32> {
+        let Replica {
+            process, reader, ..
+        } = &mut self.replicas[replica];
+        process.read_output(reader)?;
+        Ok(process.pid())
     }
 
     /// Sends SIGTERM to a replica's processes, and later SIGKILL if necessary. Does nothing if the replica has already
     /// died, so that its death is still reported as a crash.
     pub fn terminate(&mut self, replica: usize, now: Instant) {
-        self.replicas[replica].life.terminate_all(now);
+        self.replicas[replica].process.terminate_all(now);
     }
 
     /// Sends SIGKILL to a replica's processes. Does nothing if the replica has already died, so that its death is still
     /// reported as a crash.
     pub fn kill(&mut self, replica: usize) {
-        self.replicas[replica].life.kill();
+        self.replicas[replica].process.kill();
     }
 
     /// Whether the replica's process and all its subprocesses have exited.
-    pub fn is_over(&self, replica: usize) -> bool {
-        self.replicas[replica].life.is_over()
+    pub fn has_exited(&self, replica: usize) -> bool {
+        self.replicas[replica].process.has_exited()
     }
 
     pub fn pause(&self, replica: usize) {
@@ -170,50 +174,50 @@ impl<'w> Children<'w> {
     }
 
     fn signal_running(&self, replica: usize, signal: Signal) {
-        let life = &self.replicas[replica].life;
-        if life.is_running() {
-            life.signal(signal);
+        let process = &self.replicas[replica].process;
+        if process.is_running() {
+            process.signal(signal);
         }
     }
 
     /// Polls all processes. Returns the new exit events, each with the replica's index.
-    pub fn look_after(&mut self, now: Instant) -> Vec<(usize, Ending)> {
+    pub fn poll(&mut self, now: Instant) -> Vec<(usize, ExitEvent)> {
         let mut endings = Vec::new();
         for (index, replica) in self.replicas.iter_mut().enumerate() {
-            let learnt = replica.life.look_after(now, self.watchdog);
+            let learnt = replica.process.poll(now, self.watchdog);
             endings.extend(learnt.into_iter().map(|ending| (index, ending)));
         }
         endings
     }
 
-    /// The time until the caller should poll the processes again with [`Children::look_after`]. `None` if no replica is
+    /// The time until the caller should poll the processes again with [`Children::poll`]. `None` if no replica is
     /// in the middle of exiting: the caller can then just wait for SIGCHLD.
-    pub fn look_again_in(&self) -> Option<Duration> {
+    pub fn next_poll_in(&self) -> Option<Duration> {
         let mut all = self.replicas.iter();
-        all.any(|replica| !(replica.life.is_running() || replica.life.is_over()))
-            .then_some(LOOK_EVERY)
+        all.any(|replica| !(replica.process.is_running() || replica.process.has_exited()))
+            .then_some(POLL_INTERVAL)
     }
 
     /// Ends all replicas: sends SIGTERM, and SIGKILL after half a second at most. Returns the exit events of replicas
     /// that had already died by themselves.
-    pub fn stop_all(&mut self) -> Vec<(usize, Ending)> {
+    pub fn stop_all(&mut self) -> Vec<(usize, ExitEvent)> {
         let begin = Instant::now();
         // Poll before sending any signal, to find the replicas that have died by themselves.
-        let mut endings = self.look_after(begin);
+        let mut endings = self.poll(begin);
         for replica in &mut self.replicas {
-            replica.life.terminate(begin);
+            replica.process.terminate(begin);
         }
         // Wait only for a limited time, because a process that is stuck in the kernel survives even SIGKILL.
-        while self.look_again_in().is_some() && begin.elapsed() < GRACE + LAST_WORDS {
-            endings.extend(self.look_after(Instant::now()));
-            thread::sleep(LOOK_EVERY);
+        while self.next_poll_in().is_some() && begin.elapsed() < GRACE_PERIOD + DRAIN_TIMEOUT {
+            endings.extend(self.poll(Instant::now()));
+            thread::sleep(POLL_INTERVAL);
         }
         // All processes have had time to exit by themselves. Kill those that are left.
-        strays::kill(&self.mark);
+        strays::kill(&self.tag);
         let begin = Instant::now();
-        let talking = |replica: &Replica| replica.life.may_have_more();
-        while self.replicas.iter().any(talking) && begin.elapsed() < LAST_WORDS {
-            thread::sleep(LOOK_EVERY);
+        let talking = |replica: &Replica| replica.process.may_have_output();
+        while self.replicas.iter().any(talking) && begin.elapsed() < DRAIN_TIMEOUT {
+            thread::sleep(POLL_INTERVAL);
         }
         endings
     }
@@ -230,11 +234,11 @@ impl Drop for Children<'_> {
 fn command(arguments: &Arguments, reader: &Reader, directory: Option<&Path>) -> Command {
     let mut command = Command::new(&arguments.program);
     if std::env::current_exe().is_ok_and(|own| own == arguments.program) {
-        command.arg0(OWN_REPLICA);
+        command.arg0(BUILT_IN_REPLICA);
     }
     command
         .arg(arguments.port.to_string())
-        .arg(arguments.own.to_string())
+        .arg(arguments.id.to_string())
         .args(arguments.peers.iter().map(Id::to_string))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -261,11 +265,11 @@ mod tests {
         let arguments = Arguments {
             program: program.into(),
             port: 9,
-            own: Id(0),
+            id: Id(0),
             peers: Vec::new(),
         };
         let reader = Reader {
-            own: Id(0),
+            id: Id(0),
             began: Instant::now(),
             output: Outputs::new([Id(0)].into_iter(), None, false).of(0),
             states: None,
@@ -285,14 +289,14 @@ mod tests {
         let begin = Instant::now();
         while !done() {
             assert!(begin.elapsed() < Duration::from_secs(10), "{what}");
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
-    fn look_until_gone(children: &mut Children<'_>) -> Vec<(usize, Ending)> {
+    fn poll_until_gone(children: &mut Children<'_>) -> Vec<(usize, ExitEvent)> {
         let mut endings = Vec::new();
         wait_until("two endings", || {
-            endings.extend(children.look_after(Instant::now()));
+            endings.extend(children.poll(Instant::now()));
             endings.len() >= 2
         });
         endings
@@ -301,13 +305,13 @@ mod tests {
     #[test]
     fn the_watchdog_forgets_who_is_dead() {
         let (watchdog, told) = Watchdog::stand_in();
-        let mut children = Children::new(&watchdog, Place::Nowhere).unwrap();
+        let mut children = Children::new(&watchdog, DirectoryMode::Nowhere).unwrap();
         start(&mut children, "false");
         assert_eq!(
-            look_until_gone(&mut children),
+            poll_until_gone(&mut children),
             [
-                (0, Ending::Died("exit status 1".to_owned())),
-                (0, Ending::LastWords(Vec::new()))
+                (0, ExitEvent::Died("exit status 1".to_owned())),
+                (0, ExitEvent::LastWords(Vec::new()))
             ]
         );
         drop(children);
@@ -318,12 +322,12 @@ mod tests {
     #[test]
     fn a_replica_that_is_dead_before_a_kill_died_on_its_own() {
         let (watchdog, _told) = Watchdog::stand_in();
-        let mut children = Children::new(&watchdog, Place::Nowhere).unwrap();
+        let mut children = Children::new(&watchdog, DirectoryMode::Nowhere).unwrap();
         start(&mut children, "false");
-        wait_until("it is dead", || children.replicas[0].life.is_dead());
+        wait_until("it is dead", || children.replicas[0].process.is_dead());
         children.terminate(0, Instant::now());
-        let endings = look_until_gone(&mut children);
-        assert_eq!(endings[0], (0, Ending::Died("exit status 1".to_owned())));
+        let endings = poll_until_gone(&mut children);
+        assert_eq!(endings[0], (0, ExitEvent::Died("exit status 1".to_owned())));
     }
 
     #[test]
@@ -335,16 +339,16 @@ mod tests {
         );
         let (watchdog, _told) = Watchdog::stand_in();
         let kept = outer.path().join("kept");
-        let mut children = Children::new(&watchdog, Place::Kept(&kept)).unwrap();
+        let mut children = Children::new(&watchdog, DirectoryMode::Kept(&kept)).unwrap();
         start(&mut children, &program);
         wait_until("it is deaf", || kept.join("0000/deaf").exists());
         children.terminate(0, Instant::now());
         let mut endings = Vec::new();
         wait_until("it is over", || {
-            endings.extend(children.look_after(Instant::now()));
-            children.is_over(0)
+            endings.extend(children.poll(Instant::now()));
+            children.has_exited(0)
         });
-        assert_eq!(endings, [(0, Ending::HadToBeKilled)]);
+        assert_eq!(endings, [(0, ExitEvent::HadToBeKilled)]);
     }
 
     #[test]
@@ -354,17 +358,17 @@ mod tests {
         let program = program(outer.path(), text);
         let (watchdog, _told) = Watchdog::stand_in();
         let kept = outer.path().join("kept");
-        let mut children = Children::new(&watchdog, Place::Kept(&kept)).unwrap();
+        let mut children = Children::new(&watchdog, DirectoryMode::Kept(&kept)).unwrap();
         start(&mut children, &program);
         let lives = || fs::read_to_string(kept.join("0000/lives")).unwrap_or_default();
         wait_until("its first life", || lives() == "life\n");
         for (wiped, expected) in [(false, "life\nlife\n"), (true, "life\n")] {
             children.kill(0);
             wait_until("it is over", || {
-                assert_eq!(children.look_after(Instant::now()), []);
-                children.is_over(0)
+                assert_eq!(children.poll(Instant::now()), []);
+                children.has_exited(0)
             });
-            children.start_again(0, wiped).unwrap();
+            children.restart(0, wiped).unwrap();
             wait_until(expected, || lives() == expected);
         }
     }

@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use super::strays::Mark;
+use super::strays::ProcessTag;
 use leasekv::id::Id;
 
 /// The directories of a run's replicas.
@@ -26,9 +26,9 @@ impl Directories {
     /// # Errors
     ///
     /// If the directory cannot be created. The error names it.
-    pub fn temporary(simulator: &Mark, run: &Mark) -> io::Result<Directories> {
-        let outer = all_of(simulator);
-        match make(&outer) {
+    pub fn temporary(simulator: &ProcessTag, run: &ProcessTag) -> io::Result<Directories> {
+        let outer = temporary_root(simulator);
+        match create_private(&outer) {
             // `AlreadyExists` is fine: all runs of this simulator share the directory.
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
             _ => {}
@@ -44,7 +44,7 @@ impl Directories {
     /// would mistake for their own.
     pub fn kept(parent: &Path) -> io::Result<Directories> {
         if let Some(outer) = parent.parent() {
-            fs::create_dir_all(outer).map_err(|error| named(outer, &error))?;
+            fs::create_dir_all(outer).map_err(|error| error_with_path(outer, &error))?;
         }
         let parent = std::path::absolute(parent)?;
         Directories::new(parent, true).map_err(|error| match error.kind() {
@@ -57,7 +57,7 @@ impl Directories {
     }
 
     fn new(parent: PathBuf, are_kept: bool) -> io::Result<Directories> {
-        make(&parent)?;
+        create_private(&parent)?;
         Ok(Directories { parent, are_kept })
     }
 
@@ -76,13 +76,15 @@ impl Directories {
     /// # Errors
     ///
     /// If the file system reports an error. The error names the directory.
-    pub fn empty(&self, replica: Id) -> io::Result<PathBuf> {
+    pub fn create_empty(&self, replica: Id) -> io::Result<PathBuf> {
         let path = self.of(replica);
         match fs::remove_dir_all(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(named(&path, &error)),
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                return Err(error_with_path(&path, &error));
+            }
             _ => {}
         }
-        make(&path)?;
+        create_private(&path)?;
         Ok(path)
     }
 }
@@ -97,17 +99,17 @@ impl Drop for Directories {
 }
 
 /// Returns the parent of all temporary directories of the simulator process identified by `simulator`.
-pub fn all_of(simulator: &Mark) -> PathBuf {
+pub fn temporary_root(simulator: &ProcessTag) -> PathBuf {
     std::env::temp_dir().join(format!("leasekv-{simulator}"))
 }
 
 /// Creates a directory that only its owner can enter.
-fn make(path: &Path) -> io::Result<()> {
+fn create_private(path: &Path) -> io::Result<()> {
     let made = DirBuilder::new().mode(0o700).create(path);
-    made.map_err(|error| named(path, &error))
+    made.map_err(|error| error_with_path(path, &error))
 }
 
-fn named(path: &Path, error: &io::Error) -> io::Error {
+fn error_with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
@@ -117,23 +119,23 @@ mod tests {
 
     #[test]
     fn temporary_directories_are_gone_with_their_run_and_others_stay() {
-        let simulator = Mark::new();
-        let runs = [0, 1].map(|run| Directories::temporary(&simulator, &simulator.run(run)));
+        let simulator = ProcessTag::new();
+        let runs = [0, 1].map(|run| Directories::temporary(&simulator, &simulator.for_run(run)));
         let [first, second] = runs.map(|made| made.expect("a directory"));
-        let path = first.empty(Id(3)).expect("a directory");
-        assert!(path.starts_with(all_of(&simulator)));
+        let path = first.create_empty(Id(3)).expect("a directory");
+        assert!(path.starts_with(temporary_root(&simulator)));
         fs::write(path.join("log"), "x").expect("a file");
-        assert_eq!(first.empty(Id(3)).expect("it is emptied"), path);
+        assert_eq!(first.create_empty(Id(3)).expect("it is emptied"), path);
         assert!(path.is_dir() && !path.join("log").exists());
         drop(first);
-        assert!(!path.exists() && all_of(&simulator).exists());
+        assert!(!path.exists() && temporary_root(&simulator).exists());
         drop(second);
-        fs::remove_dir(all_of(&simulator)).expect("nothing is left in it");
+        fs::remove_dir(temporary_root(&simulator)).expect("nothing is left in it");
 
         let outer = tempfile::tempdir().expect("a directory");
         let parent = outer.path().join("a/b");
         let kept = Directories::kept(&parent).expect("a new one");
-        let path = kept.empty(Id(0)).expect("a directory");
+        let path = kept.create_empty(Id(0)).expect("a directory");
         drop(kept);
         assert!(path.is_dir());
         let refused = Directories::kept(&parent).expect_err("it is another run's");

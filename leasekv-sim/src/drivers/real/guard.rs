@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use rustix::process::{getpid, getppid};
 
-use super::watchdog::{Word, record};
+use super::watchdog::{Operation, encode};
 
 /// Sets up `command` so that the child process cannot outlive the simulator. The child gets its own session and process
 /// group. It registers that group with the watchdog, a process that kills the group if the simulator dies.
@@ -36,7 +36,7 @@ pub fn guard(command: &mut Command, watchdog: Option<Arc<OwnedFd>>) {
         rustix::process::setsid()?;
         let group = getpid().as_raw_nonzero().get();
         if let Some(watchdog) = &watchdog {
-            rustix::io::write(watchdog, &record(Word::Watch, group))?;
+            rustix::io::write(watchdog, &encode(Operation::Watch, group))?;
         }
         Ok(())
     };

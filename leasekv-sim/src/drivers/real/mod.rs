@@ -5,7 +5,7 @@
 //! | [`processes`] | a run: main loop, clock, routing |
 //! | `sockets` | one socket for each replica, and waiting for all of them |
 //! | [`children`] | starts, kills, stops and restarts replicas |
-//! | [`life`] | one process of a replica, until it and its descendants are gone |
+//! | [`replica_process`] | one process of a replica, until it and its descendants are gone |
 //! | [`reading`] | reads the output of a process |
 //! | [`directories`] | the replicas' directories |
 //! | [`guard`] | prepares a process before it executes the replica's program |
@@ -14,7 +14,7 @@
 //! | `printed` | the replicas' output |
 //! | [`signals`] | turns signals into something that a poll can wait for |
 //! | [`delayed`] | datagrams that the simulated network delays |
-//! | `watching` | detects delays that the machine causes |
+//! | `load_monitor` | detects delays that the machine causes |
 //! | `state_lines` | the states that replicas report |
 //!
 //! A replica can be any program that speaks the protocol of the university course CS 3700. So this module must not
@@ -28,13 +28,13 @@ pub mod children;
 pub mod delayed;
 pub mod directories;
 pub mod guard;
-pub mod life;
+mod load_monitor;
 pub(super) mod printed;
 pub mod processes;
 pub mod reading;
+pub mod replica_process;
 pub mod signals;
 mod sockets;
 pub(super) mod state_lines;
 pub mod strays;
 pub mod watchdog;
-mod watching;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::record::observed::Printed;
 use crate::record::time::nanoseconds;
-use crate::show::terminal::Lines;
+use crate::show::terminal::LineSender;
 use crate::trace::Output;
 use leasekv::id::Id;
 
@@ -26,26 +26,26 @@ const MAX_KEPT: Printed = Printed {
 /// Collects what the replicas print, with one sink for each replica.
 #[derive(Debug)]
 pub(in crate::drivers) struct Outputs {
-    replicas: Vec<OutputOf>,
+    replicas: Vec<OutputSink>,
 }
 
 /// The destination of one replica's output. Two threads use it, one for stdout and one for stderr.
 #[derive(Clone, Debug)]
-pub struct OutputOf {
-    own: Id,
+pub struct OutputSink {
+    id: Id,
     /// The handle for printing lines on the terminal. `None` if the replica's output is hidden.
-    lines: Option<Lines>,
+    lines: Option<LineSender>,
     /// Whether the output is kept for the trace.
     keep: bool,
-    so_far: Arc<Mutex<SoFar>>,
+    state: Arc<Mutex<SinkState>>,
 }
 
 #[derive(Debug, Default)]
-struct SoFar {
+struct SinkState {
     all: Printed,
     shown: Printed,
     /// Whether the user has been told that the output is truncated.
-    said: bool,
+    truncation_reported: bool,
     kept_size: Printed,
     kept: Vec<Output>,
 }
@@ -55,14 +55,14 @@ impl Outputs {
     /// trace if `keep` is set.
     pub(in crate::drivers) fn new(
         replicas: impl Iterator<Item = Id>,
-        lines: Option<&Lines>,
+        lines: Option<&LineSender>,
         keep: bool,
     ) -> Outputs {
-        let of = |own| OutputOf {
-            own,
+        let of = |id| OutputSink {
+            id,
             lines: lines.cloned(),
             keep,
-            so_far: Arc::default(),
+            state: Arc::default(),
         };
         Outputs {
             replicas: replicas.map(of).collect(),
@@ -70,26 +70,26 @@ impl Outputs {
     }
 
     /// Returns the sink for a replica's stdout and stderr.
-    pub(in crate::drivers) fn of(&self, replica: usize) -> OutputOf {
+    pub(in crate::drivers) fn of(&self, replica: usize) -> OutputSink {
         self.replicas[replica].clone()
     }
 
     /// Returns how many lines and bytes each replica has printed.
     pub(in crate::drivers) fn printed(&self) -> Vec<Printed> {
         let all = self.replicas.iter();
-        all.map(|replica| replica.so_far().all).collect()
+        all.map(|replica| replica.lock().all).collect()
     }
 
     /// Returns a notice for each replica whose output was truncated. It tells the user how much is missing.
-    pub(in crate::drivers) fn not_shown(&self) -> Vec<String> {
+    pub(in crate::drivers) fn truncation_notices(&self) -> Vec<String> {
         let all = self.replicas.iter().filter_map(|replica| {
-            let so_far = replica.so_far();
+            let so_far = replica.lock();
             let lines = so_far.all.lines - so_far.shown.lines;
             let bytes = so_far.all.bytes - so_far.shown.bytes;
-            (so_far.said && lines > 0).then(|| {
+            (so_far.truncation_reported && lines > 0).then(|| {
                 format!(
                     "replica {} printed {lines} more lines ({:.1} MB) than are shown; --trace keeps them",
-                    replica.own,
+                    replica.id,
                     bytes as f64 / 1e6
                 )
             })
@@ -102,7 +102,7 @@ impl Outputs {
         let mut kept = Vec::new();
         let mut left_out = 0;
         for replica in &self.replicas {
-            let mut so_far = replica.so_far();
+            let mut so_far = replica.lock();
             if replica.keep {
                 left_out += so_far.all.lines - so_far.kept_size.lines;
             }
@@ -113,32 +113,32 @@ impl Outputs {
     }
 }
 
-impl OutputOf {
-    /// Counts a line that the replica printed at time `came`. Also saves it for the trace and shows it on the terminal,
+impl OutputSink {
+    /// Counts a line that the replica printed at time `at`. Also saves it for the trace and shows it on the terminal,
     /// as far as the settings and size limits allow.
-    pub(in crate::drivers) fn take(&self, came: Duration, stream: &'static str, line: &str) {
-        let mut so_far = self.so_far();
+    pub(in crate::drivers) fn record(&self, at: Duration, stream: &'static str, line: &str) {
+        let mut so_far = self.lock();
         so_far.all.add(line);
         if self.keep && so_far.kept_size.is_within(MAX_KEPT) {
             so_far.kept_size.add(line);
             so_far.kept.push(Output {
-                time_ns: nanoseconds(came),
-                replica: self.own,
+                time_ns: nanoseconds(at),
+                replica: self.id,
                 stream: stream.into(),
                 text: line.to_owned(),
             });
         }
         let Some(lines) = &self.lines else { return };
-        let time = came.as_secs_f64();
+        let time = at.as_secs_f64();
         let said = if so_far.shown.is_within(MAX_SHOWN) {
             so_far.shown.add(line);
-            format!("[{time:.4}  Replica {}]: {line}", self.own)
-        } else if !so_far.said {
-            so_far.said = true;
+            format!("[{time:.4}  Replica {}]: {line}", self.id)
+        } else if !so_far.truncation_reported {
+            so_far.truncation_reported = true;
             let shown = so_far.shown.lines;
             format!(
                 "[{time:.4}  Replica {}]: … (it has printed {shown} lines; what follows is not shown)",
-                self.own
+                self.id
             )
         } else {
             return;
@@ -148,8 +148,8 @@ impl OutputOf {
         lines.send(said);
     }
 
-    fn so_far(&self) -> MutexGuard<'_, SoFar> {
-        self.so_far.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, SinkState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -164,9 +164,11 @@ mod tests {
         for at in 0..5_000 {
             outputs
                 .of(1)
-                .take(Duration::from_nanos(9_000 - at), "stdout", &line);
+                .record(Duration::from_nanos(9_000 - at), "stdout", &line);
         }
-        outputs.of(0).take(Duration::from_nanos(1), "stderr", "oh");
+        outputs
+            .of(0)
+            .record(Duration::from_nanos(1), "stderr", "oh");
         let printed = outputs.printed();
         assert_eq!((printed[0].lines, printed[1].lines), (1, 5_000));
         let (kept, left_out) = outputs.into_kept();

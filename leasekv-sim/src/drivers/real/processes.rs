@@ -11,46 +11,46 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::children::{Arguments, Children, Ending, Place};
+use super::children::{Arguments, Children, DirectoryMode, ExitEvent};
 use super::delayed::Delayed;
+use super::load_monitor::LoadMonitor;
 use super::printed::Outputs;
 use super::reading::Reader;
 use super::signals::Signals;
 use super::sockets::Sockets;
 use super::state_lines::StateLines;
 use super::watchdog::Watchdog;
-use super::watching::Watch;
 use crate::config::Config;
-use crate::fault::{FaultKind, Stop};
-use crate::protocol::datagram::{self, Refused};
+use crate::fault::{FaultKind, KillMode};
+use crate::protocol::datagram::{self, DecodeError};
 use crate::protocol::message::{Body, Envelope};
 use crate::protocol::roster::Roster;
-use crate::record::ended::Ended;
-use crate::record::journal::{Fate, Number};
-use crate::record::lateness::Lateness;
+use crate::record::host_delays::HostDelays;
+use crate::record::journal::{Fate, MessageNumber};
+use crate::record::run_data::RunData;
 use crate::show::terminal::Terminal;
 use crate::trace::Recording;
-use crate::trace::recording::raw;
+use crate::trace::recording::to_raw_json;
 use crate::verdict::report::Report;
-use crate::world::border::{Action, Input};
+use crate::world::interface::{Action, Input};
 use crate::world::simulation::Simulation;
 
 /// How long the simulator keeps checking its sockets without sleeping (busy-polls) after it has sent a datagram. Most
 /// replies arrive faster than a thread can wake up, so sleeping would inflate the measured latencies. At a few dozen
 /// requests per second, this costs about 1 % of a core.
-const STAY_AWAKE: Duration = Duration::from_micros(300);
+const BUSY_POLL_TIME: Duration = Duration::from_micros(300);
 /// The maximum time that the main loop sleeps. It must wake up regularly to notice that stdout was closed, or that
 /// another thread has asked it to stop.
 const LONGEST_SLEEP: Duration = Duration::from_millis(500);
 /// How late a sleeping thread may wake up on an idle machine. To deliver a delayed datagram on time, the simulator
 /// wakes up this much earlier and then busy-polls.
-const WAIT_MAY_BE_LATE: Duration = Duration::from_micros(200);
+const WAKE_UP_MARGIN: Duration = Duration::from_micros(200);
 /// The pause between client requests that are due at the same time. It imitates the university course's simulator,
 /// which takes 0.1 to 0.4 ms to create a request.
 ///
 /// The course's tests demand a minimum number of messages as proof of replication. Without the pause, a leader could
 /// batch so many puts per message that it would miss that minimum.
-const MAKING_A_REQUEST: Duration = Duration::from_micros(200);
+const REQUEST_GAP: Duration = Duration::from_micros(200);
 /// Parallel runs start their replicas one run at a time. If a run takes longer than this to start, the next one goes
 /// ahead anyway.
 const LONGEST_START: Duration = Duration::from_secs(2);
@@ -61,7 +61,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
 /// The resources that runs share, in real and in virtual time.
 #[derive(Debug)]
-pub struct Stage<'s> {
+pub struct RunContext<'s> {
     /// The watchdog, which kills the replicas if the simulator is killed.
     pub watchdog: &'s Watchdog,
     /// The signals that request a stop or report the death of a child process.
@@ -70,7 +70,7 @@ pub struct Stage<'s> {
 }
 
 #[derive(Clone, Debug)]
-pub struct Order<'o> {
+pub struct RunSpec<'o> {
     pub program: &'o Path,
     pub config: Arc<Config>,
     pub seed: u64,
@@ -83,10 +83,10 @@ pub struct Order<'o> {
     pub show_notes: bool,
     pub show_output: bool,
     /// The number of other runs that execute in parallel with this one.
-    pub others: usize,
+    pub other_runs: usize,
     /// A lock that lets only one run at a time start its replicas. Starting all runs at once would delay some replicas
     /// so much that their peers would consider them dead.
-    pub starts: &'o Mutex<()>,
+    pub start_lock: &'o Mutex<()>,
 }
 
 /// The reason why a run could not be made.
@@ -117,35 +117,38 @@ impl std::error::Error for RunError {}
 ///
 /// If the replicas cannot be started, or the sockets cannot be created.
 pub fn run(
-    order: &Order<'_>,
-    stage: &mut Stage<'_>,
+    spec: &RunSpec<'_>,
+    context: &mut RunContext<'_>,
 ) -> Result<(Report, Option<Recording>), RunError> {
-    let roster = order.config.roster();
+    let roster = spec.config.roster();
     let sockets = Sockets::bind(roster.replicas()).map_err(RunError::System)?;
     let ports: Vec<u16> = (0..roster.replicas()).map(|at| sockets.port(at)).collect();
-    let start = order.starts.lock().unwrap_or_else(PoisonError::into_inner);
+    let start = spec
+        .start_lock
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
     let started = Instant::now();
-    let place = match order.directories {
-        Some(path) => Place::Kept(path),
-        None if order.config.has_disks() => Place::Temporary,
-        None => Place::Nowhere,
+    let mode = match spec.directories {
+        Some(path) => DirectoryMode::Kept(path),
+        None if spec.config.has_disks() => DirectoryMode::Temporary,
+        None => DirectoryMode::Nowhere,
     };
-    let mut children = Children::new(stage.watchdog, place).map_err(RunError::System)?;
-    let states = order.keep_recording.then(StateLines::new);
-    let lines = order.show_output.then(|| stage.terminal.lines());
+    let mut children = Children::new(context.watchdog, mode).map_err(RunError::System)?;
+    let states = spec.keep_recording.then(StateLines::new);
+    let lines = spec.show_output.then(|| context.terminal.lines());
     let ids = (0..roster.replicas()).map(|at| roster.replica(at));
-    let outputs = Outputs::new(ids, lines.as_ref(), order.keep_recording);
+    let outputs = Outputs::new(ids, lines.as_ref(), spec.keep_recording);
     let mut processes = Vec::with_capacity(ports.len());
     for (index, &port) in ports.iter().enumerate() {
         let others = (0..roster.replicas()).filter(|&other| other != index);
         let arguments = Arguments {
-            program: order.program.to_owned(),
+            program: spec.program.to_owned(),
             port,
-            own: roster.replica(index),
+            id: roster.replica(index),
             peers: others.map(|other| roster.replica(other)).collect(),
         };
         let reader = Reader {
-            own: arguments.own,
+            id: arguments.id,
             began: started,
             output: outputs.of(index),
             states: states.as_ref().map(|states| states.sender(index)),
@@ -153,42 +156,42 @@ pub fn run(
         let process = children.start(arguments, reader);
         processes.push((roster.replica(index), process.map_err(RunError::Program)?));
     }
-    let mut simulation = Simulation::new(Arc::clone(&order.config), order.seed, true);
-    if order.keep_recording {
-        simulation.keep_journal();
+    let mut simulation = Simulation::new(Arc::clone(&spec.config), spec.seed, true);
+    if spec.keep_recording {
+        simulation.enable_journal();
     }
     let mut driver = Driver {
         simulation,
         roster,
         started,
-        start: Some(start),
+        start_guard: Some(start),
         sockets,
         last_traffic: None,
         delayed: Delayed::new(),
         children,
-        endings: Vec::new(),
-        starting: vec![Starting::default(); roster.replicas()],
-        watch: Watch::start(&processes),
-        lateness: Lateness {
-            others: order.others,
-            ..Lateness::default()
+        exit_events: Vec::new(),
+        restarts: vec![PendingRestart::default(); roster.replicas()],
+        monitor: LoadMonitor::start(&processes),
+        lateness: HostDelays {
+            concurrent_runs: spec.other_runs,
+            ..HostDelays::default()
         },
-        terminal: stage.terminal,
-        show_notes: order.show_notes,
-        in_bursts: !order.config.punctual,
+        terminal: context.terminal,
+        show_notes: spec.show_notes,
+        in_bursts: !spec.config.punctual,
     };
-    if order.show_notes && order.config.faults.clock_drift_ppm > 0 {
+    if spec.show_notes && spec.config.faults.clock_drift_ppm > 0 {
         let text =
             "processes share one clock: its drift is for virtual time only, without effect here";
         driver.note(text);
     }
-    let result = driver.play(stage.signals);
+    let result = driver.play(context.signals);
     // The thread that monitors delays inspects the replicas' processes and sockets, so stop that thread first.
-    driver.watch.end(&ports, &mut driver.lateness);
+    driver.monitor.finish(&ports, &mut driver.lateness);
     let endings = driver.children.stop_all();
-    driver.endings.extend(endings);
-    driver.tell_endings(|_| true);
-    for said in outputs.not_shown() {
+    driver.exit_events.extend(endings);
+    driver.report_exits(|_| true);
+    for said in outputs.truncation_notices() {
         driver.note(&said);
     }
     driver.terminal.end_progress();
@@ -202,12 +205,12 @@ pub fn run(
         Recording {
             output,
             output_left_out,
-            ..Recording::new(journal, states, |_, _, payload| raw(payload))
+            ..Recording::new(journal, states, |_, _, payload| to_raw_json(payload))
         }
     });
-    let mut ended = Ended {
-        lateness: driver.lateness,
-        ..simulation.into_ended()
+    let mut ended = RunData {
+        host_delays: driver.lateness,
+        ..simulation.finish()
     };
     for (replica, printed) in ended.observed.replicas.iter_mut().zip(printed) {
         replica.printed = printed;
@@ -217,7 +220,7 @@ pub fn run(
 
 /// The planned restart of a replica.
 #[derive(Clone, Copy, Debug, Default)]
-struct Starting {
+struct PendingRestart {
     /// Whether the replica is to be restarted as soon as its earlier process is gone.
     is_due: bool,
     /// Whether the replica restarts with an empty data directory.
@@ -230,19 +233,19 @@ struct Driver<'s> {
     started: Instant,
     /// The lock that keeps other runs from starting their replicas. It is held until this run's replicas have all
     /// started, or a timeout expires.
-    start: Option<MutexGuard<'s, ()>>,
+    start_guard: Option<MutexGuard<'s, ()>>,
     sockets: Sockets,
     /// The time at which the last datagram was sent to a replica.
     last_traffic: Option<Duration>,
     /// Datagrams that the simulated network is delaying, as (receiver, bytes, message number).
-    delayed: Delayed<(usize, Rc<[u8]>, Number)>,
+    delayed: Delayed<(usize, Rc<[u8]>, MessageNumber)>,
     children: Children<'s>,
     /// Exit events that have not been reported to the simulation yet, each with the replica's index.
-    endings: Vec<(usize, Ending)>,
+    exit_events: Vec<(usize, ExitEvent)>,
     /// The planned restart of each replica.
-    starting: Vec<Starting>,
-    watch: Watch,
-    lateness: Lateness,
+    restarts: Vec<PendingRestart>,
+    monitor: LoadMonitor,
+    lateness: HostDelays,
     terminal: &'s mut Terminal,
     show_notes: bool,
     /// Whether client requests may pile up while the main loop waits for a datagram, and then go out in a burst. If
@@ -263,7 +266,7 @@ impl Driver<'_> {
                 last_progress = Some(Instant::now());
             }
             let deadline = self.simulation.next_deadline();
-            let timeout = match self.expects_more() {
+            let timeout = match self.expects_reply() {
                 true => Duration::ZERO,
                 false => self.time_to_sleep(deadline),
             };
@@ -271,35 +274,35 @@ impl Driver<'_> {
                 // Let other processes run: the replica that has to answer may share this core with the driver.
                 std::thread::yield_now();
             }
-            let signalled = self.sockets.wait(signals.source(), timeout)?;
+            let signalled = self.sockets.wait(signals.fd(), timeout)?;
             let awake = self.started.elapsed();
             if signalled {
                 signals.drain();
             }
-            if signalled || self.children.look_again_in().is_some() {
-                let endings = self.children.look_after(Instant::now());
-                self.endings.extend(endings);
+            if signalled || self.children.next_poll_in().is_some() {
+                let endings = self.children.poll(Instant::now());
+                self.exit_events.extend(endings);
             }
-            if self.sockets.are_greeted() || awake >= LONGEST_START {
-                self.start = None;
+            if self.sockets.all_sent_hello() || awake >= LONGEST_START {
+                self.start_guard = None;
             }
-            let heard = self.sockets.any_readable();
+            let any_readable = self.sockets.any_readable();
             // Report a replica's death only once its socket is drained. The simulation must first see what the replica
             // sent, especially its `hello`.
-            self.tell_endings(|sockets_readable| !sockets_readable);
-            if heard {
+            self.report_exits(|sockets_readable| !sockets_readable);
+            if any_readable {
                 self.route_one_of_each();
             }
-            if heard || awake >= deadline {
+            if any_readable || awake >= deadline {
                 self.fire();
                 let late = awake.saturating_sub(deadline);
                 let took = self.started.elapsed().saturating_sub(awake);
                 let worst = late.max(took);
                 if worst >= LATE {
-                    self.lateness.note_turn(worst);
+                    self.lateness.note_stall(worst);
                 }
             }
-            self.start_again();
+            self.start_due_restarts();
             self.send_delayed();
         }
     }
@@ -309,8 +312,8 @@ impl Driver<'_> {
         while self.simulation.fire(self.started.elapsed()) {
             self.carry_out();
             let fired = self.started.elapsed();
-            if self.in_bursts && self.simulation.is_more_past(fired) {
-                while self.started.elapsed() < fired + MAKING_A_REQUEST {
+            if self.in_bursts && self.simulation.has_more_due(fired) {
+                while self.started.elapsed() < fired + REQUEST_GAP {
                     std::hint::spin_loop();
                 }
             }
@@ -319,24 +322,24 @@ impl Driver<'_> {
     }
 
     /// Whether a datagram was just sent, so that a reply is likely and busy-polling is worthwhile.
-    fn expects_more(&self) -> bool {
+    fn expects_reply(&self) -> bool {
         self.last_traffic
-            .is_some_and(|last| self.started.elapsed().saturating_sub(last) < STAY_AWAKE)
+            .is_some_and(|last| self.started.elapsed().saturating_sub(last) < BUSY_POLL_TIME)
     }
 
     fn time_to_sleep(&self, deadline: Duration) -> Duration {
         let mut timeout = deadline
             .saturating_sub(self.started.elapsed())
             .min(LONGEST_SLEEP);
-        if let Some(soon) = self.children.look_again_in() {
+        if let Some(soon) = self.children.next_poll_in() {
             timeout = timeout.min(soon);
         }
-        if self.terminal.moving() {
+        if self.terminal.has_progress_bar() {
             timeout = timeout.min(PROGRESS_EVERY);
         }
         if let Some(due) = self.delayed.next_due() {
             let left = due.saturating_sub(self.started.elapsed());
-            timeout = timeout.min(left.saturating_sub(WAIT_MAY_BE_LATE));
+            timeout = timeout.min(left.saturating_sub(WAKE_UP_MARGIN));
         }
         timeout
     }
@@ -347,38 +350,38 @@ impl Driver<'_> {
             if self.simulation.is_finished() {
                 return;
             }
-            let Some((bytes, source)) = self.sockets.take(replica) else {
+            let Some((bytes, source)) = self.sockets.receive(replica) else {
                 continue;
             };
             let now = self.started.elapsed();
-            let input = match datagram::read(bytes, &self.roster) {
-                Err(Refused::Unreadable(why)) => Input::Unreadable(replica, why),
-                Err(Refused::Malformed(why)) => Input::Malformed(replica, why),
-                Ok(envelope) => Input::Message(replica, keep(envelope)),
+            let input = match datagram::decode(bytes, &self.roster) {
+                Err(DecodeError::Unreadable(why)) => Input::Unreadable(replica, why),
+                Err(DecodeError::Malformed(why)) => Input::Malformed(replica, why),
+                Ok(envelope) => Input::Message(replica, to_owned_envelope(envelope)),
             };
             let says_hello = matches!(&input, Input::Message(_, it) if it.body == Body::Hello);
             self.simulation.step(now, input);
             if says_hello {
-                self.sockets.greet(replica, source);
-                self.watch.greet(replica, source.port());
+                self.sockets.set_address(replica, source);
+                self.monitor.set_port(replica, source.port());
             }
             self.carry_out();
         }
     }
 
-    /// Tells the simulation which replicas have exited. `may_tell` can postpone the report for a replica by returning
+    /// Tells the simulation which replicas have exited. `may_report` can postpone the report for a replica by returning
     /// `false`. Its argument is whether datagrams from that replica are still unread.
-    fn tell_endings(&mut self, may_tell: impl Fn(bool) -> bool) {
-        let endings = std::mem::take(&mut self.endings);
+    fn report_exits(&mut self, may_report: impl Fn(bool) -> bool) {
+        let endings = std::mem::take(&mut self.exit_events);
         for (replica, ending) in endings {
-            if !may_tell(self.sockets.is_readable(replica)) {
-                self.endings.push((replica, ending));
+            if !may_report(self.sockets.is_readable(replica)) {
+                self.exit_events.push((replica, ending));
                 continue;
             }
             let input = match ending {
-                Ending::Died(how) => Input::Died(replica, how),
-                Ending::LastWords(words) => Input::LastWords(replica, words),
-                Ending::HadToBeKilled => Input::HadToBeKilled(replica),
+                ExitEvent::Died(how) => Input::Died(replica, how),
+                ExitEvent::LastWords(words) => Input::StderrTail(replica, words),
+                ExitEvent::HadToBeKilled => Input::HadToBeKilled(replica),
             };
             self.simulation.step(self.started.elapsed(), input);
             self.carry_out();
@@ -386,18 +389,18 @@ impl Driver<'_> {
     }
 
     /// Carries out pending restarts. Each restart waits until the replica's old process is gone.
-    fn start_again(&mut self) {
-        for replica in 0..self.starting.len() {
-            if !(self.starting[replica].is_due && self.children.is_over(replica)) {
+    fn start_due_restarts(&mut self) {
+        for replica in 0..self.restarts.len() {
+            if !(self.restarts[replica].is_due && self.children.has_exited(replica)) {
                 continue;
             }
-            let Starting { wiped, .. } = std::mem::take(&mut self.starting[replica]);
-            self.sockets.open_again(replica);
-            match self.children.start_again(replica, wiped) {
-                Ok(process) => self.watch.follow(replica, process),
+            let PendingRestart { wiped, .. } = std::mem::take(&mut self.restarts[replica]);
+            self.sockets.reopen(replica);
+            match self.children.restart(replica, wiped) {
+                Ok(process) => self.monitor.set_pid(replica, process),
                 Err(error) => {
                     let how = format!("it cannot be started again: {error}");
-                    self.endings.push((replica, Ending::Died(how)));
+                    self.exit_events.push((replica, ExitEvent::Died(how)));
                 }
             }
         }
@@ -412,34 +415,35 @@ impl Driver<'_> {
     fn carry_out(&mut self) {
         while let Some((action, number)) = self.simulation.next_action() {
             match action {
-                Action::Deliver { to, payload, after } if after > Duration::ZERO => {
-                    let due = self.started.elapsed() + after;
+                Action::Deliver { to, payload, delay } if delay > Duration::ZERO => {
+                    let due = self.started.elapsed() + delay;
                     self.delayed.hold(due, (to, payload, number));
                 }
                 Action::Deliver { to, payload, .. } => self.send(to, &payload, number),
                 Action::Request { to, request } => {
-                    let bytes = datagram::write(&request, self.roster.replica(to));
+                    let bytes = datagram::encode(&request, self.roster.replica(to));
                     self.send(to, &bytes, number);
                 }
                 Action::Fault(replica, fault) => match fault {
                     FaultKind::Kill {
-                        how: Stop::Forever, ..
+                        how: KillMode::Forever,
+                        ..
                     } => {
                         self.sockets.close(replica);
                         self.children.terminate(replica, Instant::now());
                     }
                     FaultKind::Kill { how, .. } => {
-                        self.starting[replica].is_due = false;
-                        self.sockets.hang_up(replica);
+                        self.restarts[replica].is_due = false;
+                        self.sockets.disconnect(replica);
                         match how {
-                            Stop::Restart => self.children.terminate(replica, Instant::now()),
+                            KillMode::Restart => self.children.terminate(replica, Instant::now()),
                             _ => self.children.kill(replica),
                         }
                     }
                     FaultKind::Start { wiped, .. } => {
-                        let starting = &mut self.starting[replica];
-                        starting.is_due = true;
-                        starting.wiped |= wiped;
+                        let restart = &mut self.restarts[replica];
+                        restart.is_due = true;
+                        restart.wiped |= wiped;
                     }
                     FaultKind::Pause { .. } => self.children.pause(replica),
                     FaultKind::Resume { .. } => self.children.resume(replica),
@@ -454,11 +458,11 @@ impl Driver<'_> {
         }
     }
 
-    fn send(&mut self, to: usize, bytes: &[u8], number: Number) {
-        if !self.sockets.reaches(to) {
+    fn send(&mut self, to: usize, bytes: &[u8], number: MessageNumber) {
+        if !self.sockets.is_reachable(to) {
             // The receiver was stopped while the datagram was delayed.
             if let Some(journal) = self.simulation.journal() {
-                journal.failed(number, Fate::Dead);
+                journal.note_undelivered(number, Fate::Dead);
             }
             return;
         }
@@ -469,10 +473,10 @@ impl Driver<'_> {
     }
 
     /// Marks a message as delivered, if the run is being recorded.
-    fn note_arrival(&mut self, number: Number) {
+    fn note_arrival(&mut self, number: MessageNumber) {
         let now = self.started.elapsed();
         if let Some(journal) = self.simulation.journal() {
-            journal.arrived(number, now);
+            journal.note_arrived(number, now);
         }
     }
 
@@ -484,7 +488,9 @@ impl Driver<'_> {
 }
 
 /// Converts a message's borrowed payload into an owned one.
-pub(in crate::drivers) fn keep<'a>(envelope: Envelope<'a, &[u8]>) -> Envelope<'a, Rc<[u8]>> {
+pub(in crate::drivers) fn to_owned_envelope<'a>(
+    envelope: Envelope<'a, &[u8]>,
+) -> Envelope<'a, Rc<[u8]>> {
     Envelope {
         src: envelope.src,
         leader: envelope.leader,
@@ -494,7 +500,7 @@ pub(in crate::drivers) fn keep<'a>(envelope: Envelope<'a, &[u8]>) -> Envelope<'a
             Body::Unicast(to, payload) => Body::Unicast(to, Rc::from(payload)),
             Body::Broadcast(payload) => Body::Broadcast(Rc::from(payload)),
             Body::Answer(answer) => Body::Answer(answer),
-            Body::Wrong(why) => Body::Wrong(why),
+            Body::Invalid(why) => Body::Invalid(why),
         },
     }
 }

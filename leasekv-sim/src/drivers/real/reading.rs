@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Instant;
 
-use super::printed::OutputOf;
+use super::printed::OutputSink;
 use super::state_lines::StateSender;
 use leasekv::id::Id;
 
@@ -18,20 +18,20 @@ const TAIL_LINES: usize = 60;
 
 /// The state shared with the threads that read a replica's stdout and stderr.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Said {
+pub(super) struct PipeState {
     /// The last lines that the process has printed on stderr.
     tail: Arc<Mutex<VecDeque<String>>>,
     /// The number of pipes that are still being read.
     open_pipes: Arc<AtomicUsize>,
 }
 
-impl Said {
-    pub(super) fn may_have_more(&self) -> bool {
+impl PipeState {
+    pub(super) fn may_have_output(&self) -> bool {
         self.open_pipes.load(Ordering::Acquire) > 0
     }
 
     /// Returns the last lines of stderr so far.
-    pub(super) fn last_words(&self) -> Vec<String> {
+    pub(super) fn stderr_tail(&self) -> Vec<String> {
         let tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
         tail.iter().cloned().collect()
     }
@@ -40,11 +40,11 @@ impl Said {
 /// Reads a replica's stdout and stderr, and forwards the lines. The same reader is used after the replica restarts.
 #[derive(Clone, Debug)]
 pub struct Reader {
-    pub own: Id,
+    pub id: Id,
     /// The time at which the run began.
     pub began: Instant,
     /// The destination for the replica's ordinary output, as opposed to reports of its Raft state.
-    pub output: OutputOf,
+    pub output: OutputSink,
     /// The channel for printed lines that report the replica's Raft state; `None` if they are not collected.
     pub states: Option<StateSender>,
 }
@@ -55,18 +55,18 @@ impl Reader {
         &self,
         stream: &'static str,
         pipe: impl Read + Send + 'static,
-        said: &Said,
+        pipes: &PipeState,
     ) -> io::Result<()> {
-        said.open_pipes.fetch_add(1, Ordering::AcqRel);
-        let (reader, also) = (self.clone(), said.clone());
+        pipes.open_pipes.fetch_add(1, Ordering::AcqRel);
+        let (reader, also) = (self.clone(), pipes.clone());
         let work = move || {
             reader.read(stream, pipe, &also.tail);
             also.open_pipes.fetch_sub(1, Ordering::AcqRel);
         };
-        let name = format!("output of {}", self.own);
+        let name = format!("output of {}", self.id);
         let started = thread::Builder::new().name(name).spawn(work);
         started.map(drop).inspect_err(|_| {
-            said.open_pipes.fetch_sub(1, Ordering::AcqRel);
+            pipes.open_pipes.fetch_sub(1, Ordering::AcqRel);
         })
     }
 
@@ -75,11 +75,11 @@ impl Reader {
         let mut pipe = BufReader::new(pipe);
         while let Some(line) = read_line(&mut pipe) {
             if let Some(states) = self.states.as_ref().filter(|_| is_stderr)
-                && states.take(self.began.elapsed(), &line)
+                && states.try_record(self.began.elapsed(), &line)
             {
                 continue;
             }
-            self.output.take(self.began.elapsed(), stream, &line);
+            self.output.record(self.began.elapsed(), stream, &line);
             if is_stderr {
                 let mut tail = tail.lock().unwrap_or_else(PoisonError::into_inner);
                 if tail.len() == TAIL_LINES {

@@ -15,10 +15,10 @@ use signal_hook::{flag, low_level::pipe};
 
 /// Stop signals that arrive within this time of the first count as duplicates. (The `timeout` command always signals
 /// twice.) A later stop signal forces an immediate exit.
-const IMPATIENT_AFTER: Duration = Duration::from_millis(300);
+const FORCE_EXIT_AFTER: Duration = Duration::from_millis(300);
 
 /// The signals that request a stop.
-const REQUESTS: [i32; 3] = [SIGINT, SIGTERM, SIGHUP];
+const STOP_SIGNALS: [i32; 3] = [SIGINT, SIGTERM, SIGHUP];
 
 /// A handle through which a thread learns about Unix signals. Dropping it does not uninstall the signal handlers.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub struct Signals {
     /// The number of the stop signal that has arrived, or 0 if there was none.
     stop: Arc<AtomicUsize>,
     /// Whether all runs must stop because of an error.
-    abandoned: Arc<AtomicBool>,
+    cancelled: Arc<AtomicBool>,
 }
 
 impl Signals {
@@ -43,9 +43,12 @@ impl Signals {
     pub fn install() -> io::Result<Signals> {
         let (mut asked, asking) = UnixStream::pair()?;
         let stop = Arc::new(AtomicUsize::new(0));
-        let impatient = Arc::new(AtomicBool::new(false));
-        for signal in REQUESTS.into_iter().filter(|&signal| !is_ignored(signal)) {
-            flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&impatient))?;
+        let force_exit = Arc::new(AtomicBool::new(false));
+        for signal in STOP_SIGNALS
+            .into_iter()
+            .filter(|&signal| !is_ignored(signal))
+        {
+            flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&force_exit))?;
             let number = usize::try_from(signal).unwrap_or(1);
             flag::register_usize(signal, Arc::clone(&stop), number)?;
             pipe::register(signal, asking.try_clone()?)?;
@@ -54,14 +57,14 @@ impl Signals {
             .name("signals".to_owned())
             .spawn(move || {
                 if asked.read_exact(&mut [0]).is_ok() {
-                    std::thread::sleep(IMPATIENT_AFTER);
-                    impatient.store(true, Ordering::Relaxed);
+                    std::thread::sleep(FORCE_EXIT_AFTER);
+                    force_exit.store(true, Ordering::Relaxed);
                 }
             })?;
         Ok(Signals {
             wake: woken_by_signals()?,
             stop,
-            abandoned: Arc::default(),
+            cancelled: Arc::default(),
         })
     }
 
@@ -74,21 +77,21 @@ impl Signals {
         Ok(Signals {
             wake: woken_by_signals()?,
             stop: Arc::clone(&self.stop),
-            abandoned: Arc::clone(&self.abandoned),
+            cancelled: Arc::clone(&self.cancelled),
         })
     }
 
     /// Sets a flag that asks all threads to stop. Unlike a signal, this does not wake sleeping threads.
-    pub fn abandon(&self) {
-        self.abandoned.store(true, Ordering::Relaxed);
+    pub fn cancel_all(&self) {
+        self.cancelled.store(true, Ordering::Relaxed);
     }
 
     /// Returns a file descriptor that becomes readable after a signal.
-    pub fn source(&self) -> BorrowedFd<'_> {
+    pub fn fd(&self) -> BorrowedFd<'_> {
         self.wake.as_fd()
     }
 
-    /// Empties the file descriptor that [`source`](Self::source) returns, so that it can report the next signal.
+    /// Empties the file descriptor that [`fd`](Self::fd) returns, so that it can report the next signal.
     pub fn drain(&mut self) {
         let mut bytes = [0; 64];
         while matches!(self.wake.read(&mut bytes), Ok(count) if count > 0) {}
@@ -103,7 +106,7 @@ impl Signals {
 
     /// Whether the simulator was asked to stop.
     pub fn stop_requested(&self) -> bool {
-        self.stop_signal().is_some() || self.abandoned.load(Ordering::Relaxed)
+        self.stop_signal().is_some() || self.cancelled.load(Ordering::Relaxed)
     }
 }
 
@@ -111,7 +114,10 @@ impl Signals {
 fn woken_by_signals() -> io::Result<UnixStream> {
     let (wake, woken) = UnixStream::pair()?;
     wake.set_nonblocking(true)?;
-    for signal in REQUESTS.into_iter().filter(|&signal| !is_ignored(signal)) {
+    for signal in STOP_SIGNALS
+        .into_iter()
+        .filter(|&signal| !is_ignored(signal))
+    {
         pipe::register(signal, woken.try_clone()?)?;
     }
     pipe::register(SIGCHLD, woken)?;
@@ -121,10 +127,10 @@ fn woken_by_signals() -> io::Result<UnixStream> {
 /// Whether this process ignores the signal. Returns `false` if Linux's `/proc` is not available.
 fn is_ignored(signal: i32) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    ignored_of(&status, signal)
+    is_ignored_in(&status, signal)
 }
 
-fn ignored_of(status: &str, signal: i32) -> bool {
+fn is_ignored_in(status: &str, signal: i32) -> bool {
     status
         .lines()
         .find_map(|line| line.strip_prefix("SigIgn:"))
@@ -140,9 +146,9 @@ mod tests {
     fn ignored_signals_are_read_from_the_mask() {
         let status =
             "SigBlk:\t0000000000000000\nSigIgn:\t0000000000001001\nSigCgt:\tffffffffffffffff\n";
-        assert!(ignored_of(status, SIGHUP));
-        assert!(ignored_of(status, 13));
-        assert!(!ignored_of(status, SIGINT));
-        assert!(!ignored_of("", SIGHUP));
+        assert!(is_ignored_in(status, SIGHUP));
+        assert!(is_ignored_in(status, 13));
+        assert!(!is_ignored_in(status, SIGINT));
+        assert!(!is_ignored_in("", SIGHUP));
     }
 }

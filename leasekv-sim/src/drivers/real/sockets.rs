@@ -18,20 +18,20 @@ const BUFFER_BYTES: usize = 8 << 20;
 
 #[derive(Debug)]
 pub(super) struct Sockets {
-    lines: Vec<Line>,
+    links: Vec<Link>,
     buffer: Vec<u8>,
 }
 
 /// The connection to one replica.
 #[derive(Debug)]
-struct Line {
+struct Link {
     /// The socket in use. `None` while the replica is down, whether temporarily or for good.
     socket: Option<UdpSocket>,
     /// The socket, parked here while the replica is down. Keeping it open reserves its port for the restart.
-    kept: Option<UdpSocket>,
+    parked: Option<UdpSocket>,
     port: u16,
     /// The address from which the replica sent its first message, `hello`. `None` before that.
-    replica: Option<SocketAddr>,
+    address: Option<SocketAddr>,
     /// Whether the most recent `poll` found a datagram to read on the socket.
     readable: bool,
 }
@@ -43,28 +43,28 @@ impl Sockets {
     ///
     /// If the operating system reports an error.
     pub(super) fn bind(replicas: usize) -> io::Result<Sockets> {
-        let mut lines = Vec::with_capacity(replicas);
+        let mut links = Vec::with_capacity(replicas);
         for _ in 0..replicas {
             let socket = UdpSocket::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
             socket.set_nonblocking(true)?;
             enlarge_buffer(&socket);
-            lines.push(Line {
+            links.push(Link {
                 port: socket.local_addr()?.port(),
                 socket: Some(socket),
-                kept: None,
-                replica: None,
+                parked: None,
+                address: None,
                 readable: false,
             });
         }
         Ok(Sockets {
-            lines,
+            links,
             buffer: vec![0; DATAGRAM_BYTES],
         })
     }
 
     /// Returns the port of the socket for a replica.
     pub(super) fn port(&self, replica: usize) -> u16 {
-        self.lines[replica].port
+        self.links[replica].port
     }
 
     /// Waits until a replica's socket or `other` becomes readable, or the time is over. Returns whether `other` is
@@ -78,7 +78,7 @@ impl Sockets {
             tv_sec: i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX),
             tv_nsec: timeout.subsec_nanos().into(),
         };
-        let open = self.lines.iter().filter_map(|line| line.socket.as_ref());
+        let open = self.links.iter().filter_map(|line| line.socket.as_ref());
         let fds = open.map(AsFd::as_fd).chain([other]);
         let mut fds: Vec<PollFd<'_>> = fds
             .map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN))
@@ -89,30 +89,30 @@ impl Sockets {
         }
         let readable: Vec<bool> = fds.iter().map(|fd| !fd.revents().is_empty()).collect();
         let mut readable = readable.into_iter();
-        for line in &mut self.lines {
-            line.readable = line.socket.is_some() && readable.next() == Some(true);
+        for link in &mut self.links {
+            link.readable = link.socket.is_some() && readable.next() == Some(true);
         }
         Ok(readable.next() == Some(true))
     }
 
     /// Whether a replica's socket was readable at the end of the last wait.
     pub(super) fn is_readable(&self, replica: usize) -> bool {
-        self.lines[replica].readable
+        self.links[replica].readable
     }
 
     /// Whether any replica's socket was readable at the end of the last wait.
     pub(super) fn any_readable(&self) -> bool {
-        self.lines.iter().any(|line| line.readable)
+        self.links.iter().any(|line| line.readable)
     }
 
     /// Reads one datagram from a replica, and returns it with its source address. Returns `None` unless the last `wait`
     /// found the socket readable. Each `wait` allows only one read per replica.
-    pub(super) fn take(&mut self, replica: usize) -> Option<(&[u8], SocketAddr)> {
-        let line = &mut self.lines[replica];
-        if !std::mem::take(&mut line.readable) {
+    pub(super) fn receive(&mut self, replica: usize) -> Option<(&[u8], SocketAddr)> {
+        let link = &mut self.links[replica];
+        if !std::mem::take(&mut link.readable) {
             return None;
         }
-        let socket = line.socket.as_ref()?;
+        let socket = link.socket.as_ref()?;
         loop {
             match socket.recv_from(&mut self.buffer) {
                 Ok((length, source)) => return Some((&self.buffer[..length], source)),
@@ -124,52 +124,52 @@ impl Sockets {
     }
 
     /// Records a replica's address, learned from its startup message (`hello`).
-    pub(super) fn greet(&mut self, replica: usize, from: SocketAddr) {
-        self.lines[replica].replica = Some(from);
+    pub(super) fn set_address(&mut self, replica: usize, from: SocketAddr) {
+        self.links[replica].address = Some(from);
     }
 
     /// Whether all replicas have sent their startup message (`hello`).
-    pub(super) fn are_greeted(&self) -> bool {
-        self.lines.iter().all(|line| line.replica.is_some())
+    pub(super) fn all_sent_hello(&self) -> bool {
+        self.links.iter().all(|line| line.address.is_some())
     }
 
     /// Whether a datagram to this replica can be delivered.
-    pub(super) fn reaches(&self, replica: usize) -> bool {
-        let line = &self.lines[replica];
-        line.socket.is_some() && line.replica.is_some()
+    pub(super) fn is_reachable(&self, replica: usize) -> bool {
+        let link = &self.links[replica];
+        link.socket.is_some() && link.address.is_some()
     }
 
     /// Sends a datagram to a replica. If the kernel refuses it, the datagram is lost, as in a real network.
     pub(super) fn send(&self, to: usize, bytes: &[u8]) {
-        let line = &self.lines[to];
-        if let (Some(socket), Some(replica)) = (&line.socket, line.replica) {
+        let link = &self.links[to];
+        if let (Some(socket), Some(replica)) = (&link.socket, link.address) {
             let _ = socket.send_to(bytes, replica);
         }
     }
 
     /// Closes the socket for a replica. Unread datagrams are discarded.
     pub(super) fn close(&mut self, replica: usize) {
-        let line = &mut self.lines[replica];
-        line.socket = None;
-        line.readable = false;
+        let link = &mut self.links[replica];
+        link.socket = None;
+        link.readable = false;
     }
 
     /// Disconnects a replica that is going down temporarily. Nothing is sent to it or read from it until
-    /// [`Sockets::open_again`] is called.
-    pub(super) fn hang_up(&mut self, replica: usize) {
-        let line = &mut self.lines[replica];
-        if let Some(socket) = line.socket.take() {
-            line.kept = Some(socket);
+    /// [`Sockets::reopen`] is called.
+    pub(super) fn disconnect(&mut self, replica: usize) {
+        let link = &mut self.links[replica];
+        if let Some(socket) = link.socket.take() {
+            link.parked = Some(socket);
         }
-        line.replica = None;
-        line.readable = false;
+        link.address = None;
+        link.readable = false;
     }
 
     /// Reactivates the socket for a restarting replica, and discards unread datagrams. The replica's old process must
     /// have exited.
-    pub(super) fn open_again(&mut self, replica: usize) {
-        let line = &mut self.lines[replica];
-        let Some(socket) = line.kept.take() else {
+    pub(super) fn reopen(&mut self, replica: usize) {
+        let link = &mut self.links[replica];
+        let Some(socket) = link.parked.take() else {
             return;
         };
         loop {
@@ -180,7 +180,7 @@ impl Sockets {
                 _ => {}
             }
         }
-        line.socket = Some(socket);
+        link.socket = Some(socket);
     }
 }
 
@@ -214,7 +214,7 @@ mod tests {
             socket.set_read_timeout(Some(LONG)).unwrap();
             socket
         };
-        (0..sockets.lines.len()).map(connect).collect()
+        (0..sockets.links.len()).map(connect).collect()
     }
 
     #[test]
@@ -226,19 +226,19 @@ mod tests {
         replicas[1].send(b"").unwrap();
         assert!(!sockets.wait(other.as_fd(), LONG).unwrap());
         assert!(!sockets.is_readable(0) && sockets.is_readable(1));
-        // This datagram arrives after `wait` has returned, so `take` does not see it until the next `wait`.
+        // This datagram arrives after `wait` has returned, so `receive` does not see it until the next `wait`.
         replicas[0].send(b"late").unwrap();
-        assert!(sockets.take(0).is_none());
-        let (bytes, from) = sockets.take(1).unwrap();
+        assert!(sockets.receive(0).is_none());
+        let (bytes, from) = sockets.receive(1).unwrap();
         assert_eq!(
             (bytes, from),
             (&b"a"[..], replicas[1].local_addr().unwrap())
         );
-        assert!(sockets.take(1).is_none());
+        assert!(sockets.receive(1).is_none());
         drop(far);
         assert!(sockets.wait(other.as_fd(), LONG).unwrap());
-        assert_eq!(sockets.take(0).unwrap().0, b"late");
-        assert_eq!(sockets.take(1).unwrap().0, b"", "an empty one is one");
+        assert_eq!(sockets.receive(0).unwrap().0, b"late");
+        assert_eq!(sockets.receive(1).unwrap().0, b"", "an empty one is one");
         sockets.wait(other.as_fd(), Duration::ZERO).unwrap();
         assert!(!sockets.any_readable());
     }
@@ -248,20 +248,20 @@ mod tests {
         let mut sockets = Sockets::bind(1).unwrap();
         let before = &replicas(&sockets)[0];
         let (other, _far) = UnixStream::pair().unwrap();
-        sockets.greet(0, before.local_addr().unwrap());
-        assert!(sockets.reaches(0));
+        sockets.set_address(0, before.local_addr().unwrap());
+        assert!(sockets.is_reachable(0));
         before.send(b"read too late").unwrap();
-        sockets.hang_up(0);
+        sockets.disconnect(0);
         before.send(b"sent too late").unwrap();
         sockets.wait(other.as_fd(), Duration::ZERO).unwrap();
-        assert!(!sockets.any_readable() && !sockets.reaches(0));
-        sockets.open_again(0);
+        assert!(!sockets.any_readable() && !sockets.is_reachable(0));
+        sockets.reopen(0);
         let after = &replicas(&sockets)[0];
         after.send(b"hello").unwrap();
         sockets.wait(other.as_fd(), LONG).unwrap();
-        assert_eq!(sockets.take(0).unwrap().0, b"hello");
-        assert!(!sockets.reaches(0), "it is not greeted yet");
-        sockets.greet(0, after.local_addr().unwrap());
+        assert_eq!(sockets.receive(0).unwrap().0, b"hello");
+        assert!(!sockets.is_reachable(0), "it is not greeted yet");
+        sockets.set_address(0, after.local_addr().unwrap());
         sockets.send(0, b"welcome");
         let mut buffer = [0; 20];
         assert_eq!(after.recv(&mut buffer).unwrap(), 7);
@@ -273,7 +273,7 @@ mod tests {
         let replicas = replicas(&sockets);
         let (other, _far) = UnixStream::pair().unwrap();
         sockets.send(0, b"before its hello");
-        sockets.greet(0, replicas[0].local_addr().unwrap());
+        sockets.set_address(0, replicas[0].local_addr().unwrap());
         sockets.send(0, b"hello");
         let mut buffer = [0; 20];
         assert_eq!(replicas[0].recv(&mut buffer).unwrap(), 5);
@@ -281,10 +281,10 @@ mod tests {
         replicas[1].send(b"b").unwrap();
         sockets.wait(other.as_fd(), LONG).unwrap();
         sockets.close(0);
-        assert!(sockets.take(0).is_none());
+        assert!(sockets.receive(0).is_none());
         sockets.wait(other.as_fd(), LONG).unwrap();
         assert!(!sockets.is_readable(0));
-        assert_eq!(sockets.take(1).unwrap().0, b"b");
+        assert_eq!(sockets.receive(1).unwrap().0, b"b");
         sockets.send(0, b"nobody hears it");
         // Send twice: with UDP, the first `send` to a closed port succeeds, and only the next one returns the error.
         let refused = (0..2).any(|_| replicas[0].send(b"c").is_err());

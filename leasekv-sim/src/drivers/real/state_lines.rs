@@ -10,7 +10,7 @@ use serde::Deserialize;
 use crate::protocol::roster::Roster;
 use crate::record::time::nanoseconds;
 use crate::trace::State;
-use crate::trace::sound::Logs;
+use crate::trace::validate::LogLengths;
 use leasekv::course::state::{LINE_START, StateChange};
 
 /// The maximum number of state reports in a run's trace. Later reports are dropped.
@@ -18,11 +18,11 @@ const MAX_LINES: usize = 2_000_000;
 
 /// A line in which a replica reports its Raft state, as `(process, arrival time, text)`. An entry with no text marks a
 /// restart.
-type Line = (Life, Duration, Option<String>);
+type Line = (ProcessKey, Duration, Option<String>);
 
 /// Identifies one process of a replica. Each restart increments `number`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Life {
+struct ProcessKey {
     replica: usize,
     number: u32,
 }
@@ -36,38 +36,38 @@ pub(in crate::drivers) struct StateLines {
 /// A handle for recording the Raft state reports that one replica process prints.
 #[derive(Clone, Debug)]
 pub struct StateSender {
-    life: Life,
+    process: ProcessKey,
     lines: Arc<Mutex<Vec<Line>>>,
 }
 
 impl StateSender {
     /// Records a line of the replica's stderr if it is a report of Raft state. Returns `false` for ordinary output.
-    pub(in crate::drivers) fn take(&self, came: Duration, line: &str) -> bool {
+    pub(in crate::drivers) fn try_record(&self, arrival: Duration, line: &str) -> bool {
         let Some(text) = line.strip_prefix(LINE_START) else {
             return false;
         };
-        self.push(came, Some(text.to_owned()));
+        self.push(arrival, Some(text.to_owned()));
         true
     }
 
     /// Records a restart of the replica, and returns the sender for the new process's state reports.
-    pub(in crate::drivers) fn of_next_life(&self, now: Duration) -> StateSender {
+    pub(in crate::drivers) fn after_restart(&self, now: Duration) -> StateSender {
         let mut next = self.clone();
-        next.life.number += 1;
+        next.process.number += 1;
         next.push(now, None);
         next
     }
 
-    fn push(&self, came: Duration, text: Option<String>) {
+    fn push(&self, arrival: Duration, text: Option<String>) {
         let mut lines = self.lines.lock().expect("no thread panics with the lock");
         if lines.len() < MAX_LINES {
-            lines.push((self.life, came, text));
+            lines.push((self.process, arrival, text));
         }
     }
 }
 
 #[derive(Deserialize)]
-struct Told {
+struct StateReport {
     at_ns: u64,
     #[serde(flatten)]
     change: StateChange,
@@ -83,7 +83,7 @@ impl StateLines {
     /// Returns the sender for the state reports of a replica's first process.
     pub(in crate::drivers) fn sender(&self, replica: usize) -> StateSender {
         StateSender {
-            life: Life { replica, number: 0 },
+            process: ProcessKey { replica, number: 0 },
             lines: Arc::clone(&self.lines),
         }
     }
@@ -93,37 +93,38 @@ impl StateLines {
     /// A replica may be buggy, so invalid lines are skipped. A reported change to the Raft log is skipped too if it
     /// contradicts earlier reports.
     pub(in crate::drivers) fn into_states(self, roster: &Roster) -> Vec<State> {
-        let mut told: Vec<(Life, u64, Told)> = Vec::new();
+        let mut reports: Vec<(ProcessKey, u64, StateReport)> = Vec::new();
         let mut states = Vec::new();
         let mut lines = self.lines.lock().expect("no thread panics with the lock");
-        for (life, came, text) in std::mem::take(&mut *lines) {
-            let came = nanoseconds(came);
+        for (life, arrival, text) in std::mem::take(&mut *lines) {
+            let arrival = nanoseconds(arrival);
             match text {
                 Some(text) => {
                     let read = serde_json::from_str(&text);
-                    told.extend(read.ok().map(|read| (life, came, read)));
+                    reports.extend(read.ok().map(|read| (life, arrival, read)));
                 }
                 // The replica has restarted. Add a reset, so that the trace stops showing the old process's state.
-                None if told.iter().any(|(it, ..)| it.replica == life.replica) => {
-                    states.push(State::of_new_life(roster.replica(life.replica), came));
+                None if reports.iter().any(|(it, ..)| it.replica == life.replica) => {
+                    states.push(State::after_restart(roster.replica(life.replica), arrival));
                 }
                 None => {}
             }
         }
         // Each process stamps its reports with its own clock, so estimate that clock's offset. For each report,
         // `arrival time - timestamp` is the offset plus a delivery delay. The smallest value is the best estimate.
-        let mut ahead: HashMap<Life, u64> = HashMap::new();
-        for (life, came, told) in &told {
-            let least = ahead.entry(*life).or_insert(u64::MAX);
-            *least = (*least).min(came.saturating_sub(told.at_ns));
+        let mut clock_offsets: HashMap<ProcessKey, u64> = HashMap::new();
+        for (life, arrival, report) in &reports {
+            let least = clock_offsets.entry(*life).or_insert(u64::MAX);
+            *least = (*least).min(arrival.saturating_sub(report.at_ns));
         }
         states.extend(
-            told.into_iter()
-                .map(|(life, came, Told { at_ns, change })| {
-                    let on_runs_clock = |time: u64| time.saturating_add(ahead[&life]);
+            reports
+                .into_iter()
+                .map(|(life, arrival, StateReport { at_ns, change })| {
+                    let on_runs_clock = |time: u64| time.saturating_add(clock_offsets[&life]);
                     let lease = change.lease_until_ns;
                     State {
-                        time_ns: on_runs_clock(at_ns).min(came),
+                        time_ns: on_runs_clock(at_ns).min(arrival),
                         replica: roster.replica(life.replica),
                         causes: None,
                         change: StateChange {
@@ -135,9 +136,9 @@ impl StateLines {
                 }),
         );
         states.sort_by_key(|state| state.time_ns);
-        let mut logs = Logs::new((0..roster.replicas()).map(|at| roster.replica(at)));
+        let mut logs = LogLengths::new((0..roster.replicas()).map(|at| roster.replica(at)));
         for state in &mut states {
-            if logs.follow(state).is_err() {
+            if logs.apply(state).is_err() {
                 state.change.log = None;
             }
         }
@@ -154,7 +155,7 @@ mod tests {
         let collected = StateLines::new();
         let sender = collected.sender(0);
         for _ in 0..=MAX_LINES {
-            assert!(sender.take(Duration::ZERO, LINE_START));
+            assert!(sender.try_record(Duration::ZERO, LINE_START));
         }
         assert_eq!(collected.lines.lock().unwrap().len(), MAX_LINES);
     }
@@ -164,12 +165,12 @@ mod tests {
         let lines = StateLines::new();
         let sender = lines.sender(1);
         let ms = Duration::from_millis;
-        assert!(!sender.take(ms(5), "hello"));
+        assert!(!sender.try_record(ms(5), "hello"));
         let line =
             |at: u64| format!(r#"{LINE_START}{{"at_ns":{at},"term":3,"lease_until_ns":{at}}}"#);
-        assert!(sender.take(ms(12), &line(1_000_000)));
-        assert!(sender.take(ms(17), &line(7_000_000)));
-        assert!(sender.take(ms(18), &format!("{LINE_START}nonsense")));
+        assert!(sender.try_record(ms(12), &line(1_000_000)));
+        assert!(sender.try_record(ms(17), &line(7_000_000)));
+        assert!(sender.try_record(ms(18), &format!("{LINE_START}nonsense")));
         let states = lines.into_states(&Roster::new(3));
         let times: Vec<_> = states.iter().map(|state| state.time_ns).collect();
         assert_eq!(times, [11_000_000, 17_000_000]);
@@ -183,10 +184,10 @@ mod tests {
         let ms = Duration::from_millis;
         let first = lines.sender(0);
         let line = |at_ms: u64| format!(r#"{LINE_START}{{"at_ns":{at_ms}000000,"term":1}}"#);
-        assert!(first.take(ms(5_000), &line(4_990)));
-        let second = first.of_next_life(ms(5_500));
-        assert!(second.take(ms(6_000), &line(1)));
-        assert!(second.take(ms(6_100), &line(99)));
+        assert!(first.try_record(ms(5_000), &line(4_990)));
+        let second = first.after_restart(ms(5_500));
+        assert!(second.try_record(ms(6_000), &line(1)));
+        assert!(second.try_record(ms(6_100), &line(99)));
         let states = lines.into_states(&Roster::new(3));
         let told = |it: &State| (it.time_ns / 1_000_000, it.change.term);
         let expected = [
@@ -210,7 +211,7 @@ mod tests {
             )
         };
         for (at, from) in [(0, 1), (1, 0), (2, 9), (u64::MAX, 2), (3, 3)] {
-            assert!(sender.take(Duration::from_nanos(5), &told(at, from)));
+            assert!(sender.try_record(Duration::from_nanos(5), &told(at, from)));
         }
         let states = lines.into_states(&Roster::new(3));
         let kept: Vec<_> = states

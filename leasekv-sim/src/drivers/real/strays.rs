@@ -25,36 +25,36 @@ pub const VARIABLE: &str = "LEASEKV_REPLICA";
 /// one during a search.
 const ROUNDS: usize = 20;
 /// The polling interval while waiting for processes to exit.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A unique tag in the environment of a replica's processes, of the form `SIMULATOR-RUN-REPLICA-RESTARTS`. The shorter
 /// tags `SIMULATOR-RUN` and `SIMULATOR` match all processes of a run or of a simulator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mark(String);
+pub struct ProcessTag(String);
 
-impl Mark {
+impl ProcessTag {
     /// Creates the tag that identifies all processes started by this simulator. It consists of our PID and the time.
-    pub fn new() -> Mark {
+    pub fn new() -> ProcessTag {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let nanoseconds = now.unwrap_or_default().as_nanos();
-        Mark(format!("{}-{nanoseconds}", std::process::id()))
+        ProcessTag(format!("{}-{nanoseconds}", std::process::id()))
     }
 
     /// Parses a process tag that was passed as a command-line argument. Returns `None` if the text is malformed.
-    pub fn read(text: &str) -> Option<Mark> {
+    pub fn parse(text: &str) -> Option<ProcessTag> {
         let proper = |c: char| c.is_ascii_digit() || c == '-';
-        (text.contains('-') && text.chars().all(proper)).then(|| Mark(text.to_owned()))
+        (text.contains('-') && text.chars().all(proper)).then(|| ProcessTag(text.to_owned()))
     }
 
     /// Returns the tag for one run's processes: the simulator's tag (`self`), followed by the run's number.
-    pub fn run(&self, number: u32) -> Mark {
-        Mark(format!("{self}-{number}"))
+    pub fn for_run(&self, number: u32) -> ProcessTag {
+        ProcessTag(format!("{self}-{number}"))
     }
 
-    /// Extends a run's tag (`self`) to the tag that identifies one replica's processes. `life` is the number of times
-    /// that the replica has been restarted.
-    pub fn replica(&self, own: Id, life: u32) -> Mark {
-        Mark(format!("{self}-{own}-{life}"))
+    /// Extends a run's tag (`self`) to the tag that identifies one replica's processes. `restarts` is the number of
+    /// times that the replica has been restarted.
+    pub fn for_replica(&self, own: Id, restarts: u32) -> ProcessTag {
+        ProcessTag(format!("{self}-{own}-{restarts}"))
     }
 
     /// Whether a process has this tag in its `environment` (from `/proc/PID/environ`). A prefix is enough: `1-2`
@@ -70,43 +70,43 @@ impl Mark {
     }
 }
 
-impl Default for Mark {
+impl Default for ProcessTag {
     fn default() -> Self {
-        Mark::new()
+        ProcessTag::new()
     }
 }
 
-impl fmt::Display for Mark {
+impl fmt::Display for ProcessTag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-/// Kills all processes with the tag `mark` in their environment, including those that they start in the meantime.
-pub fn kill(mark: &Mark) {
+/// Kills all processes with the tag `tag` in their environment, including those that they start in the meantime.
+pub fn kill(tag: &ProcessTag) {
     for _ in 0..ROUNDS {
-        if signal(mark, Signal::KILL, None) == 0 {
+        if signal(tag, Signal::KILL, None) == 0 {
             return;
         }
     }
 }
 
-/// Ends all processes that have `mark` in their environment: sends SIGTERM, waits up to `grace`, then sends SIGKILL.
+/// Ends all processes that have `tag` in their environment: sends SIGTERM, waits up to `grace`, then sends SIGKILL.
 /// The process group `group` gets no SIGTERM, because the caller has already sent one.
-pub fn end(mark: &Mark, group: Pid, grace: Duration) {
+pub fn terminate(tag: &ProcessTag, group: Pid, grace: Duration) {
     let begin = Instant::now();
-    signal(mark, Signal::TERM, Some(group));
+    signal(tag, Signal::TERM, Some(group));
     // `signal` returns how many processes it reached. SIGCONT is harmless, so use it to see whether any are left.
-    while signal(mark, Signal::CONT, None) > 0 && begin.elapsed() < grace {
-        thread::sleep(LOOK_EVERY);
+    while signal(tag, Signal::CONT, None) > 0 && begin.elapsed() < grace {
+        thread::sleep(POLL_INTERVAL);
     }
-    kill(mark);
+    kill(tag);
 }
 
-/// Sends a signal to all processes tagged with `mark`, except those in the process group `except`. Returns the number
+/// Sends a signal to all processes tagged with `tag`, except those in the process group `except`. Returns the number
 /// of processes that got the signal.
 #[cfg(target_os = "linux")]
-pub fn signal(mark: &Mark, signal: Signal, except: Option<Pid>) -> usize {
+pub fn signal(tag: &ProcessTag, signal: Signal, except: Option<Pid>) -> usize {
     use rustix::process::{PidfdFlags, getpgid, pidfd_open, pidfd_send_signal};
 
     let Ok(entries) = std::fs::read_dir("/proc") else {
@@ -117,7 +117,7 @@ pub fn signal(mark: &Mark, signal: Signal, except: Option<Pid>) -> usize {
         let process = pidfd_open(pid, PidfdFlags::empty()).ok()?;
         let environment = std::fs::read(entry.path().join("environ")).ok()?;
         let is_stray =
-            mark.is_in(&environment) && except.is_none_or(|group| getpgid(Some(pid)) != Ok(group));
+            tag.is_in(&environment) && except.is_none_or(|group| getpgid(Some(pid)) != Ok(group));
         is_stray.then(|| pidfd_send_signal(process, signal).ok())?
     };
     entries.flatten().filter_map(reached).count()
@@ -125,7 +125,7 @@ pub fn signal(mark: &Mark, signal: Signal, except: Option<Pid>) -> usize {
 
 /// Does nothing and returns 0, because finding a replica's processes requires Linux's `/proc`.
 #[cfg(not(target_os = "linux"))]
-pub fn signal(_: &Mark, _: Signal, _: Option<Pid>) -> usize {
+pub fn signal(_: &ProcessTag, _: Signal, _: Option<Pid>) -> usize {
     0
 }
 
@@ -135,24 +135,28 @@ mod tests {
 
     #[test]
     fn a_mark_is_found_in_its_own_processes_and_in_no_others() {
-        let simulator = Mark("12-345".to_owned());
-        let run = simulator.run(6);
-        let environment = |mark: &Mark| format!("HOME=/\0{VARIABLE}={mark}\0X={VARIABLE}=7-7\0");
-        let replica = environment(&run.replica(Id(1), 0));
-        for mark in [&simulator, &run, &run.replica(Id(1), 0)] {
+        let simulator = ProcessTag("12-345".to_owned());
+        let run = simulator.for_run(6);
+        let environment =
+            |mark: &ProcessTag| format!("HOME=/\0{VARIABLE}={mark}\0X={VARIABLE}=7-7\0");
+        let replica = environment(&run.for_replica(Id(1), 0));
+        for mark in [&simulator, &run, &run.for_replica(Id(1), 0)] {
             assert!(mark.is_in(replica.as_bytes()), "{mark}");
         }
         for other in ["2-345", "12-34", "12-345-61", "12-345-6-0001-1", "7-7"] {
-            assert!(!Mark(other.to_owned()).is_in(replica.as_bytes()), "{other}");
+            assert!(
+                !ProcessTag(other.to_owned()).is_in(replica.as_bytes()),
+                "{other}"
+            );
         }
         assert!(!simulator.is_in(b""));
     }
 
     #[test]
     fn only_a_mark_is_read_as_one() {
-        let mark = Mark::new();
-        assert_eq!(Mark::read(&mark.to_string()), Some(mark));
-        assert_eq!(Mark::read(""), None);
-        assert_eq!(Mark::read("x-1"), None);
+        let mark = ProcessTag::new();
+        assert_eq!(ProcessTag::parse(&mark.to_string()), Some(mark));
+        assert_eq!(ProcessTag::parse(""), None);
+        assert_eq!(ProcessTag::parse("x-1"), None);
     }
 }

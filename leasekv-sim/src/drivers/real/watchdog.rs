@@ -23,7 +23,7 @@ use std::{collections::HashSet, io};
 use rustix::process::{Pid, Signal};
 
 use super::directories;
-use super::strays::{self, Mark};
+use super::strays::{self, ProcessTag};
 
 /// The command-line flag that starts this program as the watchdog. It is followed by the tag that identifies the
 /// simulator's processes.
@@ -39,7 +39,7 @@ const MAX_GROUPS: usize = 1_000;
 
 /// A message to the watchdog about a process group. It is sent as a record of five bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Word {
+pub enum Operation {
     /// The process group has started. The watchdog must kill it if the simulator dies.
     Watch = b'+' as isize,
     /// The process group has exited, and need not be killed.
@@ -50,9 +50,9 @@ const RECORD_BYTES: usize = 5;
 
 /// Encodes a message to the watchdog. The result is short enough for an atomic write to a pipe. This function must not
 /// allocate, because it runs between fork and exec.
-pub fn record(word: Word, group: i32) -> [u8; RECORD_BYTES] {
+pub fn encode(operation: Operation, group: i32) -> [u8; RECORD_BYTES] {
     let [a, b, c, d] = group.to_le_bytes();
-    [word as u8, a, b, c, d]
+    [operation as u8, a, b, c, d]
 }
 
 /// A handle to the watchdog, the process that kills the replicas if the simulator dies.
@@ -61,7 +61,7 @@ pub struct Watchdog {
     /// The pipe to the watchdog. Closing it makes the watchdog exit.
     pipe: Option<Arc<OwnedFd>>,
     child: Child,
-    mark: Mark,
+    tag: ProcessTag,
     runs: AtomicU32,
 }
 
@@ -72,11 +72,11 @@ impl Watchdog {
     ///
     /// If the watchdog does not start.
     pub fn start(simulator: &Path) -> io::Result<Watchdog> {
-        let mark = Mark::new();
+        let tag = ProcessTag::new();
         let mut child = Command::new(simulator)
             .arg0(NAME.to_string_lossy().as_ref())
             .arg(ARGUMENT)
-            .arg(mark.to_string())
+            .arg(tag.to_string())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -87,7 +87,7 @@ impl Watchdog {
         let watchdog = Watchdog {
             pipe: Some(Arc::new(OwnedFd::from(pipe))),
             child,
-            mark,
+            tag,
             runs: AtomicU32::new(0),
         };
         ready.read_exact(&mut [0])?;
@@ -101,21 +101,24 @@ impl Watchdog {
 
     /// Returns the tag that this simulator puts in its replicas' environment, so that their processes can be found
     /// later.
-    pub fn mark(&self) -> &Mark {
-        &self.mark
+    pub fn tag(&self) -> &ProcessTag {
+        &self.tag
     }
 
     /// Returns a new tag that identifies the processes of one run. It begins with the simulator's tag, so the watchdog
     /// can find the processes of all runs at once.
-    pub fn mark_of_next_run(&self) -> Mark {
-        self.mark.run(self.runs.fetch_add(1, Ordering::Relaxed))
+    pub fn next_run_tag(&self) -> ProcessTag {
+        self.tag.for_run(self.runs.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Tells the watchdog that a process group is gone, and need not be killed.
     pub fn forget(&self, group: Pid) {
         if let Some(pipe) = &self.pipe {
             // Ignore an error: it only means that the watchdog has exited.
-            let _ = rustix::io::write(pipe, &record(Word::Forget, group.as_raw_nonzero().get()));
+            let _ = rustix::io::write(
+                pipe,
+                &encode(Operation::Forget, group.as_raw_nonzero().get()),
+            );
         }
     }
 }
@@ -129,12 +132,12 @@ impl Drop for Watchdog {
 }
 
 /// The main function of the watchdog process. Waits until the simulator is gone, and then kills the remaining replicas.
-/// `mark` is the tag that the replicas and their children carry in their environment.
+/// `tag` is the tag that the replicas and their children carry in their environment.
 ///
 /// # Errors
 ///
 /// If the watchdog cannot report that it is ready.
-pub fn watch(mark: Option<&Mark>) -> io::Result<()> {
+pub fn watch(tag: Option<&ProcessTag>) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::set_name(NAME);
     // Start a new session, so that signals to the simulator's group or session do not reach the watchdog. This fails,
@@ -143,13 +146,13 @@ pub fn watch(mark: Option<&Mark>) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(b"!")?;
     stdout.flush()?;
-    for group in listen(&mut io::stdin().lock()) {
+    for group in read_live_groups(&mut io::stdin().lock()) {
         let _ = rustix::process::kill_process_group(group, Signal::KILL);
     }
-    if let Some(mark) = mark {
+    if let Some(mark) = tag {
         strays::kill(mark);
         // Ignore an error: usually the simulator has not created this directory.
-        let _ = std::fs::remove_dir_all(directories::all_of(mark));
+        let _ = std::fs::remove_dir_all(directories::temporary_root(mark));
     }
     Ok(())
 }
@@ -158,32 +161,32 @@ pub fn watch(mark: Option<&Mark>) -> io::Result<()> {
 impl Watchdog {
     /// Returns a dummy watchdog for tests, and the read end of its pipe.
     pub(crate) fn stand_in() -> (Watchdog, OwnedFd) {
-        let (told, pipe) = rustix::pipe::pipe().unwrap();
+        let (read_end, pipe) = rustix::pipe::pipe().unwrap();
         let watchdog = Watchdog {
             pipe: Some(Arc::new(pipe)),
             child: Command::new("true").spawn().unwrap(),
-            mark: Mark::new(),
+            tag: ProcessTag::new(),
             runs: AtomicU32::new(0),
         };
-        (watchdog, told)
+        (watchdog, read_end)
     }
 
     /// Reads a dummy watchdog's pipe to the end. Returns the process groups that a real watchdog would kill.
-    pub(crate) fn groups_left(told: OwnedFd) -> HashSet<Pid> {
-        listen(&mut std::fs::File::from(told))
+    pub(crate) fn groups_left(read_end: OwnedFd) -> HashSet<Pid> {
+        read_live_groups(&mut std::fs::File::from(read_end))
     }
 }
 
 /// Reads messages until the pipe closes. Returns the process groups that were reported as started, but not as exited.
-fn listen(pipe: &mut impl Read) -> HashSet<Pid> {
+fn read_live_groups(pipe: &mut impl Read) -> HashSet<Pid> {
     let mut groups = HashSet::new();
     let mut bytes = [0; RECORD_BYTES];
     while pipe.read_exact(&mut bytes).is_ok() {
-        let [word, a, b, c, d] = bytes;
+        let [operation, a, b, c, d] = bytes;
         // Ignore group IDs below 2, which are special to `kill`. For example, group 1 would mean all processes.
         let group = Some(i32::from_le_bytes([a, b, c, d])).filter(|&group| group > 1);
         let group = group.and_then(Pid::from_raw);
-        match (word, group) {
+        match (operation, group) {
             (b'+', Some(group)) if groups.len() < MAX_GROUPS => {
                 groups.insert(group);
             }
@@ -202,17 +205,17 @@ mod tests {
 
     #[test]
     fn groups_that_nobody_reported_gone_are_left() {
-        let left = |words: &[(Word, i32)]| -> Vec<i32> {
+        let left = |words: &[(Operation, i32)]| -> Vec<i32> {
             let bytes: Vec<u8> = words
                 .iter()
-                .flat_map(|&(word, group)| record(word, group))
+                .flat_map(|&(word, group)| encode(word, group))
                 .collect();
-            listen(&mut &bytes[..])
+            read_live_groups(&mut &bytes[..])
                 .into_iter()
                 .map(|pid| pid.as_raw_nonzero().get())
                 .collect()
         };
-        use Word::{Forget, Watch};
+        use Operation::{Forget, Watch};
         assert_eq!(left(&[]), Vec::<i32>::new());
         assert_eq!(left(&[(Watch, 70), (Watch, 80), (Forget, 70)]), [80]);
         assert_eq!(

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::clocked::Core;
+use super::clocked::SimNode;
 use crate::verdict::violation::Violation;
 use leasekv::consensus::{Index, Restored, Storage};
 use leasekv::id::Id;
 use leasekv::kv::Command;
-use leasekv::machine::disk::Work;
+use leasekv::machine::disk::DiskOp;
 use leasekv::promises::{Broken, Promises, Step};
 use leasekv::replica::Output;
 
@@ -32,14 +32,14 @@ impl Checks {
     }
 
     /// Checks a replica after a step that produced `outputs`.
-    pub(super) fn stepped(&mut self, now: Duration, core: &Core, outputs: &[Output]) {
+    pub(super) fn stepped(&mut self, now: Duration, node: &SimNode, outputs: &[Output]) {
         if !self.all_steps {
             return;
         }
-        let view = core.replica.view();
+        let view = node.replica.view();
         let lease_end = view
             .lease_left()
-            .map(|left| core.clock.reached(view.now() + left));
+            .map(|left| node.clock.true_time_at(view.now() + left));
         let checked = self.promises.check(&Step {
             time: now,
             view,
@@ -50,31 +50,32 @@ impl Checks {
     }
 
     /// Records that a replica's disk has made these writes and snapshots durable.
-    pub(super) fn synced(&mut self, id: Id, works: &[Work<Command>]) {
+    pub(super) fn synced(&mut self, id: Id, works: &[DiskOp<Command>]) {
         for work in works.iter().filter(|_| self.all_steps) {
             match work {
-                Work::Write(write, _) => self.promises.synced(id, write),
-                Work::Copy(snapshot) => self.promises.snapshot_synced(id, snapshot),
-                Work::Keep(_) | Work::Raise(_) => {}
+                DiskOp::Write(write, _) => self.promises.synced(id, write),
+                DiskOp::Snapshot(snapshot) => self.promises.snapshot_synced(id, snapshot),
+                DiskOp::Metadata(_) | DiskOp::RaiseFormat(_) => {}
             }
         }
     }
 
-    /// Checks a replica after a restart. `found` is the state on its disk, or `None` if the replica has lost its state.
+    /// Checks a replica after a restart. `restored` is the state on its disk, or `None` if the replica has lost its
+    /// state.
     pub(super) fn restarted(
         &mut self,
         now: Duration,
-        core: &Core,
-        found: Option<&Restored<Command>>,
+        node: &SimNode,
+        restored: Option<&Restored<Command>>,
     ) {
         if !self.all_steps {
             return;
         }
-        let view = core.replica.view();
-        let checked = match found {
-            Some(found) => self.promises.restarted(&view, found),
+        let view = node.replica.view();
+        let checked = match restored {
+            Some(restored) => self.promises.restarted(&view, restored),
             None => {
-                self.promises.forget(view.id());
+                self.promises.note_state_lost(view.id());
                 Ok(())
             }
         };
@@ -88,11 +89,11 @@ impl Checks {
     }
 
     /// Records an invariant violation, unless one is already recorded.
-    pub(super) fn fail(&mut self, promise: &'static str, time: Duration, what: String) {
+    pub(super) fn fail(&mut self, promise: &'static str, time: Duration, description: String) {
         self.violation.get_or_insert(Violation {
             promise,
             time,
-            what,
+            description,
         });
     }
 
@@ -112,6 +113,6 @@ impl Checks {
 
     /// Returns the number of log compactions and the number of installed snapshots, over all replicas.
     pub(super) fn snapshots(&self) -> (u64, u64) {
-        self.promises.snapshots()
+        self.promises.snapshot_counts()
     }
 }

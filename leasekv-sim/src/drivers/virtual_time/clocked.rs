@@ -15,14 +15,14 @@ use leasekv::machine::disk::Disk;
 use leasekv::replica::{Input, Options, Replica, Restored};
 
 /// A replica that runs inside the simulator's process, with its own clock and an optional simulated disk.
-pub(super) struct Core {
+pub(super) struct SimNode {
     pub(super) replica: Replica,
     pub(super) alive: bool,
     /// The replica's disk, if the run has disks. Without one, a restart loses all data.
     pub(super) disk: Option<Disk<Command>>,
     /// The replica's initial random seed. Each restart derives a new seed from it.
     seed: u64,
-    lives: u64,
+    start_count: u64,
     /// Whether a simulated fault has ever erased this replica's disk. Such a replica is not expected to catch up,
     /// because its peers ignore a member that has lost its data.
     pub(super) is_wiped: bool,
@@ -36,42 +36,43 @@ pub(super) struct Core {
     pub(super) deadline: Duration,
     /// The arrival time of the previous datagram to this replica. Used to deliver datagrams in order, except for those
     /// that a network fault delays.
-    pub(super) last_in: Duration,
+    pub(super) last_arrival: Duration,
 }
 
-impl Core {
+impl SimNode {
     /// Creates an in-process replica at the start of a run. Its clock gets a random initial value from the generator
-    /// `starts`, and a random drift from `rates`. The drift is at most `drift_ppb` parts per billion.
+    /// `clock_rng`, and a random drift from `drift_rng`. The drift is at most `drift_ppb` parts per billion.
     pub(super) fn start(
         id: Id,
         peers: &[Id],
         options: Options,
         drift_ppb: u64,
-        starts: &mut StreamRng,
-        rates: &mut StreamRng,
-    ) -> Core {
+        clock_rng: &mut StreamRng,
+        drift_rng: &mut StreamRng,
+    ) -> SimNode {
         // Start each clock at a different value, to expose code that assumes synchronized clocks.
-        let clock_start = Duration::from_millis(starts.random_range(0..100_000_000));
+        let clock_start = Duration::from_millis(clock_rng.random_range(0..100_000_000));
         let start = Time::from_epoch(clock_start);
-        let seed = starts.random();
-        let mut core = Core {
+        let seed = clock_rng.random();
+        let mut node = SimNode {
             replica: Replica::new(id, peers, options, seed, start),
             alive: true,
             disk: None,
             seed,
-            lives: 1,
+            start_count: 1,
             is_wiped: false,
             clock: Clock {
                 start: clock_start,
-                rate_ppb: rates.random_range(TRUE_RATE_PPB - drift_ppb..=TRUE_RATE_PPB + drift_ppb),
+                rate_ppb: drift_rng
+                    .random_range(TRUE_RATE_PPB - drift_ppb..=TRUE_RATE_PPB + drift_ppb),
             },
             paused: None,
             clock_read_at: None,
             deadline: Duration::ZERO,
-            last_in: Duration::ZERO,
+            last_arrival: Duration::ZERO,
         };
-        core.note_deadline();
-        core
+        node.update_deadline();
+        node
     }
 
     pub(super) fn options(&self) -> Options {
@@ -83,13 +84,16 @@ impl Core {
     /// # Panics
     ///
     /// If the state from the disk is invalid.
-    pub(super) fn start_again(&mut self, now: Duration, restored: Option<Restored>) {
+    pub(super) fn restart(&mut self, now: Duration, restored: Option<Restored>) {
         let view = self.replica.view();
         let (id, members) = (view.id(), view.consensus().members());
         let peers = members.peers().to_vec();
         let options = self.options();
-        self.lives += 1;
-        let (seed, clock) = (self.seed.wrapping_add(self.lives), self.clock.shows(now));
+        self.start_count += 1;
+        let (seed, clock) = (
+            self.seed.wrapping_add(self.start_count),
+            self.clock.read(now),
+        );
         self.replica = match restored {
             Some(restored) => Replica::restore(id, &peers, options, restored, seed, clock)
                 .unwrap_or_else(|problem| panic!("{id} cannot start again: {problem}")),
@@ -97,14 +101,14 @@ impl Core {
         };
         self.alive = true;
         self.paused = None;
-        self.note_deadline();
+        self.update_deadline();
     }
 
-    pub(super) fn acts(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.alive && self.paused.is_none()
     }
 
-    pub(super) fn note_deadline(&mut self) {
-        self.deadline = self.clock.reached(self.replica.deadline());
+    pub(super) fn update_deadline(&mut self) {
+        self.deadline = self.clock.true_time_at(self.replica.deadline());
     }
 }

@@ -40,17 +40,17 @@ impl<T> Inboxes<T> {
     pub(in crate::drivers) fn take(&mut self, replica: usize, now: Duration) -> Option<T> {
         let socket = &mut self.sockets[replica];
         let (_, what) = socket.pop_front_if(|(at, _)| *at <= now)?;
-        self.look();
+        self.update_next_at();
         Some(what)
     }
 
     /// Discards all queued messages from `replica`, including those still in flight.
     pub(in crate::drivers) fn close(&mut self, replica: usize) {
         self.sockets[replica].clear();
-        self.look();
+        self.update_next_at();
     }
 
-    fn look(&mut self) {
+    fn update_next_at(&mut self) {
         let first = self.sockets.iter().filter_map(VecDeque::front);
         self.next_at = first.map(|(at, _)| *at).min().unwrap_or(Duration::MAX);
     }

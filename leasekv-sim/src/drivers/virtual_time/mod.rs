@@ -3,7 +3,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | [`order`] | the settings of a run |
+//! | [`run_spec`] | the settings of a run |
 //! | [`run`] | makes one run and returns its results |
 //! | `driver` | the main loop, with queues instead of sockets; restarts from disks |
 //! | `checks` | checks the replicas' invariants |
@@ -12,7 +12,7 @@
 //! | `queue` | messages on their way to replicas |
 //! | `inboxes` | messages from replicas to the simulator |
 //! | [`speaker`] | tracks which replica is running, to label log messages |
-//! | `waits` | the delays with which the simulator wakes up |
+//! | `oversleep` | the delays with which the simulator wakes up |
 //! | `transcript` | everything that happens in a run, as text |
 //! | `recorder` | records the data for a trace |
 //!
@@ -26,11 +26,11 @@ mod checks;
 mod clocked;
 mod driver;
 pub(super) mod inboxes;
-pub mod order;
+pub(super) mod oversleep;
 pub(super) mod queue;
 mod recorder;
 pub mod run;
+pub mod run_spec;
 pub mod speaker;
 mod transcript;
 mod translate;
-pub(super) mod waits;

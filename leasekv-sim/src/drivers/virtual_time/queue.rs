@@ -8,37 +8,37 @@ use std::time::Duration;
 /// A priority queue of in-flight items, such as messages, ordered by arrival time.
 #[derive(Debug)]
 pub(in crate::drivers) struct Queue<T> {
-    /// A min-heap of (arrival time in nanoseconds, sequence number, index into `places`). The items themselves are
-    /// stored in `places`, so that the heap has less data to move.
+    /// A min-heap of (arrival time in nanoseconds, sequence number, index into `slots`). The items themselves are
+    /// stored in `slots`, so that the heap has less data to move.
     due: BinaryHeap<Reverse<(u64, u64, usize)>>,
-    places: Vec<Option<T>>,
+    slots: Vec<Option<T>>,
     free: Vec<usize>,
     /// The number of pushes so far. It gives each item a sequence number, which breaks ties between equal arrival
     /// times.
-    sent: u64,
+    pushed: u64,
 }
 
 impl<T> Queue<T> {
     pub(in crate::drivers) fn new() -> Queue<T> {
         Queue {
             due: BinaryHeap::new(),
-            places: Vec::new(),
+            slots: Vec::new(),
             free: Vec::new(),
-            sent: 0,
+            pushed: 0,
         }
     }
 
     /// Adds an item that arrives at `at`.
     pub(in crate::drivers) fn push(&mut self, at: Duration, what: T) {
-        let place = self.free.pop().unwrap_or_else(|| {
-            self.places.push(None);
-            self.places.len() - 1
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() - 1
         });
-        let before = self.places[place].replace(what);
+        let before = self.slots[slot].replace(what);
         debug_assert!(before.is_none(), "the place is free");
-        self.sent += 1;
+        self.pushed += 1;
         let at_ns = u64::try_from(at.as_nanos()).unwrap_or(u64::MAX);
-        self.due.push(Reverse((at_ns, self.sent, place)));
+        self.due.push(Reverse((at_ns, self.pushed, slot)));
     }
 
     /// Returns the arrival time of the next item, or [`Duration::MAX`] if there is none.
@@ -54,8 +54,8 @@ impl<T> Queue<T> {
         &mut self,
         is_wanted: impl Fn(Duration, &T) -> bool,
     ) -> Option<T> {
-        let &Reverse((at_ns, _, place)) = self.due.peek()?;
-        let next = self.places[place].as_ref()?;
+        let &Reverse((at_ns, _, slot)) = self.due.peek()?;
+        let next = self.slots[slot].as_ref()?;
         is_wanted(Duration::from_nanos(at_ns), next)
             .then(|| self.pop())
             .flatten()
@@ -63,9 +63,9 @@ impl<T> Queue<T> {
 
     /// Removes and returns the next item.
     pub(in crate::drivers) fn pop(&mut self) -> Option<T> {
-        let Reverse((_, _, place)) = self.due.pop()?;
-        self.free.push(place);
-        self.places[place].take()
+        let Reverse((_, _, slot)) = self.due.pop()?;
+        self.free.push(slot);
+        self.slots[slot].take()
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::protocol::roster::Roster;
-use crate::record::journal::{Fate, Journal, Number};
+use crate::record::journal::{Fate, Journal, MessageNumber};
 use crate::record::time::nanoseconds;
 use crate::trace::State;
 use leasekv::course::state::StateWatch;
@@ -22,10 +22,10 @@ pub(super) struct Recorder {
     /// The send times of messages that are still on their way to the simulator: one FIFO queue per sending replica.
     sent: Vec<VecDeque<Duration>>,
     /// For each paused replica, the IDs of the messages that it will receive when it resumes.
-    waiting: Vec<VecDeque<Number>>,
+    waiting: Vec<VecDeque<MessageNumber>>,
     /// The messages delivered to the replica that is about to run. If its state changes, the trace names them as
     /// causes.
-    causes: Vec<Number>,
+    causes: Vec<MessageNumber>,
     states: Vec<State>,
 }
 
@@ -44,22 +44,22 @@ impl Recorder {
 
     /// Records that a killed replica has restarted with the state `view`. Discards the replica's queued messages, both
     /// incoming and outgoing.
-    pub(super) fn starts_again(
+    pub(super) fn restarted(
         &mut self,
         (replica, now): (usize, Duration),
         view: &View<'_>,
-        passed_until: impl Fn(Duration) -> Duration,
+        to_simulation_time: impl Fn(Duration) -> Duration,
     ) {
         self.sent[replica].clear();
         self.waiting[replica].clear();
-        self.stepped((replica, now), view, 0, passed_until);
+        self.stepped((replica, now), view, 0, to_simulation_time);
     }
 
     /// Records what happens to a message on reaching `replica`: it is delivered, dropped, or queued because the replica
     /// is paused.
     pub(super) fn arrives<P>(
         &mut self,
-        message: Number,
+        message: MessageNumber,
         (replica, now): (usize, Duration),
         fate: Fate,
         journal: Option<&mut Journal<P>>,
@@ -67,11 +67,11 @@ impl Recorder {
         let Some(journal) = journal else { return };
         match fate {
             Fate::Delivered => {
-                journal.arrived(message, now);
+                journal.note_arrived(message, now);
                 self.causes.push(message);
             }
             Fate::UnderWay => self.waiting[replica].push_back(message),
-            _ => journal.failed(message, fate),
+            _ => journal.note_undelivered(message, fate),
         }
     }
 
@@ -85,28 +85,28 @@ impl Recorder {
         let Some(journal) = journal else { return };
         let count = count.min(self.waiting[replica].len());
         for message in self.waiting[replica].drain(..count) {
-            journal.arrived(message, now);
+            journal.note_arrived(message, now);
             self.causes.push(message);
         }
     }
 
     /// Records one step of a replica. `view` is the replica's state after the step, and `outputs` is the number of
-    /// messages it sent. `passed_until` converts the replica's local time to simulation time.
+    /// messages it sent. `to_simulation_time` converts the replica's local time to simulation time.
     pub(super) fn stepped(
         &mut self,
         (replica, now): (usize, Duration),
         view: &View<'_>,
         outputs: usize,
-        passed_until: impl Fn(Duration) -> Duration,
+        to_simulation_time: impl Fn(Duration) -> Duration,
     ) {
         self.sent[replica].extend(std::iter::repeat_n(now, outputs));
         let causes = std::mem::take(&mut self.causes);
-        while let Some(mut change) = self.watches[replica].change(view) {
+        while let Some(mut change) = self.watches[replica].next_change(view) {
             if self.states.len() >= MAX_STATES {
                 return;
             }
             if let Some(until) = change.lease_until_ns.filter(|until| *until > 0) {
-                let until = passed_until(Duration::from_nanos(until));
+                let until = to_simulation_time(Duration::from_nanos(until));
                 change.lease_until_ns = Some(nanoseconds(until));
             }
             self.states.push(State {
@@ -119,7 +119,7 @@ impl Recorder {
     }
 
     /// Records that the oldest in-flight message from `replica` has reached the simulator. Returns when it was sent.
-    pub(super) fn heard(&mut self, replica: usize) -> Option<Duration> {
+    pub(super) fn pop_send_time(&mut self, replica: usize) -> Option<Duration> {
         self.sent[replica].pop_front()
     }
 

@@ -3,12 +3,12 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::driver::Driver;
-use super::order::Order;
+use super::run_spec::RunSpec;
 use crate::trace::Recording;
-use crate::trace::recording::raw;
+use crate::trace::recording::to_raw_json;
 use crate::verdict::report::Report;
 use crate::verdict::violation::Violation;
-use leasekv::course::encode::encode_letter;
+use leasekv::course::encode::encode_peer_message;
 
 #[derive(Clone, Debug)]
 pub struct Run {
@@ -18,7 +18,7 @@ pub struct Run {
     /// The first invariant violation by a replica, if there was one.
     pub violation: Option<Violation>,
     /// The transcript with one line for each event, if it was requested.
-    pub trace: Option<String>,
+    pub transcript: Option<String>,
     /// The total number of times that a replica was invoked to handle inputs or a timer.
     pub steps: u64,
     /// `(log compactions, installed snapshots)`, summed over all replicas.
@@ -37,27 +37,27 @@ impl Run {
 }
 
 /// Runs one simulation. It ends early if a replica breaks an invariant, or at the limit of steps.
-pub fn run(order: &Order) -> Run {
-    let mut driver = Driver::new(order);
+pub fn run(spec: &RunSpec) -> Run {
+    let mut driver = Driver::new(spec);
     driver.play();
-    driver.start_once_more();
+    driver.check_full_restart();
     finish(driver, None)
 }
 
 /// Like [`run`], but a panic in a replica is reported as a violation, so that the events before it can still be shown.
-pub fn run_whatever_happens(order: &Order) -> Run {
-    let mut driver = Driver::new(order);
+pub fn run_catching_panics(spec: &RunSpec) -> Run {
+    let mut driver = Driver::new(spec);
     let played = catch_unwind(AssertUnwindSafe(|| {
         driver.play();
-        driver.start_once_more();
+        driver.check_full_restart();
     }));
     let stopped = played.err().map(|panic| {
-        let said = panic.downcast_ref::<String>().cloned();
-        let said = said.or_else(|| panic.downcast_ref::<&str>().map(|&text| text.to_owned()));
+        let message = panic.downcast_ref::<String>().cloned();
+        let message = message.or_else(|| panic.downcast_ref::<&str>().map(|&text| text.to_owned()));
         Violation {
             promise: "a core stopped",
             time: driver.now,
-            what: said.unwrap_or_else(|| "it does not say why".to_owned()),
+            description: message.unwrap_or_else(|| "it does not say why".to_owned()),
         }
     });
     finish(driver, stopped)
@@ -67,7 +67,7 @@ fn finish(driver: Driver, stopped: Option<Violation>) -> Run {
     let Driver {
         mut simulation,
         checks,
-        trace,
+        transcript,
         steps,
         recorder,
         ..
@@ -77,15 +77,15 @@ fn finish(driver: Driver, stopped: Option<Violation>) -> Run {
     let recording = journal.zip(recorder).map(|(journal, recorder)| {
         Recording::new(journal, recorder.into_states(), |from, to, posted| {
             let mut datagram = Vec::new();
-            encode_letter(&mut datagram, from, to, &posted.letter);
-            raw(&datagram)
+            encode_peer_message(&mut datagram, from, to, &posted.peer_message);
+            to_raw_json(&datagram)
         })
     });
     Run {
-        report: Report::of(simulation.into_ended()),
+        report: Report::of(simulation.finish()),
         recording,
         violation: checks.into_violation().or(stopped),
-        trace: trace.into_text(),
+        transcript: transcript.into_text(),
         steps,
         snapshots,
     }

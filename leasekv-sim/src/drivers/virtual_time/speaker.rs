@@ -16,7 +16,7 @@ thread_local! {
 
 /// Returns the current virtual time, and the simulated replica that is running on this thread. Returns `None` if no
 /// replica is running.
-pub fn speaker() -> Option<(Duration, Id)> {
+pub fn running_replica() -> Option<(Duration, Id)> {
     SPEAKER.get()
 }
 
@@ -25,17 +25,17 @@ pub(super) fn set(who: Option<(Duration, Id)>) {
     SPEAKER.set(who);
 }
 
-pub(super) fn hears(input: &Input) {
+pub(super) fn log_input(input: &Input) {
     match input {
-        Input::Letter { from, letter } => debug!("<- {from} {letter:?}"),
+        Input::Peer { from, peer_message } => debug!("<- {from} {peer_message:?}"),
         Input::Request(request) => debug!("<- {request:?}"),
         Input::Durable(number) => debug!("<- write {number} is durable"),
     }
 }
 
-pub(super) fn says(output: &Output) {
+pub(super) fn log_output(output: &Output) {
     match output {
-        Output::Send { to, letter } => debug!("-> {to} {letter:?}"),
+        Output::Send { to, peer_message } => debug!("-> {to} {peer_message:?}"),
         Output::Answer(answer) => debug!("-> {answer:?}"),
     }
 }

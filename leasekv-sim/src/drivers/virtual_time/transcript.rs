@@ -6,7 +6,7 @@
 use std::fmt::{self, Write as _};
 use std::time::Duration;
 
-use crate::world::border::Action;
+use crate::world::interface::Action;
 use leasekv::replica::{Input, Output};
 
 /// The lines of the transcript so far, or `None` if no transcript was requested.
@@ -27,9 +27,9 @@ impl Transcript {
     /// Records that replica `index` received an input.
     pub(super) fn input(&mut self, now: Duration, index: usize, input: &Input) {
         match input {
-            Input::Letter { from, letter } => self.line(
+            Input::Peer { from, peer_message } => self.line(
                 now,
-                format_args!("{from} -> {index:04X} {letter}: {letter:?}"),
+                format_args!("{from} -> {index:04X} {peer_message}: {peer_message:?}"),
             ),
             Input::Request(request) => self.line(
                 now,
@@ -65,7 +65,7 @@ impl Transcript {
     }
 
     /// Records that an output of replica `index` reached the simulator.
-    pub(super) fn heard(&mut self, now: Duration, index: usize, output: &Output) {
+    pub(super) fn reached_simulator(&mut self, now: Duration, index: usize, output: &Output) {
         self.line(now, format_args!("simulator hears {index:04X}: {output:?}"));
     }
 

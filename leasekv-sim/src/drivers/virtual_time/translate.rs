@@ -8,27 +8,33 @@ use crate::protocol::roster::{Party, Roster};
 use crate::record::journal::{Data, Fate, Message};
 use leasekv::id::Id;
 use leasekv::kv::{Operation, Outcome, Request};
-use leasekv::replica::{Letter, Output};
+use leasekv::replica::{Output, PeerMessage};
 
 /// A message between replicas, which the simulator passes on unread.
 #[derive(Clone, Debug)]
-pub(super) struct Posted {
+pub(super) struct PeerPayload {
     pub(super) from: Id,
-    pub(super) letter: Letter,
+    pub(super) peer_message: PeerMessage,
 }
 
 /// Converts a message sent by an in-process replica to the simulator's message type.
-pub(super) fn envelope(roster: &Roster, src: Id, output: Output) -> Envelope<'static, Posted> {
+pub(super) fn envelope(roster: &Roster, src: Id, output: Output) -> Envelope<'static, PeerPayload> {
     match output {
-        Output::Send { to, letter } => {
+        Output::Send { to, peer_message } => {
             let Party::Replica(to) = roster.party(to) else {
                 unreachable!("a core only sends to its peers");
             };
             Envelope {
                 src,
-                leader: letter.message.leader,
-                kind: Cow::Borrowed(letter.message.body.name()),
-                body: Body::Unicast(to, Posted { from: src, letter }),
+                leader: peer_message.message.leader,
+                kind: Cow::Borrowed(peer_message.message.body.name()),
+                body: Body::Unicast(
+                    to,
+                    PeerPayload {
+                        from: src,
+                        peer_message,
+                    },
+                ),
             }
         }
         Output::Answer(answer) => {
@@ -52,12 +58,16 @@ pub(super) fn envelope(roster: &Roster, src: Id, output: Output) -> Envelope<'st
 }
 
 /// Creates the trace record for a message that never reached the simulator because the run was aborted.
-pub(super) fn unheard(now: Duration, from: Id, output: &Output) -> Message<Data<Posted>> {
+pub(super) fn in_flight_record(
+    now: Duration,
+    from: Id,
+    output: &Output,
+) -> Message<Data<PeerPayload>> {
     let message = match output {
-        Output::Send { to, letter } => {
-            let kind = letter.message.body.name();
-            let letter = letter.clone();
-            let data = Data::Peer(Posted { from, letter });
+        Output::Send { to, peer_message } => {
+            let kind = peer_message.message.body.name();
+            let peer_message = peer_message.clone();
+            let data = Data::Peer(PeerPayload { from, peer_message });
             Message::new(now, (from, *to), kind, Fate::UnderWay, data)
         }
         Output::Answer(answer) => {

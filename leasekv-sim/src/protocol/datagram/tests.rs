@@ -5,16 +5,16 @@ use crate::protocol::message::{Mid, Op};
 use proptest::prelude::*;
 
 fn parse(text: &str) -> Result<Envelope<'_, &[u8]>, String> {
-    read(text.as_bytes(), &Roster::new(5)).map_err(|refused| match refused {
-        Refused::Malformed(why) => why,
-        Refused::Unreadable(why) => panic!("unreadable: {why}"),
+    decode(text.as_bytes(), &Roster::new(5)).map_err(|refused| match refused {
+        DecodeError::Malformed(why) => why,
+        DecodeError::Unreadable(why) => panic!("unreadable: {why}"),
     })
 }
 
 /// Parses a message that has an unknown destination or is an invalid answer to a client. Returns the error text.
 fn wrong(text: &str) -> String {
     match parse(text).unwrap().body {
-        Body::Wrong(why) => why,
+        Body::Invalid(why) => why,
         other => panic!("{other:?}"),
     }
 }
@@ -80,7 +80,7 @@ fn an_id_that_only_python_reads_is_valid_and_nobodys() {
         let text = |src: &str, dst: &str, leader: &str| {
             format!(r#"{{"src":"{src}","dst":"{dst}","leader":"{leader}","type":"x"}}"#)
         };
-        let nobody = Roster::STRANGER;
+        let nobody = Roster::UNASSIGNED_ID;
         assert_eq!(parse(&text("0000", "0001", id)).unwrap().leader, nobody);
         assert_eq!(parse(&text(id, "0001", "FFFF")).unwrap().src, nobody);
         assert!(wrong(&text("0000", id, "FFFF")).starts_with("unknown destination"));
@@ -89,8 +89,8 @@ fn an_id_that_only_python_reads_is_valid_and_nobodys() {
 
 #[test]
 fn what_is_empty_or_no_text_is_told_from_what_is_malformed() {
-    let unreadable = |bytes: &[u8]| match read(bytes, &Roster::new(5)) {
-        Err(Refused::Unreadable(why)) => why,
+    let unreadable = |bytes: &[u8]| match decode(bytes, &Roster::new(5)) {
+        Err(DecodeError::Unreadable(why)) => why,
         other => panic!("{other:?}"),
     };
     assert_eq!(unreadable(b""), "empty");
@@ -178,14 +178,14 @@ fn a_request_has_the_contracts_keys() {
         key: "k".into(),
         value: Some("v".into()),
     };
-    let text = String::from_utf8(write(&request, Id(2))).unwrap();
+    let text = String::from_utf8(encode(&request, Id(2))).unwrap();
     assert_eq!(
         text,
         r#"{"src":"0015","dst":"0002","leader":"FFFF","type":"put","MID":"abcdefghijklmnop","key":"k","value":"v"}"#
     );
     request.op = Op::Get;
     request.value = None;
-    let text = String::from_utf8(write(&request, Id(2))).unwrap();
+    let text = String::from_utf8(encode(&request, Id(2))).unwrap();
     assert!(
         text.ends_with(r#""type":"get","MID":"abcdefghijklmnop","key":"k"}"#),
         "{text}"
@@ -195,7 +195,7 @@ fn a_request_has_the_contracts_keys() {
 proptest! {
     #[test]
     fn no_bytes_make_reading_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        let _ = read(&bytes, &Roster::new(5));
+        let _ = decode(&bytes, &Roster::new(5));
     }
 
     #[test]
@@ -206,6 +206,6 @@ proptest! {
         let text = format!(
             r#"{{"src":"0000","dst":"0015","leader":"0000","type":"ok","MID":"m","{key}":{value}}}"#
         );
-        let _ = read(text.as_bytes(), &Roster::new(5));
+        let _ = decode(text.as_bytes(), &Roster::new(5));
     }
 }

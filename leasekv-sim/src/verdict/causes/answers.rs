@@ -1,29 +1,29 @@
 //! Rules that diagnose a failed run from the answers that clients got. They find wrong values, premature
 //! acknowledgements and repeated redirects.
 
-use super::cause::{Cause, Evidence, Seen, list, plural, replicas, seconds};
-use crate::record::observed::{KNOWN_DEAD, Origin, WrongValue};
+use super::cause::{Cause, Evidence, RuleInput, format_replicas, join_with_and, plural, seconds};
+use crate::record::observed::{DEATH_GRACE_PERIOD, Origin, WrongValue};
 use crate::verdict::history_check::Linearizability;
 use leasekv::id::Id;
 
 /// The report of a failed run mentions redirects to dead replicas if there were at least this many.
-const TOO_MANY_TO_THE_DEAD: u64 = 10;
+const DEAD_REDIRECTS_IF_FAILED: u64 = 10;
 /// The report of a successful run mentions redirects to dead replicas if there were at least this many.
-const MANY_TO_THE_DEAD: u64 = 1_000;
+const DEAD_REDIRECTS_IF_PASSED: u64 = 1_000;
 /// In a failed run, a request that was redirected this many times is reported as a redirect loop. A normal election
 /// causes only a few redirects.
-const GOES_ROUND: u64 = 20;
+const LOOP_REDIRECTS_IF_FAILED: u64 = 20;
 /// In a successful run, a request that was redirected this many times is reported as a redirect loop. The threshold is
 /// high, because a partition alone causes a few dozen redirects.
-const GOES_ROUND_OFTEN: u64 = 100;
+const LOOP_REDIRECTS_IF_PASSED: u64 = 100;
 
 /// Reports puts that were acknowledged to the client before a quorum could have confirmed them. This is always a bug,
 /// but the report lists it only as a hint unless it explains why the run failed.
-pub(super) fn early(seen: &Seen<'_>) -> Option<Cause> {
-    let early = &seen.observed.early;
-    let first = early.first.first()?;
-    let (count, replicas) = (early.count, seen.config.replicas);
-    let had: Vec<String> = first.had.iter().map(Id::to_string).collect();
+pub(super) fn early_answer(input: &RuleInput<'_>) -> Option<Cause> {
+    let early = &input.observed.early_answers;
+    let first = early.examples.first()?;
+    let (count, replicas) = (early.count, input.config.replicas);
+    let had: Vec<String> = first.holders.iter().map(Id::to_string).collect();
     let text = format!(
         "{} acknowledged before a quorum can have had {}: replica {} answered #{} when {}; {} of {replicas} \
          replicas must have a put before it is acknowledged",
@@ -33,12 +33,12 @@ pub(super) fn early(seen: &Seen<'_>) -> Option<Cause> {
         first.request,
         match had.len() {
             0 | 1 => "no other replica can have confirmed it".to_owned(),
-            _ => format!("only {} can have had it", list(&had)),
+            _ => format!("only {} can have had it", join_with_and(&had)),
         },
         replicas / 2 + 1,
     );
-    let evidence = early.first.iter().map(|it| {
-        let text = match it.had.len() {
+    let evidence = early.examples.iter().map(|it| {
+        let text = match it.holders.len() {
             0 | 1 => format!("{} acknowledged #{} alone", it.by, it.request),
             had => format!(
                 "{} acknowledged #{} with {had} of {replicas} replicas",
@@ -47,12 +47,17 @@ pub(super) fn early(seen: &Seen<'_>) -> Option<Cause> {
         };
         Evidence::at(it.time, Some(it.by), Some(it.request), text)
     });
-    let cause = Cause::new("early_answer", text).shown_by(evidence, count);
+    let cause = Cause::new("early_answer", text).with_evidence(evidence, count);
     // Decide whether the prematurely acknowledged puts explain why the run failed. If a get returned a wrong value,
     // blame these puts only if one of them wrote the value that the get should have returned.
-    let explains = match &seen.observed.wrong_value {
-        Some(wrong) => early.first.iter().any(|it| it.request == wrong.current),
-        None => seen.linearizability.known() == Some(false) || seen.has_few_messages(),
+    let explains = match &input.observed.wrong_value {
+        Some(wrong) => early
+            .examples
+            .iter()
+            .any(|it| it.request == wrong.expected_put),
+        None => {
+            input.linearizability.is_linearizable() == Some(false) || input.has_too_few_messages()
+        }
     };
     Some(Cause {
         hint: !explains,
@@ -61,19 +66,19 @@ pub(super) fn early(seen: &Seen<'_>) -> Option<Cause> {
 }
 
 /// Reports a get that returned a wrong value: where the value comes from, and which replica made which mistake.
-pub(super) fn wrong_value(seen: &Seen<'_>) -> Option<Cause> {
-    let wrong = seen.observed.wrong_value.as_ref()?;
+pub(super) fn wrong_value(input: &RuleInput<'_>) -> Option<Cause> {
+    let wrong = input.observed.wrong_value.as_ref()?;
     if !wrong.is_first {
         return None;
     }
-    let (by, current) = (wrong.by, wrong.current);
+    let (by, current) = (wrong.by, wrong.expected_put);
     let value = match wrong.origin {
-        Origin::Nothing => "an empty value".to_owned(),
-        Origin::Replaced(put) => format!("the old value of put #{put}"),
+        Origin::Empty => "an empty value".to_owned(),
+        Origin::Overwritten(put) => format!("the old value of put #{put}"),
         Origin::Refused(put) => {
             format!("the value of put #{put}, which had been answered with redirect or fail")
         }
-        Origin::Open(put) => format!("the value of put #{put}, which was not acknowledged yet"),
+        Origin::Pending(put) => format!("the value of put #{put}, which was not acknowledged yet"),
         Origin::OtherKey(put) => format!("the value of another key, of put #{put}"),
         Origin::Unknown => "a value that this client has never put".to_owned(),
     };
@@ -84,7 +89,7 @@ pub(super) fn wrong_value(seen: &Seen<'_>) -> Option<Cause> {
     let text = format!(
         "replica {by} answered get #{} with {value}, though {acknowledged}: {}",
         wrong.request,
-        advice(seen, wrong),
+        advice(input, wrong),
     );
     let put = wrong.acknowledged.map(|(time, id)| {
         let text = format!("{id} acknowledges put #{current}");
@@ -96,19 +101,19 @@ pub(super) fn wrong_value(seen: &Seen<'_>) -> Option<Cause> {
         Some(wrong.request),
         format!("{by} answers get #{} with {value}", wrong.request),
     );
-    let count = seen.counters.incorrect + 1;
-    Some(Cause::new("incorrect", text).shown_by(put.into_iter().chain([get]), count))
+    let count = input.counters.incorrect + 1;
+    Some(Cause::new("incorrect", text).with_evidence(put.into_iter().chain([get]), count))
 }
 
 /// Guesses which bug made a get return a wrong value, and returns advice for the replica's author.
-fn advice(seen: &Seen<'_>, wrong: &WrongValue) -> String {
+fn advice(input: &RuleInput<'_>, wrong: &WrongValue) -> String {
     let by = wrong.by;
     let (since, acknowledged_by) = wrong.acknowledged.unzip();
-    let all = seen.observed.replicas.iter();
-    let back = all.filter(|it| !it.started.is_zero() && Some(it.started) > since);
-    let back: Vec<Id> = back.map(|it| it.id).collect();
+    let all = input.observed.replicas.iter();
+    let restarted = all.filter(|it| !it.started.is_zero() && Some(it.started) > since);
+    let restarted: Vec<Id> = restarted.map(|it| it.id).collect();
     match (wrong.origin, wrong.leader) {
-        (Origin::Open(_), _) => {
+        (Origin::Pending(_), _) => {
             "answers must be sent in the order in which the requests take effect".to_owned()
         }
         (Origin::Refused(_), _) => {
@@ -117,13 +122,13 @@ fn advice(seen: &Seen<'_>, wrong: &WrongValue) -> String {
         (Origin::OtherKey(_) | Origin::Unknown, _) => {
             "a get returns what the last put to the same key has stored".to_owned()
         }
-        _ if !back.is_empty() => format!(
+        _ if !restarted.is_empty() => format!(
             "{} had started again, and what was acknowledged must outlive that, in the replica's directory",
-            replicas(&back)
+            format_replicas(&restarted)
         ),
-        _ if wrong.named != by => format!(
+        _ if wrong.named_leader != by => format!(
             "it is no leader, for it named {} as the leader, and only the leader may answer",
-            wrong.named
+            wrong.named_leader
         ),
         (_, Some(leader)) if leader != by => format!(
             "{leader} was the leader by then, and a leader must hear from a majority before it answers a get"
@@ -138,23 +143,23 @@ fn advice(seen: &Seen<'_>, wrong: &WrongValue) -> String {
 }
 
 /// Reports a history that is not linearizable.
-pub(super) fn not_linearizable(seen: &Seen<'_>) -> Option<Cause> {
-    let Linearizability::Violated(how) = seen.linearizability else {
+pub(super) fn not_linearizable(input: &RuleInput<'_>) -> Option<Cause> {
+    let Linearizability::Violated(how) = input.linearizability else {
         return None;
     };
     // The checker's text is a diagram followed by an explanation. Keep only the explanation, which is the last
     // paragraph.
     let said = how.rsplit("\n\n").next().unwrap_or_default();
     let said = said.lines().collect::<Vec<_>>().join(" ");
-    let back = seen.observed.replicas.iter();
-    let back = back.filter(|it| !it.started.is_zero());
-    let back: Vec<Id> = back.map(|it| it.id).collect();
+    let restarted = input.observed.replicas.iter();
+    let restarted = restarted.filter(|it| !it.started.is_zero());
+    let restarted: Vec<Id> = restarted.map(|it| it.id).collect();
     // Name any replicas that restarted, because losing state in a restart is the usual cause of a violation.
-    let perhaps = match back.is_empty() {
+    let perhaps = match restarted.is_empty() {
         true => String::new(),
         false => format!(
             "; {} had started again: what was acknowledged must outlive that, in the replica's directory",
-            replicas(&back)
+            format_replicas(&restarted)
         ),
     };
     let text = format!("what the clients saw is not linearizable: {said}{perhaps}");
@@ -162,29 +167,29 @@ pub(super) fn not_linearizable(seen: &Seen<'_>) -> Option<Cause> {
 }
 
 /// Reports invalid messages, and answers that no client expected.
-pub(super) fn incorrect(seen: &Seen<'_>) -> Option<Cause> {
-    if (seen.observed.wrong_value.as_ref()).is_some_and(|it| it.is_first) {
+pub(super) fn incorrect(input: &RuleInput<'_>) -> Option<Cause> {
+    if (input.observed.wrong_value.as_ref()).is_some_and(|it| it.is_first) {
         return None;
     }
-    let first = seen.found.incorrect.first()?;
-    let count = seen.counters.incorrect;
+    let first = input.evidence.incorrect.first()?;
+    let count = input.counters.incorrect;
     let text = match count {
         1 => first.clone(),
         _ => format!("{first} (the first of {count} incorrect messages or values)"),
     };
-    let all = seen.found.incorrect.iter().cloned();
-    Some(Cause::new("incorrect", text).shown_by(all.map(Evidence::timeless), count))
+    let all = input.evidence.incorrect.iter().cloned();
+    Some(Cause::new("incorrect", text).with_evidence(all.map(Evidence::without_time), count))
 }
 
 /// Finds living replicas that redirect clients to a dead one.
-pub(super) fn redirects_to_the_dead(seen: &Seen<'_>) -> Option<Cause> {
-    let redirects = seen.observed.redirects.iter();
-    let dead = redirects.filter(|(_, redirects)| redirects.to_the_dead > 0);
+pub(super) fn redirects_to_the_dead(input: &RuleInput<'_>) -> Option<Cause> {
+    let redirects = input.observed.redirects.iter();
+    let dead = redirects.filter(|(_, redirects)| redirects.to_dead > 0);
     let dead: Vec<_> = dead.collect();
-    let count: u64 = dead.iter().map(|(_, it)| it.to_the_dead).sum();
-    let least = match seen.failed() {
-        true => TOO_MANY_TO_THE_DEAD,
-        false => MANY_TO_THE_DEAD,
+    let count: u64 = dead.iter().map(|(_, it)| it.to_dead).sum();
+    let least = match input.failed() {
+        true => DEAD_REDIRECTS_IF_FAILED,
+        false => DEAD_REDIRECTS_IF_PASSED,
     };
     if count < least {
         return None;
@@ -196,7 +201,7 @@ pub(super) fn redirects_to_the_dead(seen: &Seen<'_>) -> Option<Cause> {
             .collect();
         ids.sort();
         ids.dedup();
-        list(&ids)
+        join_with_and(&ids)
     };
     let (from, to) = (ids(|pair| pair.0), ids(|pair| pair.1));
     let text = format!(
@@ -211,40 +216,37 @@ pub(super) fn redirects_to_the_dead(seen: &Seen<'_>) -> Option<Cause> {
         } else {
             "which is dead"
         },
-        seconds(KNOWN_DEAD).replace(".000", ""),
+        seconds(DEATH_GRACE_PERIOD).replace(".000", ""),
     );
     let evidence = dead.iter().filter_map(|((from, to), it)| {
-        let (time, request) = it.first_to_the_dead?;
-        let text = format!(
-            "{from} redirects #{request} to {to}, {} times",
-            it.to_the_dead
-        );
+        let (time, request) = it.first_to_dead?;
+        let text = format!("{from} redirects #{request} to {to}, {} times", it.to_dead);
         Some(Evidence::at(time, Some(*from), Some(request), text))
     });
     let cause = Cause::new("redirects_to_the_dead", text);
     let count = dead.len() as u64;
-    let mut cause = cause.shown_by(evidence, count);
+    let mut cause = cause.with_evidence(evidence, count);
     cause.evidence.sort_by_key(|it| it.time_ns);
-    cause.hint = !seen.failed();
+    cause.hint = !input.failed();
     Some(cause)
 }
 
 /// Finds a request that was redirected again and again among living replicas.
-pub(super) fn redirects_in_a_circle(seen: &Seen<'_>) -> Option<Cause> {
-    let most = seen.observed.most_redirected.as_ref()?;
+pub(super) fn redirect_loop(input: &RuleInput<'_>) -> Option<Cause> {
+    let most = input.observed.most_redirected.as_ref()?;
     let dead = |id: Id| {
-        let all = seen.observed.replicas.iter();
+        let all = input.observed.replicas.iter();
         let mut dead = all.filter(|it| it.killed.is_some() || it.death.is_some());
         dead.any(|it| it.id == id)
     };
     let to_the_living = most.hops.iter().filter(|(_, to)| !dead(*to)).count();
     // Report a loop only if the request was redirected many times, and at most half of its latest redirects led to dead
     // replicas.
-    let least = match seen.failed() {
-        true => GOES_ROUND,
-        false => GOES_ROUND_OFTEN,
+    let least = match input.failed() {
+        true => LOOP_REDIRECTS_IF_FAILED,
+        false => LOOP_REDIRECTS_IF_PASSED,
     };
-    if most.times < least || 2 * to_the_living < most.hops.len() {
+    if most.count < least || 2 * to_the_living < most.hops.len() {
         return None;
     }
     let nobody = most.hops.iter().all(|(_, to)| to.is_unknown());
@@ -265,7 +267,7 @@ pub(super) fn redirects_in_a_circle(seen: &Seen<'_>) -> Option<Cause> {
     let text = format!(
         "clients are sent round in circles: request #{} was redirected {} times in {}, {how}",
         most.request,
-        most.times,
+        most.count,
         seconds(most.last.saturating_sub(most.first)),
     );
     let evidence = [
@@ -276,10 +278,10 @@ pub(super) fn redirects_in_a_circle(seen: &Seen<'_>) -> Option<Cause> {
         let text = format!("#{} {what}", most.request);
         Evidence::at(time, None, Some(most.request), text)
     });
-    let cause = Cause::new("redirects_in_a_circle", text).shown_by(evidence.into_iter(), 0);
+    let cause = Cause::new("redirects_in_a_circle", text).with_evidence(evidence.into_iter(), 0);
     // If the run passed, the redirects did no serious harm, so report them only as a hint.
     Some(Cause {
-        hint: !seen.failed(),
+        hint: !input.failed(),
         ..cause
     })
 }

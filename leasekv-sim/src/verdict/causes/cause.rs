@@ -1,4 +1,4 @@
-//! Shared code for the rules that diagnose a failed run: their input (`Seen`), their output (`Cause`), and text
+//! Shared code for the rules that diagnose a failed run: their input (`RuleInput`), their output (`Cause`), and text
 //! helpers.
 
 use std::time::Duration;
@@ -6,11 +6,11 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::config::Config;
-use crate::record::ended::Evidence as Found;
 use crate::record::observed::Observed;
+use crate::record::run_data::Evidence as Found;
 use crate::record::stats::Counters;
 use crate::verdict::history_check::Linearizability;
-use crate::verdict::scoring::{Verdict, least_msgs};
+use crate::verdict::scoring::{Verdict, min_messages};
 use leasekv::id::Id;
 
 const MAX_EVIDENCE: usize = 50;
@@ -70,7 +70,7 @@ impl Cause {
 
     /// Attaches up to `MAX_EVIDENCE` pieces of evidence. `count` is how many exist in total, so that the report can say
     /// how many were left out.
-    pub(super) fn shown_by(
+    pub(super) fn with_evidence(
         mut self,
         evidence: impl Iterator<Item = Evidence>,
         count: u64,
@@ -101,7 +101,7 @@ impl Evidence {
         }
     }
 
-    pub(super) fn timeless(text: String) -> Evidence {
+    pub(super) fn without_time(text: String) -> Evidence {
         Evidence {
             time_ns: None,
             replica: None,
@@ -113,13 +113,13 @@ impl Evidence {
 
 /// The input of the diagnostic rules: a finished run's config, records and verdict.
 #[derive(Clone, Copy, Debug)]
-pub struct Seen<'a> {
+pub struct RuleInput<'a> {
     pub config: &'a Config,
-    pub lasted: Duration,
+    pub duration: Duration,
     /// The run's statistics, such as message counts and latencies.
     pub counters: &'a Counters,
     /// Facts collected at the end of the run, such as the number of unanswered requests.
-    pub found: &'a Found,
+    pub evidence: &'a Found,
     /// Details for diagnosing the run, such as which replica redirected clients where.
     pub observed: &'a Observed,
     /// The verdict by the university course's rules.
@@ -127,15 +127,15 @@ pub struct Seen<'a> {
     pub linearizability: &'a Linearizability,
 }
 
-impl Seen<'_> {
+impl RuleInput<'_> {
     /// Whether the run has a failing verdict, or a history that is not linearizable.
     pub(super) fn failed(&self) -> bool {
-        !self.verdict.passed() || self.linearizability.known() == Some(false)
+        !self.verdict.passed() || self.linearizability.is_linearizable() == Some(false)
     }
 
     /// Whether the run failed because of too many unanswered requests.
-    pub(super) fn has_few_answers(&self) -> bool {
-        let (config, drawn, found) = (self.config, self.counters, self.found);
+    pub(super) fn has_too_many_unanswered(&self) -> bool {
+        let (config, drawn, found) = (self.config, self.counters, self.evidence);
         let beyond = |left: u64, drawn: u64, limit: f64| left as f64 > drawn as f64 * limit;
         let (gets, puts) = (
             config.maximum_get_fail_fraction,
@@ -146,8 +146,9 @@ impl Seen<'_> {
     }
 
     /// Whether the replicas acknowledged puts, but exchanged too few messages to have replicated them.
-    pub(super) fn has_few_messages(&self) -> bool {
-        self.found.stored && (self.counters.total_msgs as f64) < least_msgs(self.config)
+    pub(super) fn has_too_few_messages(&self) -> bool {
+        self.evidence.any_put_acknowledged
+            && (self.counters.total_msgs as f64) < min_messages(self.config)
     }
 }
 
@@ -170,7 +171,7 @@ pub(crate) fn plural(count: u64, thing: &str) -> String {
 }
 
 /// Joins items into an English list, such as "a, b and c".
-pub(crate) fn list(items: &[String]) -> String {
+pub(crate) fn join_with_and(items: &[String]) -> String {
     match items {
         [] => String::new(),
         [one] => one.clone(),
@@ -179,10 +180,10 @@ pub(crate) fn list(items: &[String]) -> String {
 }
 
 /// Formats IDs as "replica 0001" or "replicas 0001 and 0002".
-pub(super) fn replicas(ids: &[Id]) -> String {
+pub(super) fn format_replicas(ids: &[Id]) -> String {
     let names: Vec<String> = ids.iter().map(Id::to_string).collect();
     match ids {
-        [_] => format!("replica {}", list(&names)),
-        _ => format!("replicas {}", list(&names)),
+        [_] => format!("replica {}", join_with_and(&names)),
+        _ => format!("replicas {}", join_with_and(&names)),
     }
 }

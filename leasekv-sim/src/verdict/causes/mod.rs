@@ -19,15 +19,15 @@ mod silence;
 mod starting;
 mod traffic;
 
-pub use cause::{Cause, Evidence, Seen};
-pub(super) use cause::{list, milliseconds, plural, seconds};
+pub use cause::{Cause, Evidence, RuleInput};
+pub(super) use cause::{join_with_and, milliseconds, plural, seconds};
 pub(super) use traffic::by_count;
 
 /// Diagnoses a run. Returns the definite causes, root cause first, and then the hints. If a failed run has no definite
 /// cause, the verdict's first error is added after the hints. For a failed run the list is never empty, and its first
 /// item is the best explanation.
-pub fn causes(seen: &Seen<'_>) -> Vec<Cause> {
-    type Rule = fn(&Seen<'_>) -> Option<Cause>;
+pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
+    type Rule = fn(&RuleInput<'_>) -> Option<Cause>;
     const RULES: [Rule; 22] = [
         starting::crash_at_start,
         starting::no_hello,
@@ -36,33 +36,36 @@ pub fn causes(seen: &Seen<'_>) -> Vec<Cause> {
         starting::crash,
         starting::no_second_hello,
         answers::incorrect,
-        answers::early,
+        answers::early_answer,
         answers::wrong_value,
         answers::not_linearizable,
         traffic::storm,
         silence::no_successor,
         answers::redirects_to_the_dead,
-        answers::redirects_in_a_circle,
+        answers::redirect_loop,
         silence::no_recovery,
-        traffic::prints_without_end,
-        silence::nothing,
+        traffic::excessive_output,
+        silence::no_answers,
         silence::unanswered,
-        traffic::many_messages,
+        traffic::traffic_spike,
         traffic::two_leaders,
         traffic::silent_leader,
         starting::ignores_sigterm,
     ];
-    let mut found: Vec<Cause> = RULES.iter().filter_map(|rule| rule(seen)).collect();
+    let mut found: Vec<Cause> = RULES.iter().filter_map(|rule| rule(input)).collect();
     // A replica that did not start properly explains all other problems. So drop the causes that are only guesses.
-    const MISSING: [&str; 3] = ["crash_at_start", "no_hello", "late_hello"];
-    if found.iter().any(|cause| MISSING.contains(&cause.kind)) {
+    const STARTUP_FAILURES: [&str; 3] = ["crash_at_start", "no_hello", "late_hello"];
+    if found
+        .iter()
+        .any(|cause| STARTUP_FAILURES.contains(&cause.kind))
+    {
         found.retain(|cause| !cause.hint);
     }
     // Definite causes come before those that are only likely.
     found.sort_by_key(|cause| cause.hint);
-    if !seen.verdict.passed() && found.iter().all(|cause| cause.hint) {
+    if !input.verdict.passed() && found.iter().all(|cause| cause.hint) {
         // The run failed, but no rule found a definite cause. Fall back to the first error message in the verdict.
-        let errors = seen.verdict.errors.iter();
+        let errors = input.verdict.errors.iter();
         let mut said = errors
             .filter(|text| !text.ends_with(':'))
             .map(|it| it.trim());

@@ -2,150 +2,154 @@
 
 use std::time::Duration;
 
-use super::cause::{Cause, Evidence, Seen, plural, replicas, seconds};
-use crate::record::observed::{Death, SeenReplica};
+use super::cause::{Cause, Evidence, RuleInput, format_replicas, plural, seconds};
+use crate::record::observed::{Death, ObservedReplica};
 use leasekv::id::Id;
 
 /// The exit status of a script whose interpreter does not exist.
-const NO_PROGRAM: &str = "exit status 127";
+const COMMAND_NOT_FOUND: &str = "exit status 127";
 
 /// The exit statuses of a process that ended without an error.
-const EXITS: [&str; 2] = ["exit status 0", "exit status: 0"];
+const CLEAN_EXITS: [&str; 2] = ["exit status 0", "exit status: 0"];
 /// A replica counts as slow to start if it takes this long to send its `hello`.
-const START: Duration = Duration::from_secs(1);
+const SLOW_START: Duration = Duration::from_secs(1);
 
 /// Finds replicas that died before sending their startup message (`hello`).
-pub(super) fn crash_at_start(seen: &Seen<'_>) -> Option<Cause> {
-    let crashed = dead(seen, |replica| replica.hello.is_none());
+pub(super) fn crash_at_start(input: &RuleInput<'_>) -> Option<Cause> {
+    let crashed = dead(input, |replica| replica.hello.is_none());
     let (first, death) = crashed.first()?;
     let others = match crashed.len() {
         1 => String::new(),
         count => format!(" ({} more too)", count - 1),
     };
-    let start = match is_back(first) {
+    let start = match was_restarted(first) {
         true => "when it was started again",
         false => "at the start",
     };
     let text = format!(
         "replica {} crashed {start}, before its hello{others} ({}): {}",
         first.id,
-        death.how,
-        telling_line(death),
+        death.reason,
+        most_relevant_line(death),
     );
-    Some(told("crash_at_start", text, &crashed))
+    Some(crash_cause("crash_at_start", text, &crashed))
 }
 
 /// Finds replicas that died after sending `hello`. This includes replicas that the simulator killed for sending a
 /// datagram that was empty or not UTF-8.
-pub(super) fn crash(seen: &Seen<'_>) -> Option<Cause> {
-    let crashed = dead(seen, |replica| replica.hello.is_some());
+pub(super) fn crash(input: &RuleInput<'_>) -> Option<Cause> {
+    let crashed = dead(input, |replica| replica.hello.is_some());
     let (first, death) = crashed.first()?;
     let at = seconds(death.time);
     let others = match crashed.len() {
         1 => String::new(),
         count => format!(", the first of {count}"),
     };
-    let text = match death.closed {
+    let text = match death.sent_unreadable {
         true => format!(
             "replica {} was closed at {at}{others}: its datagram is {}",
-            first.id, death.how
+            first.id, death.reason
         ),
-        false if EXITS.contains(&death.how.as_str()) => format!(
+        false if CLEAN_EXITS.contains(&death.reason.as_str()) => format!(
             "replica {} ended at {at}{others}, without an error: a replica must run until it is killed",
             first.id
         ),
         false => format!(
             "replica {} crashed at {at}{others} ({}): {}",
             first.id,
-            death.how,
-            telling_line(death)
+            death.reason,
+            most_relevant_line(death)
         ),
     };
-    Some(told("crash", text, &crashed))
+    Some(crash_cause("crash", text, &crashed))
 }
 
 /// Finds replicas that are alive but never send `hello`. Without a `hello`, the simulator delivers nothing to them.
-pub(super) fn no_hello(seen: &Seen<'_>) -> Option<Cause> {
-    let silent = |replica: &&SeenReplica| {
-        replica.hello.is_none() && replica.death.is_none() && !is_back(replica)
+pub(super) fn no_hello(input: &RuleInput<'_>) -> Option<Cause> {
+    let silent = |replica: &&ObservedReplica| {
+        replica.hello.is_none() && replica.death.is_none() && !was_restarted(replica)
     };
-    let silent: Vec<&SeenReplica> = seen.observed.replicas.iter().filter(silent).collect();
+    let silent: Vec<&ObservedReplica> = input.observed.replicas.iter().filter(silent).collect();
     // Do not blame the replicas if the run ended before they had time to send `hello`.
-    let asked = silent.iter().any(|replica| replica.too_early.is_some());
-    if silent.is_empty() || !(asked || seen.lasted >= seen.config.start_wait) {
+    let contacted = silent
+        .iter()
+        .any(|replica| replica.contacted_before_hello.is_some());
+    if silent.is_empty() || !(contacted || input.duration >= input.config.start_wait) {
         return None;
     }
-    if crash_at_start(seen).is_some() && !asked {
+    if crash_at_start(input).is_some() && !contacted {
         return None;
     }
     let ids: Vec<Id> = silent.iter().map(|replica| replica.id).collect();
-    let who = match ids.len() == seen.config.replicas {
+    let who = match ids.len() == input.config.replicas {
         true => "no replica ever said hello".to_owned(),
-        false => format!("{} never said hello", replicas(&ids)),
+        false => format!("{} never said hello", format_replicas(&ids)),
     };
     let tried = silent
         .iter()
-        .find_map(|it| Some((it.id, it.no_greeting.as_ref()?)));
+        .find_map(|it| Some((it.id, it.instead_of_hello.as_ref()?)));
     let why = match tried {
         Some((id, why)) => format!("the first message of {id} is {why}"),
         None => "a replica must send it first, for until then it is sent nothing".to_owned(),
     };
     let text = format!("{who}: {why}");
     let evidence = silent.iter().filter_map(|replica| {
-        let (time, by) = replica.too_early?;
+        let (time, by) = replica.contacted_before_hello?;
         let text = format!("{by} spoke to {}, in vain", replica.id);
         Some(Evidence::at(time, Some(replica.id), None, text))
     });
-    Some(Cause::new("no_hello", text).shown_by(evidence, 0))
+    Some(Cause::new("no_hello", text).with_evidence(evidence, 0))
 }
 
 /// Finds replicas that send no `hello` after a restart. If the run passed anyway, the diagnosis is only a hint.
-pub(super) fn no_second_hello(seen: &Seen<'_>) -> Option<Cause> {
-    let silent = |replica: &&SeenReplica| {
+pub(super) fn no_second_hello(input: &RuleInput<'_>) -> Option<Cause> {
+    let silent = |replica: &&ObservedReplica| {
         let lives = replica.death.is_none() && replica.killed.is_none();
-        let had_time = seen.lasted >= replica.started + seen.config.start_wait;
-        is_back(replica) && replica.hello.is_none() && lives && had_time
+        let had_time = input.duration >= replica.started + input.config.start_wait;
+        was_restarted(replica) && replica.hello.is_none() && lives && had_time
     };
-    let silent: Vec<&SeenReplica> = seen.observed.replicas.iter().filter(silent).collect();
+    let silent: Vec<&ObservedReplica> = input.observed.replicas.iter().filter(silent).collect();
     let first = silent.iter().min_by_key(|replica| replica.started)?;
     let ids: Vec<Id> = silent.iter().map(|replica| replica.id).collect();
     let text = format!(
         "{} said no hello after a restart (the first at {}): until then a replica is sent nothing",
-        replicas(&ids),
+        format_replicas(&ids),
         seconds(first.started),
     );
     let evidence = silent.iter().map(|replica| {
         let text = format!("{} is started again, and says no hello", replica.id);
         Evidence::at(replica.started, Some(replica.id), None, text)
     });
-    let cause = Cause::new("no_second_hello", text).shown_by(evidence, silent.len() as u64);
+    let cause = Cause::new("no_second_hello", text).with_evidence(evidence, silent.len() as u64);
     Some(Cause {
-        hint: !seen.failed(),
+        hint: !input.failed(),
         ..cause
     })
 }
 
 /// Finds replicas that do not exit after a SIGTERM.
-pub(super) fn ignores_sigterm(seen: &Seen<'_>) -> Option<Cause> {
-    let all = seen.observed.replicas.iter();
-    let stubborn: Vec<_> = all.filter_map(|it| Some((it.id, it.stubborn?))).collect();
+pub(super) fn ignores_sigterm(input: &RuleInput<'_>) -> Option<Cause> {
+    let all = input.observed.replicas.iter();
+    let stubborn: Vec<_> = all
+        .filter_map(|it| Some((it.id, it.ignored_sigterm?)))
+        .collect();
     let (_, first) = stubborn.iter().min_by_key(|(_, time)| *time)?;
     let ids: Vec<Id> = stubborn.iter().map(|(id, _)| *id).collect();
     let text = format!(
         "{} did not end on SIGTERM and had to be killed (the first at {}): what a replica wants to do at \
          its end, it has half a second for",
-        replicas(&ids),
+        format_replicas(&ids),
         seconds(*first),
     );
     let evidence = stubborn.iter().map(|(id, time)| {
         let text = format!("{id} is killed, for it does not end");
         Evidence::at(*time, Some(*id), None, text)
     });
-    Some(Cause::hint("ignores_sigterm", text).shown_by(evidence, stubborn.len() as u64))
+    Some(Cause::hint("ignores_sigterm", text).with_evidence(evidence, stubborn.len() as u64))
 }
 
 /// Whether a replica has been restarted.
-fn is_back(replica: &SeenReplica) -> bool {
+fn was_restarted(replica: &ObservedReplica) -> bool {
     !replica.started.is_zero()
 }
 
@@ -153,17 +157,17 @@ fn is_back(replica: &SeenReplica) -> bool {
 /// rules count such a replica as dead.
 ///
 /// The diagnosis says either that the replica started too slowly, or that a peer did not give it enough time to start.
-pub(super) fn late_hello(seen: &Seen<'_>) -> Option<Cause> {
-    let late = seen.observed.replicas.iter().filter_map(|replica| {
-        let (early, by) = replica.too_early?;
+pub(super) fn late_hello(input: &RuleInput<'_>) -> Option<Cause> {
+    let late = input.observed.replicas.iter().filter_map(|replica| {
+        let (early, by) = replica.contacted_before_hello?;
         Some((replica, replica.hello?, early, by))
     });
     let mut late: Vec<_> = late.collect();
     late.sort_by_key(|(_, _, early, _)| *early);
     let (first, hello, early, by) = late.first()?;
     let ids: Vec<Id> = late.iter().map(|it| it.0.id).collect();
-    let speaker = seen.observed.replicas.iter().any(|it| it.id == *by);
-    let text = match speaker && hello.saturating_sub(first.started) < START {
+    let speaker = input.observed.replicas.iter().any(|it| it.id == *by);
+    let text = match speaker && hello.saturating_sub(first.started) < SLOW_START {
         true => format!(
             "replica {by} spoke too early: to {} at {}, whose hello came at {}; the others need time to start, \
              so wait a second before the first message after the hello. Who is spoken to before its hello counts \
@@ -171,12 +175,12 @@ pub(super) fn late_hello(seen: &Seen<'_>) -> Option<Cause> {
             first.id,
             seconds(*early),
             seconds(*hello),
-            replicas(&ids),
+            format_replicas(&ids),
         ),
         false => format!(
             "{} said hello too late: {by} spoke to {} at {}, its hello came at {}; it counts as died, and \
              no client asks it",
-            replicas(&ids),
+            format_replicas(&ids),
             first.id,
             seconds(*early),
             seconds(*hello),
@@ -191,15 +195,15 @@ pub(super) fn late_hello(seen: &Seen<'_>) -> Option<Cause> {
         Evidence::at(*early, Some(replica.id), None, text)
     });
     let count = late.len() as u64;
-    Some(Cause::new("late_hello", text).shown_by(evidence, count))
+    Some(Cause::new("late_hello", text).with_evidence(evidence, count))
 }
 
 /// Returns the replicas that died unexpectedly and pass the filter `which`, earliest death first.
 fn dead<'a>(
-    seen: &Seen<'a>,
-    which: impl Fn(&SeenReplica) -> bool,
-) -> Vec<(&'a SeenReplica, &'a Death)> {
-    let all = seen.observed.replicas.iter();
+    input: &RuleInput<'a>,
+    which: impl Fn(&ObservedReplica) -> bool,
+) -> Vec<(&'a ObservedReplica, &'a Death)> {
+    let all = input.observed.replicas.iter();
     let dead = all.filter_map(|replica| Some((replica, replica.death.as_ref()?)));
     let mut dead: Vec<_> = dead.filter(|(replica, _)| which(replica)).collect();
     dead.sort_by_key(|(_, death)| death.time);
@@ -208,10 +212,10 @@ fn dead<'a>(
 
 /// Picks the line of stderr that best explains a replica's death. Normally picks the last line, where Python names the
 /// exception. For a missing interpreter, picks the first line, because the rest is only advice.
-fn telling_line(death: &Death) -> String {
-    let words = death.last_words.iter().map(|line| line.trim());
+fn most_relevant_line(death: &Death) -> String {
+    let words = death.stderr_tail.iter().map(|line| line.trim());
     let mut said = words.filter(|it| !it.is_empty());
-    let told = match death.how == NO_PROGRAM {
+    let told = match death.reason == COMMAND_NOT_FOUND {
         true => said.next(),
         false => said.next_back(),
     };
@@ -219,18 +223,18 @@ fn telling_line(death: &Death) -> String {
 }
 
 /// Builds the diagnosis for crashed replicas. It lists each crash, and quotes the first crashed replica's stderr.
-fn told(kind: &'static str, text: String, crashed: &[(&SeenReplica, &Death)]) -> Cause {
+fn crash_cause(kind: &'static str, text: String, crashed: &[(&ObservedReplica, &Death)]) -> Cause {
     let evidence = crashed.iter().map(|(replica, death)| {
-        let said = match death.last_words.len() {
+        let said = match death.stderr_tail.len() {
             0 => "nothing on stderr".to_owned(),
             count => format!("{} on stderr", plural(count as u64, "last line")),
         };
-        let text = format!("{} ended: {}; {said}", replica.id, death.how);
+        let text = format!("{} ended: {}; {said}", replica.id, death.reason);
         Evidence::at(death.time, Some(replica.id), None, text)
     });
-    let words = crashed.first().map(|(_, death)| death.last_words.clone());
+    let words = crashed.first().map(|(_, death)| death.stderr_tail.clone());
     Cause {
         quote: words.unwrap_or_default(),
-        ..Cause::new(kind, text).shown_by(evidence, crashed.len() as u64)
+        ..Cause::new(kind, text).with_evidence(evidence, crashed.len() as u64)
     }
 }

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::{Cause, Seen, causes};
+use super::{Cause, RuleInput, causes};
 use crate::config::tests::config;
 use crate::protocol::message::{Mid, Op};
-use crate::record::ended::Evidence;
 use crate::record::journal::Fate;
 use crate::record::observed::{
-    Death, Deposed, EarlyAnswer, Observed, Origin, Printed, Redirected, Redirects, SeenReplica,
-    SeenType, TwoLeaders, Unanswered, WrongValue,
+    Death, Deposed, EarlyAnswer, MessageTypeCounts, Observed, ObservedReplica, Origin, Printed,
+    Redirected, Redirects, TwoLeaders, Unanswered, WrongValue,
 };
+use crate::record::run_data::Evidence;
 use crate::record::stats::Counters;
 use crate::verdict::history_check::Linearizability;
 use crate::verdict::scoring::judge;
@@ -22,14 +22,14 @@ use leasekv::id::Id;
 /// The data of a made-up run. It starts out flawless, and each test adds a problem.
 struct Scene {
     counters: Counters,
-    found: Evidence,
+    evidence: Evidence,
     observed: Observed,
     linearizability: Linearizability,
 }
 
 /// Builds a flawless run, lets `change` add a problem, and returns the diagnosis. The run lasts 30 s, and all 5
 /// replicas start up in 3 ms.
-fn after(change: impl Fn(&mut Scene)) -> Vec<Cause> {
+fn diagnose(change: impl Fn(&mut Scene)) -> Vec<Cause> {
     let mut scene = Scene {
         counters: Counters {
             total_msgs: 1_000,
@@ -37,15 +37,15 @@ fn after(change: impl Fn(&mut Scene)) -> Vec<Cause> {
             generated_put: 5,
             ..Counters::default()
         },
-        found: Evidence {
-            stored: true,
+        evidence: Evidence {
+            any_put_acknowledged: true,
             ..Evidence::default()
         },
         observed: Observed {
             replicas: (0..5)
-                .map(|index| SeenReplica {
+                .map(|index| ObservedReplica {
                     hello: Some(Duration::from_millis(3)),
-                    ..SeenReplica::new(Id(index))
+                    ..ObservedReplica::new(Id(index))
                 })
                 .collect(),
             ..Observed::default()
@@ -54,12 +54,12 @@ fn after(change: impl Fn(&mut Scene)) -> Vec<Cause> {
     };
     change(&mut scene);
     let config = config(json!({"max_packets": 20_000}));
-    let verdict = judge(&config, &scene.counters, &scene.found);
-    causes(&Seen {
+    let verdict = judge(&config, &scene.counters, &scene.evidence);
+    causes(&RuleInput {
         config: &config,
-        lasted: Duration::from_secs(30),
+        duration: Duration::from_secs(30),
         counters: &scene.counters,
-        found: &scene.found,
+        evidence: &scene.evidence,
         observed: &scene.observed,
         verdict: &verdict,
         linearizability: &scene.linearizability,
@@ -77,26 +77,26 @@ fn s(seconds: u64) -> Duration {
 }
 
 fn fails(scene: &mut Scene) {
-    scene.found.unanswered_put = 4;
+    scene.evidence.unanswered_put = 4;
 }
 
 fn death(time: Duration, words: &[&str]) -> Death {
     Death {
         time,
-        how: "exit status 1".to_owned(),
-        closed: false,
-        last_words: words.iter().map(|it| (*it).to_owned()).collect(),
+        reason: "exit status 1".to_owned(),
+        sent_unreadable: false,
+        stderr_tail: words.iter().map(|it| (*it).to_owned()).collect(),
     }
 }
 
 #[test]
 fn where_all_is_well_nothing_is_said() {
-    assert_eq!(after(|_| {}), []);
+    assert_eq!(diagnose(|_| {}), []);
 }
 
 #[test]
 fn a_failure_that_no_rule_explains_has_the_broken_rule_as_its_cause() {
-    let found = after(fails);
+    let found = diagnose(fails);
     assert_eq!(kinds(&found), ["rule"]);
     assert!(found[0].text.starts_with("4 puts unanswered"), "{found:?}");
 }
@@ -107,14 +107,15 @@ fn a_script_whose_interpreter_is_missing_is_named_by_the_first_line() {
         "/usr/bin/env: 'python3\\r': No such file or directory",
         "/usr/bin/env: use -[v]S to pass options in shebang lines",
     ];
-    let found = after(|scene| {
+    let found = diagnose(|scene| {
         let replica = &mut scene.observed.replicas[0];
         replica.hello = None;
         replica.death = Some(Death {
-            how: "exit status 127".to_owned(),
+            reason: "exit status 127".to_owned(),
             ..death(s(1), &words)
         });
-        scene.found.deaths = vec!["replica 0000 died before its hello: exit status 127".to_owned()];
+        scene.evidence.deaths =
+            vec!["replica 0000 died before its hello: exit status 127".to_owned()];
     });
     assert!(found[0].text.ends_with(words[0]), "{found:?}");
 }
@@ -122,14 +123,15 @@ fn a_script_whose_interpreter_is_missing_is_named_by_the_first_line() {
 #[test]
 fn a_crash_is_named_by_the_last_line_and_quoted_in_whole() {
     let traceback = ["Traceback:", "  line 3", "KeyError: 'x'", ""];
-    let found = after(|scene| {
+    let found = diagnose(|scene| {
         for (index, time) in [(3, 2), (1, 1)] {
             let replica = &mut scene.observed.replicas[index];
             replica.hello = None;
             replica.death = Some(death(s(time), &traceback));
         }
-        scene.found.deaths = vec!["replica 0001 died before its hello: exit status 1".to_owned()];
-        scene.found.stored = false;
+        scene.evidence.deaths =
+            vec!["replica 0001 died before its hello: exit status 1".to_owned()];
+        scene.evidence.any_put_acknowledged = false;
     });
     assert_eq!(found[0].kind, "crash_at_start");
     assert_eq!(
@@ -138,9 +140,9 @@ fn a_crash_is_named_by_the_last_line_and_quoted_in_whole() {
     );
     assert_eq!(found[0].quote, traceback);
     assert_eq!(found[0].time_ns(), Some(1_000_000_000));
-    let later = after(|scene| {
+    let later = diagnose(|scene| {
         scene.observed.replicas[2].death = Some(death(s(12), &[]));
-        scene.found.deaths = vec!["replica 0002 died on its own: exit status 1".to_owned()];
+        scene.evidence.deaths = vec!["replica 0002 died on its own: exit status 1".to_owned()];
     });
     assert_eq!(kinds(&later), ["crash"]);
     assert_eq!(
@@ -151,25 +153,25 @@ fn a_crash_is_named_by_the_last_line_and_quoted_in_whole() {
 
 #[test]
 fn a_missing_or_late_hello_is_reported_before_its_consequences() {
-    let silent = after(|scene| {
+    let silent = diagnose(|scene| {
         let replica = &mut scene.observed.replicas[4];
         replica.hello = None;
-        replica.too_early = Some((s(5), Id(0x17)));
+        replica.contacted_before_hello = Some((s(5), Id(0x17)));
         scene.observed.two_leaders.add(TwoLeaders {
             time: s(9),
             one: Id(0),
             other: Id(1),
         });
-        scene.found.deaths = vec!["replica 0004 counts as died".to_owned()];
+        scene.evidence.deaths = vec!["replica 0004 counts as died".to_owned()];
     });
     assert_eq!(kinds(&silent), ["no_hello"], "nothing is guessed at");
     assert!(silent[0].text.starts_with("replica 0004 never said hello"));
     assert_eq!(silent[0].evidence[0].text, "0017 spoke to 0004, in vain");
-    let late = after(|scene| {
+    let late = diagnose(|scene| {
         let replica = &mut scene.observed.replicas[4];
         replica.hello = Some(s(6));
-        replica.too_early = Some((s(5), Id(0x17)));
-        scene.found.deaths = vec!["replica 0004 counts as died".to_owned()];
+        replica.contacted_before_hello = Some((s(5), Id(0x17)));
+        scene.evidence.deaths = vec!["replica 0004 counts as died".to_owned()];
     });
     assert_eq!(kinds(&late), ["late_hello"]);
     assert!(
@@ -182,7 +184,7 @@ fn a_missing_or_late_hello_is_reported_before_its_consequences() {
 #[test]
 fn a_replica_that_does_not_come_back_is_named_if_it_had_the_time() {
     let silent = |started: u64| {
-        after(|scene| {
+        diagnose(|scene| {
             let replica = &mut scene.observed.replicas[1];
             (replica.started, replica.hello) = (s(started), None);
         })
@@ -192,7 +194,7 @@ fn a_replica_that_does_not_come_back_is_named_if_it_had_the_time() {
     // A replica must send `hello` after each start. This one restarts only 2 s before the run ends, which is too little
     // time to blame it for staying silent.
     assert_eq!(silent(28), []);
-    let crashed = after(|scene| {
+    let crashed = diagnose(|scene| {
         let replica = &mut scene.observed.replicas[1];
         (replica.started, replica.hello) = (s(9), None);
         replica.death = Some(death(s(10), &["no memory"]));
@@ -203,7 +205,7 @@ fn a_replica_that_does_not_come_back_is_named_if_it_had_the_time() {
 
 #[test]
 fn a_replica_that_has_to_be_killed_is_named() {
-    let found = after(|scene| scene.observed.replicas[3].stubborn = Some(s(7)));
+    let found = diagnose(|scene| scene.observed.replicas[3].ignored_sigterm = Some(s(7)));
     assert_eq!(kinds(&found), ["ignores_sigterm?"]);
     assert!(
         found[0]
@@ -216,7 +218,7 @@ fn a_replica_that_has_to_be_killed_is_named() {
 fn where_replicas_have_started_again_they_may_have_forgotten_something() {
     let picture = "Key \"k\":\n\nput |--|\n\nget returned \"\"\nalthough";
     let violated = |started: u64| {
-        let found = after(|scene| {
+        let found = diagnose(|scene| {
             scene.linearizability = Linearizability::Violated(picture.to_owned());
             scene.observed.replicas[3].started = s(started);
         });
@@ -231,15 +233,15 @@ fn where_replicas_have_started_again_they_may_have_forgotten_something() {
 #[test]
 fn an_answer_before_the_quorum_is_the_cause_of_what_is_not_linearizable() {
     let early = |scene: &mut Scene| {
-        scene.observed.early.add(EarlyAnswer {
+        scene.observed.early_answers.add(EarlyAnswer {
             time: s(8),
             by: Id(2),
             request: 17,
-            had: vec![Id(2)],
+            holders: vec![Id(2)],
         });
     };
-    assert_eq!(kinds(&after(early)), ["early_answer?"]);
-    let found = after(|scene| {
+    assert_eq!(kinds(&diagnose(early)), ["early_answer?"]);
+    let found = diagnose(|scene| {
         early(scene);
         let drawn =
             "Key \"k\":\n2 operations\n\n0017 |--|\n\nget returned \"\" although\n1 was put";
@@ -258,18 +260,18 @@ fn an_answer_before_the_quorum_is_the_cause_of_what_is_not_linearizable() {
 
 #[test]
 fn redirects_to_the_dead_and_in_circles_are_told_apart() {
-    let to_the_dead = after(|scene| {
+    let to_the_dead = diagnose(|scene| {
         fails(scene);
         scene.observed.replicas[0].killed = Some(s(10));
         let redirects = Redirects {
             count: 900,
-            to_the_dead: 800,
-            first_to_the_dead: Some((s(11), 5)),
+            to_dead: 800,
+            first_to_dead: Some((s(11), 5)),
         };
         scene.observed.redirects.insert((Id(1), Id(0)), redirects);
         scene.observed.most_redirected = Some(Redirected {
             request: 5,
-            times: 800,
+            count: 800,
             first: s(11),
             last: s(29),
             hops: vec![(Id(1), Id(0)); 6],
@@ -282,11 +284,11 @@ fn redirects_to_the_dead_and_in_circles_are_told_apart() {
             .starts_with("0001 redirects clients to 0000, which is dead: 800")
     );
     let round = |hops: Vec<(Id, Id)>| {
-        after(|scene| {
+        diagnose(|scene| {
             fails(scene);
             scene.observed.most_redirected = Some(Redirected {
                 request: 5,
-                times: 800,
+                count: 800,
                 first: s(11),
                 last: s(29),
                 hops: hops.clone(),
@@ -312,7 +314,7 @@ fn redirects_to_the_dead_and_in_circles_are_told_apart() {
 
 #[test]
 fn a_cluster_that_does_not_recover_is_named_with_the_kill() {
-    let found = after(|scene| {
+    let found = diagnose(|scene| {
         fails(scene);
         scene.observed.unended_outages = vec![(s(10), Id(2))];
         scene.observed.unanswered = vec![Unanswered {
@@ -335,16 +337,16 @@ fn a_cluster_that_does_not_recover_is_named_with_the_kill() {
 #[test]
 fn a_storm_says_what_it_is_made_of() {
     let storm = |total: u64| {
-        after(move |scene| {
+        diagnose(move |scene| {
             scene.counters.total_msgs = total;
             scene.observed.per_second = vec![10, total - 10];
             scene.observed.types = vec![
-                SeenType {
+                MessageTypeCounts {
                     kind: "beat".to_owned(),
                     phases: [total / 10, 0, 0, 0],
                     senders: vec![0, total / 10, 0, 0, 0],
                 },
-                SeenType {
+                MessageTypeCounts {
                     kind: "echo\n".to_owned(),
                     phases: [0, total - total / 10, 0, 0],
                     senders: vec![total / 10; 5],
@@ -366,7 +368,7 @@ fn a_storm_says_what_it_is_made_of() {
 
 #[test]
 fn what_is_only_likely_says_so_and_comes_first_if_nothing_is_sure() {
-    let found = after(|scene| {
+    let found = diagnose(|scene| {
         fails(scene);
         scene.observed.deposed.add(Deposed {
             time: s(9),
@@ -401,16 +403,16 @@ fn what_is_only_likely_says_so_and_comes_first_if_nothing_is_sure() {
 
 #[test]
 fn an_unknown_value_is_unknown_only_to_the_client_that_asked() {
-    let found = after(|scene| {
+    let found = diagnose(|scene| {
         scene.counters.incorrect = 1;
         scene.observed.wrong_value = Some(WrongValue {
             time: s(3),
             by: Id(0),
             request: 2,
             origin: Origin::Unknown,
-            current: 1,
+            expected_put: 1,
             acknowledged: None,
-            named: Id(0),
+            named_leader: Id(0),
             leader: None,
             is_first: true,
         });

@@ -1,14 +1,14 @@
 //! Finds problems in the replicas' network traffic and printed output, even if the run passed.
 
-use super::cause::{Cause, Evidence, Seen, list, milliseconds, plural, seconds};
-use crate::record::observed::SeenType;
+use super::cause::{Cause, Evidence, RuleInput, join_with_and, milliseconds, plural, seconds};
+use crate::record::observed::MessageTypeCounts;
 use leasekv::text::printable;
 
 /// A leader change is blamed on missing heartbeats only if the old leader sent nothing for this many milliseconds.
 const SILENT_MS: u128 = 50;
 /// Some symptoms also occur now and then in a healthy run, such as two replicas both claiming to lead. Such a symptom
 /// is reported only if it occurs at least this many times.
-const OFTEN: usize = 3;
+const MIN_OCCURRENCES: usize = 3;
 /// A replica that prints at least this many bytes is reported for excessive output.
 const MUCH_PRINTED_BYTES: u64 = 5_000_000;
 /// A traffic spike is reported only if the busiest second has at least this many messages.
@@ -20,100 +20,107 @@ const STORM_MESSAGES_PER_REQUEST: f64 = 20.0;
 const SHOWN_TYPES: usize = 3;
 
 /// Reports a run that ended because the replicas had sent more messages than the config allows.
-pub(super) fn storm(seen: &Seen<'_>) -> Option<Cause> {
-    let total = seen.counters.total_msgs;
-    if total < seen.config.max_packets {
+pub(super) fn storm(input: &RuleInput<'_>) -> Option<Cause> {
+    let total = input.counters.total_msgs;
+    if total < input.config.max_packets {
         return None;
     }
     let text = format!(
         "message storm: {total} messages by {}, which ended the run; {}",
-        seconds(seen.lasted),
-        made_of(seen),
+        seconds(input.duration),
+        describe_types(input),
     );
-    let cause = shown(Cause::new("message_storm", text), seen);
+    let cause = with_storm_evidence(Cause::new("message_storm", text), input);
     Some(Cause {
-        hint: !seen.failed(),
+        hint: !input.failed(),
         ..cause
     })
 }
 
 /// Reports a traffic spike: one second with far more messages than the client load justifies. Skips runs that hit the
 /// message limit, because `storm` reports those.
-pub(super) fn many_messages(seen: &Seen<'_>) -> Option<Cause> {
-    if storm(seen).is_some() {
+pub(super) fn traffic_spike(input: &RuleInput<'_>) -> Option<Cause> {
+    if storm(input).is_some() {
         return None;
     }
-    let (second, count) = busiest(seen)?;
-    let lifetime = seen.config.lifetime.as_secs_f64().max(1.0);
-    let requests = f64::from(seen.config.requests) / lifetime;
+    let (second, count) = busiest_second(input)?;
+    let lifetime = input.config.lifetime.as_secs_f64().max(1.0);
+    let requests = f64::from(input.config.requests) / lifetime;
     if count < STORM_MESSAGES || (count as f64) < STORM_MESSAGES_PER_REQUEST * requests {
         return None;
     }
     let text = format!(
         "message storm: {count} messages in second {second} alone, where {requests:.0} requests \
          a second were made; {}",
-        made_of(seen),
+        describe_types(input),
     );
-    Some(shown(Cause::hint("message_storm", text), seen))
+    Some(with_storm_evidence(
+        Cause::hint("message_storm", text),
+        input,
+    ))
 }
 
 /// Returns the run's busiest second, as (seconds since the start, message count).
-fn busiest(seen: &Seen<'_>) -> Option<(usize, u64)> {
-    let seconds = seen.observed.per_second.iter().copied().enumerate();
+fn busiest_second(input: &RuleInput<'_>) -> Option<(usize, u64)> {
+    let seconds = input.observed.per_second.iter().copied().enumerate();
     seconds.max_by_key(|(_, count)| *count)
 }
 
 /// Describes the most frequent message types.
-fn made_of(seen: &Seen<'_>) -> String {
-    let total = seen.counters.total_msgs;
-    let types = by_count(&seen.observed.types);
+fn describe_types(input: &RuleInput<'_>) -> String {
+    let total = input.counters.total_msgs;
+    let types = by_count(&input.observed.types);
     // Skip message types that make up less than 1 % of the traffic.
     let types = types.iter().filter(|it| 100 * it.count() >= total);
     let types = types.take(SHOWN_TYPES).map(|it| {
         let share = it.count() as f64 / total.max(1) as f64 * 100.0;
-        format!("{share:.0} % `{}`{}", printable(&it.kind), mostly(seen, it))
+        format!(
+            "{share:.0} % `{}`{}",
+            printable(&it.kind),
+            describe_main_sender(input, it)
+        )
     });
-    list(&types.collect::<Vec<_>>())
+    join_with_and(&types.collect::<Vec<_>>())
 }
 
 /// Adds evidence to the report of a message storm: the busiest second, and the message count per type.
-fn shown(cause: Cause, seen: &Seen<'_>) -> Cause {
-    let types = by_count(&seen.observed.types);
+fn with_storm_evidence(cause: Cause, input: &RuleInput<'_>) -> Cause {
+    let types = by_count(&input.observed.types);
     let types = types
         .iter()
-        .map(|it| Evidence::timeless(format!("{} `{}`", it.count(), printable(&it.kind))));
-    let busiest = busiest(seen).map(|(second, count)| {
+        .map(|it| Evidence::without_time(format!("{} `{}`", it.count(), printable(&it.kind))));
+    let busiest = busiest_second(input).map(|(second, count)| {
         let text = format!("the busiest second: {}", plural(count, "message"));
         let time = std::time::Duration::from_secs(second as u64);
         Evidence::at(time, None, None, text)
     });
-    cause.shown_by(busiest.into_iter().chain(types), 0)
+    cause.with_evidence(busiest.into_iter().chain(types), 0)
 }
 
 /// Names the replica that sent more than half of the messages of a type, if there is one.
-fn mostly(seen: &Seen<'_>, it: &SeenType) -> String {
+fn describe_main_sender(input: &RuleInput<'_>, it: &MessageTypeCounts) -> String {
     let most = it.senders.iter().enumerate().max_by_key(|(_, sent)| **sent);
     match most {
         Some((index, sent)) if 2 * sent > it.count() => {
-            format!(" mostly by {}", seen.observed.replicas[index].id)
+            format!(" mostly by {}", input.observed.replicas[index].id)
         }
         _ => " by all".to_owned(),
     }
 }
 
 /// Sorts message types by their number of messages, the most frequent first.
-pub(crate) fn by_count(types: &[SeenType]) -> Vec<&SeenType> {
-    let mut types: Vec<&SeenType> = types.iter().collect();
+pub(crate) fn by_count(types: &[MessageTypeCounts]) -> Vec<&MessageTypeCounts> {
+    let mut types: Vec<&MessageTypeCounts> = types.iter().collect();
     types.sort_by_key(|it| std::cmp::Reverse(it.count()));
     types
 }
 
 /// Detects two replicas that take turns claiming to be the leader while the network is not partitioned.
-pub(super) fn two_leaders(seen: &Seen<'_>) -> Option<Cause> {
-    let two = &seen.observed.two_leaders;
-    let first = two.first.first()?;
+pub(super) fn two_leaders(input: &RuleInput<'_>) -> Option<Cause> {
+    let two = &input.observed.two_leaders;
+    let first = two.examples.first()?;
     // During a normal election, two replicas may briefly both claim to lead. So tolerate one or two such cases.
-    if two.first.len() < OFTEN {
+    if two.examples.len() < MIN_OCCURRENCES {
         return None;
     }
     let (one, other) = (first.one.min(first.other), first.one.max(first.other));
@@ -123,25 +130,25 @@ pub(super) fn two_leaders(seen: &Seen<'_>) -> Option<Cause> {
         times(two.count),
         seconds(first.time),
     );
-    let evidence = two.first.iter().map(|it| {
+    let evidence = two.examples.iter().map(|it| {
         let text = format!(
             "{} says that it leads, so did {} just before",
             it.one, it.other
         );
         Evidence::at(it.time, Some(it.one), None, text)
     });
-    Some(Cause::hint("two_leaders", text).shown_by(evidence, two.count))
+    Some(Cause::hint("two_leaders", text).with_evidence(evidence, two.count))
 }
 
 /// Finds healthy leaders that were replaced because they sent nothing for too long.
-pub(super) fn silent_leader(seen: &Seen<'_>) -> Option<Cause> {
-    let deposed = &seen.observed.deposed;
-    let silent = deposed.first.iter();
+pub(super) fn silent_leader(input: &RuleInput<'_>) -> Option<Cause> {
+    let deposed = &input.observed.deposed;
+    let silent = deposed.examples.iter();
     let silent = silent.filter(|it| it.silence.as_millis() >= SILENT_MS);
     let silent: Vec<_> = silent.collect();
     let first = silent.first()?;
     // A correct leader can also seem silent: while it waits for its disk, or now and then if messages are lost.
-    if seen.config.has_disks() || seen.config.drops > 0.0 && silent.len() < OFTEN {
+    if input.config.has_disks() || input.config.drops > 0.0 && silent.len() < MIN_OCCURRENCES {
         return None;
     }
     let text = format!(
@@ -158,13 +165,13 @@ pub(super) fn silent_leader(seen: &Seen<'_>) -> Option<Cause> {
         let text = format!("{} leads after {silence} of silence of {}", it.to, it.from);
         Evidence::at(it.time, Some(it.to), None, text)
     });
-    Some(Cause::hint("silent_leader", text).shown_by(evidence, silent.len() as u64))
+    Some(Cause::hint("silent_leader", text).with_evidence(evidence, silent.len() as u64))
 }
 
 /// Reports replicas that print so much that it may slow them down. This is only a hint, unless the run failed and such
 /// a replica left requests unanswered.
-pub(super) fn prints_without_end(seen: &Seen<'_>) -> Option<Cause> {
-    let loud = seen.observed.replicas.iter();
+pub(super) fn excessive_output(input: &RuleInput<'_>) -> Option<Cause> {
+    let loud = input.observed.replicas.iter();
     let loud = loud.filter(|it| it.printed.bytes >= MUCH_PRINTED_BYTES);
     let loud: Vec<_> = loud.collect();
     let most = loud.iter().max_by_key(|it| it.printed.bytes)?;
@@ -176,16 +183,16 @@ pub(super) fn prints_without_end(seen: &Seen<'_>) -> Option<Cause> {
     );
     let evidence = loud.iter().map(|it| Evidence {
         replica: Some(it.id),
-        ..Evidence::timeless(format!(
+        ..Evidence::without_time(format!(
             "{} printed {:.0} MB",
             it.id,
             it.printed.bytes as f64 / 1e6
         ))
     });
-    let mut unanswered = seen.observed.unanswered.iter();
+    let mut unanswered = input.observed.unanswered.iter();
     let explains =
-        seen.failed() && unanswered.any(|it| loud.iter().any(|loud| it.to == Some(loud.id)));
-    let cause = Cause::new("prints_without_end", text).shown_by(evidence, loud.len() as u64);
+        input.failed() && unanswered.any(|it| loud.iter().any(|loud| it.to == Some(loud.id)));
+    let cause = Cause::new("prints_without_end", text).with_evidence(evidence, loud.len() as u64);
     Some(Cause {
         hint: !explains,
         ..cause

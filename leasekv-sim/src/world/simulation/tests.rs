@@ -82,7 +82,7 @@ impl Stage {
         self.send(from, leader, Body::Unicast(0, 0));
     }
 
-    fn until(&mut self, seconds: f64) -> Vec<Action<u32>> {
+    fn advance_to(&mut self, seconds: f64) -> Vec<Action<u32>> {
         self.now = Duration::from_secs_f64(seconds);
         self.fire()
     }
@@ -101,7 +101,7 @@ impl Stage {
     }
 
     fn report(self) -> Report {
-        Report::of(self.simulation.into_ended())
+        Report::of(self.simulation.finish())
     }
 
     fn counted(&self) -> (u64, u64, u64) {
@@ -136,7 +136,8 @@ fn kills(actions: &[Action<u32>]) -> Vec<usize> {
         Action::Fault(
             replica,
             FaultKind::Kill {
-                how: Stop::Forever, ..
+                how: KillMode::Forever,
+                ..
             },
         ) => Some(*replica),
         _ => None,
@@ -175,7 +176,7 @@ fn a_payload_is_passed_on_as_it_came() {
         [Action::Deliver {
             to: 3,
             payload: 4711,
-            after: Duration::ZERO
+            delay: Duration::ZERO
         }]
     );
 }
@@ -187,14 +188,14 @@ fn lost_and_cut_messages_and_those_to_the_dead_count_all_the_same() {
     assert_eq!(lossy.counted(), (4, 4, 0));
 
     let mut split = stage(events(&[("part_hard", 0.0)])).ready();
-    split.until(1.0);
+    split.advance_to(1.0);
     let reached = receivers(&split.send(1, Id(0), Body::Broadcast(7))).len();
     assert!(reached == 1 || reached == 2);
     assert_eq!(split.counted(), (4, 0, 4 - reached as u64));
 
     let mut crashed = stage(events(&[("kill_leader", 0.0)])).ready();
     crashed.elect(Id(2));
-    crashed.until(1.0);
+    crashed.advance_to(1.0);
     assert_eq!(
         receivers(&crashed.send(1, Id(1), Body::Unicast(2, 7))),
         NOBODY
@@ -217,7 +218,7 @@ fn a_replica_that_is_named_leader_is_believed_unless_the_speaker_is_in_the_minor
     let mut stage = stage(events(&[("part_easy", 0.0), ("part_end", 1.0)])).ready();
     stage.elect(Id(2));
     assert_eq!(stage.simulation.leader, Id(2));
-    stage.until(1.0);
+    stage.advance_to(1.0);
     assert_eq!(stage.simulation.leader, Id(2), "part_easy forgets nobody");
     let majority = stage.simulation.network.majority().unwrap();
     assert!(majority.contains(&Id(2)));
@@ -231,7 +232,7 @@ fn a_replica_that_is_named_leader_is_believed_unless_the_speaker_is_in_the_minor
     assert_eq!(stage.simulation.leader, Id(4));
     stage.send(inside, Id::UNKNOWN, Body::Broadcast(0));
     assert_eq!(stage.simulation.leader, Id::UNKNOWN);
-    stage.until(2.0);
+    stage.advance_to(2.0);
     stage.send(outside, Id(3), Body::Broadcast(0));
     assert_eq!(stage.simulation.leader, Id(3));
 }
@@ -248,8 +249,8 @@ fn a_hello_tells_nothing_about_the_leader() {
 fn a_replica_that_was_killed_is_silent_at_once() {
     let mut stage = stage(events(&[("kill_leader", 0.1)])).ready();
     stage.elect(Id(2));
-    let (_, put) = requests(&stage.until(1.0)).remove(0);
-    stage.until(1.1);
+    let (_, put) = requests(&stage.advance_to(1.0)).remove(0);
+    stage.advance_to(1.1);
     stage.send(2, Id(2), Body::Broadcast(0));
     stage.answer(2, &put, AnswerKind::Ok);
     stage.input(Input::Malformed(2, "nonsense".to_owned()));
@@ -265,7 +266,7 @@ fn a_replica_that_was_killed_is_silent_at_once() {
 fn part_hard_and_a_part_easy_without_leader_forget_the_leader() {
     let mut hard = stage(events(&[("part_hard", 0.0)])).ready();
     hard.elect(Id(2));
-    let (to, first) = requests(&hard.until(1.0)).remove(0);
+    let (to, first) = requests(&hard.advance_to(1.0)).remove(0);
     assert_eq!(first.leader, Id::UNKNOWN);
     hard.answer(to, &first, AnswerKind::Ok);
     assert_eq!(hard.simulation.leader, Id::UNKNOWN);
@@ -273,7 +274,7 @@ fn part_hard_and_a_part_easy_without_leader_forget_the_leader() {
 
     let mut easy = stage(events(&[("part_easy", 0.0)])).ready();
     easy.elect(Id(0x15));
-    easy.until(1.0);
+    easy.advance_to(1.0);
     assert!(easy.simulation.network.is_split());
     assert_eq!(easy.simulation.leader, Id::UNKNOWN);
 }
@@ -283,7 +284,7 @@ fn clients_reach_everybody_through_losses_and_partitions() {
     let mut stage =
         stage(json!({"drops": 1, "events": [{"type": "part_hard", "time": 0}]})).ready();
     for second in 1..=5 {
-        for (to, request) in requests(&stage.until(f64::from(second))) {
+        for (to, request) in requests(&stage.advance_to(f64::from(second))) {
             stage.answer(to, &request, AnswerKind::Ok);
         }
     }
@@ -294,9 +295,9 @@ fn clients_reach_everybody_through_losses_and_partitions() {
 #[test]
 fn requests_that_are_due_together_are_fired_together() {
     let mut stage = stage(json!({})).ready();
-    assert_eq!(requests(&stage.until(0.99)).len(), 0);
-    assert_eq!(requests(&stage.until(1.0)).len(), 1);
-    assert_eq!(requests(&stage.until(2.6)).len(), 3);
+    assert_eq!(requests(&stage.advance_to(0.99)).len(), 0);
+    assert_eq!(requests(&stage.advance_to(1.0)).len(), 1);
+    assert_eq!(requests(&stage.advance_to(2.6)).len(), 3);
     assert_eq!(stage.simulation.next_deadline(), Duration::from_secs(3));
 }
 
@@ -304,12 +305,16 @@ fn requests_that_are_due_together_are_fired_together() {
 fn kill_leader_kills_whom_the_simulator_believes_and_everybody_forgets() {
     let mut stage = stage(events(&[("kill_leader", 0.1), ("kill_leader", 0.2)])).ready();
     stage.elect(Id(3));
-    let (to, put) = requests(&stage.until(1.0)).remove(0);
+    let (to, put) = requests(&stage.advance_to(1.0)).remove(0);
     stage.answer(to, &put, AnswerKind::Ok);
-    assert_eq!(kills(&stage.until(1.1)), [3]);
+    assert_eq!(kills(&stage.advance_to(1.1)), [3]);
     assert_eq!(stage.simulation.leader, Id::UNKNOWN);
-    assert_eq!(kills(&stage.until(1.2)), NOBODY, "nobody is known to lead");
-    for (to, request) in requests(&stage.until(6.0)) {
+    assert_eq!(
+        kills(&stage.advance_to(1.2)),
+        NOBODY,
+        "nobody is known to lead"
+    );
+    for (to, request) in requests(&stage.advance_to(6.0)) {
         assert_ne!(to, 3);
         assert_eq!(request.leader, Id::UNKNOWN);
     }
@@ -322,12 +327,16 @@ fn kill_non_leader_spares_the_leader_and_the_last_one() {
         let list = [("kill_non_leader", 0.0); 6];
         let mut stage = stage_with_seed(events(&list), seed).ready();
         stage.elect(Id(3));
-        let killed = kills(&stage.until(1.0));
+        let killed = kills(&stage.advance_to(1.0));
         assert_eq!(killed.len(), 4);
         assert!(!killed.contains(&3), "{killed:?}");
     }
     let mut leaderless = stage(events(&[("kill_non_leader", 0.0); 6])).ready();
-    assert_eq!(kills(&leaderless.until(1.0)).len(), 4, "the last one lives");
+    assert_eq!(
+        kills(&leaderless.advance_to(1.0)).len(),
+        4,
+        "the last one lives"
+    );
 }
 
 #[test]
@@ -342,8 +351,8 @@ fn whom_a_fault_hits_depends_on_the_seed_and_not_on_messages() {
         for _ in 0..messages {
             stage.send(0, Id::UNKNOWN, Body::Broadcast(0));
         }
-        let killed = kills(&stage.until(1.0));
-        stage.until(1.5);
+        let killed = kills(&stage.advance_to(1.0));
+        stage.advance_to(1.5);
         (killed, stage.simulation.network.majority())
     };
     assert_eq!(victims(1, 0), victims(1, 100));
@@ -354,9 +363,9 @@ fn whom_a_fault_hits_depends_on_the_seed_and_not_on_messages() {
 fn an_outage_lasts_from_a_leaders_kill_to_the_next_put_of_another_replica() {
     let mut stage = stage(events(&[("kill_leader", 0.75), ("kill_leader", 3.75)])).ready();
     stage.elect(Id(3));
-    let waiting = requests(&stage.until(1.6));
+    let waiting = requests(&stage.advance_to(1.6));
     assert_eq!(waiting.len(), 2);
-    stage.until(1.75);
+    stage.advance_to(1.75);
     stage.now = Duration::from_secs_f64(1.80);
     stage.answer(3, &waiting[0].1, AnswerKind::Ok);
     let outages = &stage.simulation.output.counters.outages;
@@ -369,8 +378,8 @@ fn an_outage_lasts_from_a_leaders_kill_to_the_next_put_of_another_replica() {
     };
     assert_eq!(outages(&stage.simulation), [200]);
     stage.elect(Id(1));
-    stage.until(4.75);
-    stage.until(7.0);
+    stage.advance_to(4.75);
+    stage.advance_to(7.0);
     let report = stage.report();
     let lasting: Vec<u128> = report.counters.outages.iter().map(ms).collect();
     assert_eq!(lasting, [200, 2250], "nobody ended the second one");
@@ -379,7 +388,7 @@ fn an_outage_lasts_from_a_leaders_kill_to_the_next_put_of_another_replica() {
 #[test]
 fn what_is_malformed_or_unexpected_counts_as_incorrect_and_is_said_up_to_a_limit() {
     let mut stage = stage(json!({})).ready();
-    let (to, put) = requests(&stage.until(1.0)).remove(0);
+    let (to, put) = requests(&stage.advance_to(1.0)).remove(0);
     stage.answer(to, &put, AnswerKind::Redirect);
     stage.answer(to, &put, AnswerKind::Ok);
     assert_eq!(stage.simulation.output.counters.incorrect, 1);
@@ -398,7 +407,7 @@ fn what_is_malformed_or_unexpected_counts_as_incorrect_and_is_said_up_to_a_limit
 fn a_redirect_is_followed_at_once() {
     let mut stage = stage(json!({})).ready();
     stage.elect(Id(4));
-    let (to, put) = requests(&stage.until(1.0)).remove(0);
+    let (to, put) = requests(&stage.advance_to(1.0)).remove(0);
     let again = requests(&stage.answer(to, &put, AnswerKind::Redirect));
     assert_eq!(again.len(), 1);
     assert_eq!((again[0].0, again[0].1.leader), (4, Id(4)));

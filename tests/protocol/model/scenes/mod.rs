@@ -25,15 +25,15 @@ impl State {
     }
 
     pub(crate) fn put(self, to: u16) -> State {
-        self.step(&Action::Ask(Kind::Put, Id(to)))
+        self.step(&Action::Submit(Kind::Put, Id(to)))
     }
 
-    pub(crate) fn gone(self, id: u16) -> State {
-        self.step(&Action::Leave(Id(id)))
+    pub(crate) fn disconnect(self, id: u16) -> State {
+        self.step(&Action::Disconnect(Id(id)))
     }
 
-    pub(crate) fn returned(self, id: u16) -> State {
-        self.step(&Action::Return(Id(id)))
+    pub(crate) fn reconnect(self, id: u16) -> State {
+        self.step(&Action::Reconnect(Id(id)))
     }
 
     /// Advances the time to a replica's next deadline, and fires its timers.
@@ -45,16 +45,16 @@ impl State {
     }
 
     pub(crate) fn lose_all(self) -> State {
-        let post = self.post().cloned().collect();
-        self.step(&Action::Lose(post))
+        let in_flight = self.in_flight().cloned().collect();
+        self.step(&Action::Lose(in_flight))
     }
 
     /// Delivers the message in flight to replica `id`. Panics unless there is exactly one.
     pub(crate) fn deliver_to(self, id: u16) -> State {
-        let letters = self.post().filter(|envelope| envelope.to == Id(id));
-        let letters: Vec<_> = letters.cloned().collect();
-        assert_eq!(letters.len(), 1, "{self:?}");
-        self.step(&Action::Deliver(letters[0].clone()))
+        let envelopes = self.in_flight().filter(|envelope| envelope.to == Id(id));
+        let envelopes: Vec<_> = envelopes.cloned().collect();
+        assert_eq!(envelopes.len(), 1, "{self:?}");
+        self.step(&Action::Deliver(envelopes[0].clone()))
     }
 
     /// Makes sure that every replica has heard from every other. To do so, each follower broadcasts a pre-vote request.
@@ -62,22 +62,24 @@ impl State {
     pub(crate) fn introduce_all(mut self) -> State {
         for id in self.ids().skip(1) {
             self = self.wake_at_deadline(id.0);
-            let questions: Vec<_> = self.post().cloned().collect();
+            let questions: Vec<_> = self.in_flight().cloned().collect();
             for question in questions {
                 self = self.step(&Action::Deliver(question));
             }
             let is_answer = |body: &Body<_>| matches!(body, Body::PreVoteResponse(_));
-            let answers = self.post().filter(|it| is_answer(&it.letter.message.body));
+            let answers = self
+                .in_flight()
+                .filter(|it| is_answer(&it.peer_message.message.body));
             let answers = answers.cloned().collect();
-            self = self.step(&Action::Lose(answers)).exchange();
+            self = self.step(&Action::Lose(answers)).deliver_all();
         }
         self
     }
 
     /// Keeps delivering messages until none is in flight.
-    pub(crate) fn exchange(mut self) -> State {
+    pub(crate) fn deliver_all(mut self) -> State {
         loop {
-            let next = self.post().next().cloned();
+            let next = self.in_flight().next().cloned();
             let Some(envelope) = next else {
                 return self;
             };

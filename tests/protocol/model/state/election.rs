@@ -16,7 +16,7 @@ impl State {
             let view = self.view(voter);
             let leads = view.role() == RoleName::Leader && view.term() == own.term();
             voter != id
-                && !self.is_away(voter)
+                && !self.is_disconnected(voter)
                 && view.term() <= own.term()
                 && view.last() <= own.last()
                 && !leads
@@ -30,7 +30,7 @@ impl State {
         if self.view(id).role() != RoleName::Follower {
             return None;
         }
-        let others = std::mem::take(&mut self.post);
+        let others = std::mem::take(&mut self.in_flight);
         self.wake(id);
         let (mut heard, mut voted) = (0, 0);
         loop {
@@ -40,7 +40,7 @@ impl State {
             // Deliver the messages phase by phase, so that the candidate hears from every voter before it wins. A new
             // leader treats replicas that it has not heard from as unreachable.
             let order = |envelope: &&Arc<Envelope>| {
-                let stage = match envelope.letter.message.body {
+                let stage = match envelope.peer_message.message.body {
                     Body::PreVote(_) => 0,
                     Body::PreVoteResponse(_) => 1,
                     Body::Vote(_) => 2,
@@ -53,7 +53,10 @@ impl State {
                 };
                 (stage, envelope.from, envelope.to)
             };
-            let of_election = self.post().filter(is_among).filter(|it| order(it).0 < 4);
+            let of_election = self
+                .in_flight()
+                .filter(is_among)
+                .filter(|it| order(it).0 < 4);
             let Some(envelope) = of_election.min_by_key(order).cloned() else {
                 break;
             };
@@ -67,10 +70,11 @@ impl State {
             return self.broken.is_some().then_some(());
         }
         let is_opening =
-            |envelope: &Envelope| matches!(envelope.letter.message.body, Body::Append(_));
-        self.post.retain(|(_, it)| it.from == id && is_opening(it));
-        self.post.extend(others);
-        self.post.sort_unstable_by_key(|(hash, _)| *hash);
+            |envelope: &Envelope| matches!(envelope.peer_message.message.body, Body::Append(_));
+        self.in_flight
+            .retain(|(_, it)| it.from == id && is_opening(it));
+        self.in_flight.extend(others);
+        self.in_flight.sort_unstable_by_key(|(hash, _)| *hash);
         Some(())
     }
 }

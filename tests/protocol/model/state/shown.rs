@@ -29,17 +29,21 @@ impl fmt::Debug for State {
                 f,
                 "{}{} {:?} in term {}, at {}, commit {}, applied {}, {log:?}",
                 view.id(),
-                if self.is_away(view.id()) { " away" } else { "" },
+                if self.is_disconnected(view.id()) {
+                    " away"
+                } else {
+                    ""
+                },
                 view.role(),
                 view.term(),
                 view.now(),
-                view.commit(),
+                view.commit_index(),
                 view.service().applied(),
             )?;
         }
-        for envelope in self.post() {
+        for envelope in self.in_flight() {
             writeln!(f, "on its way: {envelope}")?;
         }
-        write!(f, "{:?} {:?} {:?}", self.counts, self.past, self.broken)
+        write!(f, "{:?} {:?} {:?}", self.counts, self.history, self.broken)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{NO_KEY, bound, id, id_part, ids, write_all, write_entry, write_id};
 use crate::redis::errors::Error;
-use crate::redis::keyspace::arguments::{integer, is, or_all, require, value};
+use crate::redis::keyspace::arguments::{integer, is, next_value, require, zero_as_unlimited};
 use crate::redis::keyspace::items::Items;
 use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome};
 use crate::redis::packed::pack;
@@ -15,15 +15,15 @@ const BLOCK: usize = 100;
 
 /// The trimming strategy for a stream: `MAXLEN` or `MINID`.
 #[derive(Clone, Copy)]
-enum Keep {
-    Last(usize),
-    From(EntryId),
+enum TrimStrategy {
+    MaxLen(usize),
+    MinId(EntryId),
 }
 
 /// The options of XADD and XTRIM.
 #[derive(Default)]
 struct Options {
-    keep: Option<Keep>,
+    strategy: Option<TrimStrategy>,
     is_approximate: bool,
     limit: Option<usize>,
     needs_stream: bool,
@@ -31,7 +31,7 @@ struct Options {
 
 impl Options {
     /// Parses the options at the start of `rest`, and advances `rest` past them.
-    fn read(rest: &mut &[&[u8]], is_xadd: bool) -> Result<Options, Error> {
+    fn parse(rest: &mut &[&[u8]], is_xadd: bool) -> Result<Options, Error> {
         let unsigned =
             |arg, text| usize::try_from(integer(arg)?).map_err(|_| Error::constant(text));
         let mut options = Options::default();
@@ -39,26 +39,26 @@ impl Options {
             match *rest {
                 [word, first, ..] if is(word, "maxlen") || is(word, "minid") => {
                     require(
-                        options.keep.is_none(),
+                        options.strategy.is_none(),
                         "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
                     )?;
                     let has_sign = rest.len() > 2 && matches!(*first, b"~" | b"=");
                     options.is_approximate = has_sign && *first == b"~";
                     *rest = &rest[1 + usize::from(has_sign)..];
-                    options.keep = Some(match is(word, "maxlen") {
-                        true => Keep::Last(unsigned(
-                            value(rest)?,
+                    options.strategy = Some(match is(word, "maxlen") {
+                        true => TrimStrategy::MaxLen(unsigned(
+                            next_value(rest)?,
                             "ERR The MAXLEN argument must be >= 0.",
                         )?),
-                        false => Keep::From(id(value(rest)?)?),
+                        false => TrimStrategy::MinId(id(next_value(rest)?)?),
                     });
                 }
-                [word, limit, behind @ ..] if is(word, "limit") => {
+                [word, limit, after @ ..] if is(word, "limit") => {
                     options.limit = Some(unsigned(limit, "ERR The LIMIT argument must be >= 0.")?);
-                    *rest = behind;
+                    *rest = after;
                 }
-                [word, behind @ ..] if is_xadd && is(word, "nomkstream") => {
-                    (options.needs_stream, *rest) = (true, behind)
+                [word, after @ ..] if is_xadd && is(word, "nomkstream") => {
+                    (options.needs_stream, *rest) = (true, after)
                 }
                 _ => return Ok(options),
             }
@@ -67,11 +67,11 @@ impl Options {
 
     fn check(&self, is_xadd: bool) -> Outcome {
         require(
-            self.limit.unwrap_or(0) == 0 || self.keep.is_some(),
+            self.limit.unwrap_or(0) == 0 || self.strategy.is_some(),
             "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
         )?;
         require(
-            is_xadd || self.keep.is_some(),
+            is_xadd || self.strategy.is_some(),
             "ERR syntax error, XTRIM must be called with a trimming strategy",
         )?;
         require(
@@ -83,16 +83,16 @@ impl Options {
     /// Trims the oldest entries from the stream. Returns how many were removed.
     fn trim(&self, stream: &mut Stream) -> usize {
         let len = stream.entries.len();
-        let mut count = match self.keep {
+        let mut count = match self.strategy {
             None => 0,
-            Some(Keep::Last(kept)) => len.saturating_sub(kept),
-            Some(Keep::From(id)) => stream.places(id..=id).start,
+            Some(TrimStrategy::MaxLen(kept)) => len.saturating_sub(kept),
+            Some(TrimStrategy::MinId(id)) => stream.positions(id..=id).start,
         };
         if self.is_approximate {
-            count = count.min(self.limit.map_or(100 * BLOCK, or_all));
+            count = count.min(self.limit.map_or(100 * BLOCK, zero_as_unlimited));
             if count < len {
                 // Round down to the end of a block. Blocks are counted from the first entry that was ever added.
-                let removed = (stream.past.added as usize).saturating_sub(len);
+                let removed = (stream.metadata.added as usize).saturating_sub(len);
                 count = count.saturating_sub((removed + count) % BLOCK);
             }
         }
@@ -103,7 +103,7 @@ impl Options {
 
 pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let mut rest = &args[2..];
-    let options = Options::read(&mut rest, true)?;
+    let options = Options::parse(&mut rest, true)?;
     let (ms, sequence) = match rest.split_off_first().copied() {
         None | Some(b"*") => (None, None),
         Some([ms @ .., b'-', b'*']) => (Some(id_part(ms)?), None),
@@ -117,22 +117,22 @@ pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         (ms, sequence) != (Some(0), Some(0)),
         "ERR The ID specified in XADD must be greater than 0-0",
     )?;
-    if options.needs_stream && items.find::<Stream>(args[1])?.is_none() {
+    if options.needs_stream && items.collection::<Stream>(args[1])?.is_none() {
         reply.null();
         return Ok(());
     }
-    let (day_ms, mut packed) = (items.clock.day_ms(), Vec::new());
+    let (unix_ms, mut packed) = (items.clock.unix_ms(), Vec::new());
     pack(rest, &mut packed);
     require(
         packed.len() <= MAX_VALUE_BYTES,
         "ERR Elements are too large to be stored",
     )?;
     items.edit(args[1], |stream: &mut Stream| {
-        let lowest = stream.past.last_id.plus(1).ok_or(Error::constant(
+        let lowest = stream.metadata.last_id.plus(1).ok_or(Error::constant(
             "ERR The stream has exhausted the last possible ID, unable to add more items",
         ))?;
         let id = match ms {
-            None => lowest.max(EntryId(day_ms, 0)),
+            None => lowest.max(EntryId(unix_ms, 0)),
             Some(ms) => EntryId(
                 ms,
                 sequence.unwrap_or(if ms == lowest.0 { lowest.1 } else { 0 }),
@@ -154,7 +154,7 @@ pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 
 pub(crate) fn xtrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let mut rest = &args[2..];
-    let options = Options::read(&mut rest, false)?;
+    let options = Options::parse(&mut rest, false)?;
     if !rest.is_empty() {
         return Err(Error::SYNTAX);
     }
@@ -165,14 +165,14 @@ pub(crate) fn xtrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
 
 pub(crate) fn xdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let ids = items
-        .find::<Stream>(args[1])?
+        .collection::<Stream>(args[1])?
         .map_or(Ok(Vec::new()), |_| ids(&args[2..]))?;
     reply.count(items.edit(args[1], |stream: &mut Stream| {
         let before = stream.entries.len();
         for id in ids {
-            if let Some(at) = stream.places(id..=id).next() {
+            if let Some(at) = stream.positions(id..=id).next() {
                 stream.entries.remove(at);
-                stream.past.max_deleted = stream.past.max_deleted.max(id);
+                stream.metadata.max_deleted = stream.metadata.max_deleted.max(id);
             }
         }
         Ok(before - stream.entries.len())
@@ -181,7 +181,7 @@ pub(crate) fn xdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 }
 
 pub(crate) fn xlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(items.view::<Stream>(args[1])?.entries.len());
+    reply.count(items.collection_or_empty::<Stream>(args[1])?.entries.len());
     Ok(())
 }
 
@@ -201,8 +201,8 @@ pub(crate) fn xrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcom
             _ => Err(Error::SYNTAX),
         })?;
     match items
-        .find::<Stream>(args[1])?
-        .map(|stream| stream.entries.range(stream.places(ids)))
+        .collection::<Stream>(args[1])?
+        .map(|stream| stream.entries.range(stream.positions(ids)))
     {
         None => reply.array(0),
         Some(_) if count == 0 => reply.null_array(),
@@ -229,20 +229,20 @@ pub(crate) fn xsetid(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
             "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
         )?;
     }
-    items.find::<Stream>(args[1])?.ok_or(NO_KEY)?;
+    items.collection::<Stream>(args[1])?.ok_or(NO_KEY)?;
     items.edit(args[1], |stream: &mut Stream| {
         require(
             stream.after(last_id).len() == 0,
             "ERR The ID specified in XSETID is smaller than the target stream top item",
         )?;
-        let added = added.unwrap_or(stream.past.added);
+        let added = added.unwrap_or(stream.metadata.added);
         require(
             added >= stream.entries.len() as i64,
             "ERR The entries_added specified in XSETID is smaller than the target stream length",
         )?;
-        (stream.past.last_id, stream.past.added) = (last_id, added);
+        (stream.metadata.last_id, stream.metadata.added) = (last_id, added);
         if max_deleted > EntryId::MIN {
-            stream.past.max_deleted = max_deleted;
+            stream.metadata.max_deleted = max_deleted;
         }
         Ok(1)
     })?;

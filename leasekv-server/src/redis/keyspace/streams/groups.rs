@@ -4,7 +4,7 @@ use super::{
     bound, edit_groups, find_group, id, ids, named_group, write_all, write_entry, write_id,
 };
 use crate::redis::errors::Error;
-use crate::redis::keyspace::arguments::{at_least, integer, integer_or, is, require, value};
+use crate::redis::keyspace::arguments::{at_least, integer, integer_or, is, next_value, require};
 use crate::redis::keyspace::items::Items;
 use crate::redis::keyspace::limits::Outcome;
 use crate::redis::reply::Reply;
@@ -16,7 +16,7 @@ const EXAMINED_PER_CLAIM: usize = 10;
 
 /// Looks up the stream that an XGROUP request names. Fails if the key is missing.
 fn existing<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a Stream, Error> {
-    items.find(args[2])?.ok_or(Error::constant(
+    items.collection(args[2])?.ok_or(Error::constant(
         "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option \
          to create an empty stream automatically.",
     ))
@@ -29,7 +29,7 @@ pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
     while let Some(option) = rest.split_off_first() {
         match &*option.to_ascii_lowercase() {
             b"mkstream" if creates => makes_stream = true,
-            b"entriesread" if !rest.is_empty() => read = integer(value(&mut rest)?)?,
+            b"entriesread" if !rest.is_empty() => read = integer(next_value(&mut rest)?)?,
             _ => return Err(Error::wrong_subcommand(args)),
         }
         require(
@@ -46,7 +46,7 @@ pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
             named_group(stream, args)?;
         }
         let last_id = match args[4] {
-            b"$" => stream.past.last_id,
+            b"$" => stream.metadata.last_id,
             b"-" | b"+" if !creates => bound(args[4], false)?,
             other => id(other)?,
         };
@@ -81,7 +81,7 @@ pub(crate) fn create_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Rep
     edit_groups(items, args[2], |stream| {
         let is_new = stream.consumer(args[3], args[4]).is_none();
         if is_new {
-            stream.see(&group, args[4], now_ms);
+            stream.touch_consumer(&group, args[4], now_ms);
         }
         reply.count(is_new.into());
         Ok(())
@@ -165,7 +165,7 @@ impl<'a> Claim<'a> {
             _ => return,
         };
         self.claimed.push(entry.clone());
-        let consumer = stream.see(&self.group, self.consumer, self.now_ms);
+        let consumer = stream.touch_consumer(&self.group, self.consumer, self.now_ms);
         let deliveries = self
             .deliveries
             .unwrap_or(before.saturating_add((!self.wants_only_ids).into()));
@@ -191,42 +191,43 @@ impl<'a> Claim<'a> {
 pub(crate) fn xclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let mut claim = Claim::new(items, args)?;
     let ids: Vec<EntryId> = args[5..].iter().map_while(|arg| id(arg).ok()).collect();
-    let (day_ms, mut idle_ms, mut rest) = (items.clock.day_ms() as i64, 0, &args[5 + ids.len()..]);
+    let (unix_ms, mut idle_ms, mut rest) =
+        (items.clock.unix_ms() as i64, 0, &args[5 + ids.len()..]);
     while let Some(option) = rest.split_off_first() {
         match (&*option.to_ascii_lowercase(), rest.len()) {
             (b"force", _) => claim.is_forced = true,
             (b"justid", _) => claim.wants_only_ids = true,
             (b"idle", 1..) => {
                 idle_ms = integer_or(
-                    value(&mut rest)?,
+                    next_value(&mut rest)?,
                     "ERR Invalid IDLE option argument for XCLAIM",
                 )?
             }
             (b"time", 1..) => {
-                idle_ms = day_ms.saturating_sub(integer_or(
-                    value(&mut rest)?,
+                idle_ms = unix_ms.saturating_sub(integer_or(
+                    next_value(&mut rest)?,
                     "ERR Invalid TIME option argument for XCLAIM",
                 )?)
             }
             (b"retrycount", 1..) => {
                 claim.deliveries = Some(integer_or(
-                    value(&mut rest)?,
+                    next_value(&mut rest)?,
                     "ERR Invalid RETRYCOUNT option argument for XCLAIM",
                 )?)
                 .filter(|it| *it >= 0)
             }
             (b"lastid", 1..) => {
-                claim.group.last_id = claim.group.last_id.max(id(value(&mut rest)?)?)
+                claim.group.last_id = claim.group.last_id.max(id(next_value(&mut rest)?)?)
             }
             _ => {
-                return Err(Error::quoting(
+                return Err(Error::from_template(
                     "ERR Unrecognized XCLAIM option '%'",
                     &[option],
                 ));
             }
         }
     }
-    if (0..=day_ms).contains(&idle_ms) {
+    if (0..=unix_ms).contains(&idle_ms) {
         claim.delivered_ms = claim.now_ms.saturating_sub(idle_ms as u64);
     }
     edit_groups(items, args[1], |stream| {
@@ -243,7 +244,7 @@ pub(crate) fn xautoclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
     let (mut count, mut wants_only_ids, mut rest) = (100, false, &args[6..]);
     while let Some(option) = rest.split_off_first() {
         match &*option.to_ascii_lowercase() {
-            b"count" => count = at_least(1, value(&mut rest)?, WRONG_COUNT)?,
+            b"count" => count = at_least(1, next_value(&mut rest)?, WRONG_COUNT)?,
             b"justid" => wants_only_ids = true,
             _ => return Err(Error::SYNTAX),
         }

@@ -2,7 +2,7 @@
 
 use super::{NO_KEY, bound, find_group, named_group, write_all, write_entry, write_id};
 use crate::redis::errors::Error;
-use crate::redis::keyspace::arguments::{integer, is, or_all};
+use crate::redis::keyspace::arguments::{integer, is, zero_as_unlimited};
 use crate::redis::keyspace::items::Items;
 use crate::redis::keyspace::limits::{Outcome, check_reply};
 use crate::redis::reply::Reply;
@@ -33,7 +33,7 @@ pub(crate) fn xpending(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     let ids = bound(start, false)?..=bound(end, true)?;
     let (stream, _) = find_group(items, args[1], args[2], "")?;
     let all = match consumer.first() {
-        Some(name) => stream.owned(args[2], name, ids),
+        Some(name) => stream.consumer_pending(args[2], name, ids),
         None => stream.pending(args[2], ids),
     };
     let idle = all
@@ -77,7 +77,9 @@ fn summary(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let counts = consumers.map(|it| {
         (
             &it.name,
-            stream.owned(&group.name, &it.name, EntryId::ALL).len(),
+            stream
+                .consumer_pending(&group.name, &it.name, EntryId::ALL)
+                .len(),
         )
     });
     let counts: Vec<_> = counts.filter(|(_, count)| *count > 0).collect();
@@ -89,21 +91,25 @@ fn summary(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
 }
 
 pub(crate) fn consumers(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let stream = items.find::<Stream>(args[2])?.ok_or(NO_KEY)?;
+    let stream = items.collection::<Stream>(args[2])?.ok_or(NO_KEY)?;
     write_all(
         stream.consumers(&named_group(stream, args)?.name),
         reply,
         |it, reply| {
             reply.map(3);
             field("name", reply).bulk(&it.name);
-            field("pending", reply).count(stream.owned(&it.group, &it.name, EntryId::ALL).len());
+            field("pending", reply).count(
+                stream
+                    .consumer_pending(&it.group, &it.name, EntryId::ALL)
+                    .len(),
+            );
             field("idle", reply).integer(idle_ms(items, it.seen_ms));
         },
     )
 }
 
 pub(crate) fn groups(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let stream = items.find::<Stream>(args[2])?.ok_or(NO_KEY)?;
+    let stream = items.collection::<Stream>(args[2])?.ok_or(NO_KEY)?;
     write_all(stream.groups(), reply, |group, reply| {
         reply.map(6);
         field("name", reply).bulk(&group.name);
@@ -125,28 +131,28 @@ fn write_progress(stream: &Stream, group: &Group, reply: &mut Reply) {
 }
 
 pub(crate) fn stream(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    const USUAL_COUNT: usize = 10;
-    let stream = items.find::<Stream>(args[2])?.ok_or(NO_KEY)?;
+    const DEFAULT_COUNT: usize = 10;
+    let stream = items.collection::<Stream>(args[2])?.ok_or(NO_KEY)?;
     let full_count = match args[3..] {
         [] => None,
-        [full] if is(full, "full") => Some(USUAL_COUNT),
+        [full] if is(full, "full") => Some(DEFAULT_COUNT),
         [full, word, count] if is(full, "full") && is(word, "count") => {
-            Some(usize::try_from(integer(count)?).map_or(USUAL_COUNT, or_all))
+            Some(usize::try_from(integer(count)?).map_or(DEFAULT_COUNT, zero_as_unlimited))
         }
         _ => return Err(Error::wrong_subcommand(args)),
     };
-    let (start, entries) = (reply.end(), &stream.entries);
+    let (start, entries) = (reply.position(), &stream.entries);
     reply.map(if full_count.is_some() { 9 } else { 10 });
     field("length", reply).count(entries.len());
     // There is no radix tree here, but clients expect these fields. The values approximate those of Redis.
     field("radix-tree-keys", reply).count(entries.len().div_ceil(100));
     field("radix-tree-nodes", reply).count(entries.len().div_ceil(100) + 1);
-    write_id(stream.past.last_id, field("last-generated-id", reply));
+    write_id(stream.metadata.last_id, field("last-generated-id", reply));
     write_id(
-        stream.past.max_deleted,
+        stream.metadata.max_deleted,
         field("max-deleted-entry-id", reply),
     );
-    field("entries-added", reply).integer(stream.past.added);
+    field("entries-added", reply).integer(stream.metadata.added);
     write_id(stream.first_id(), field("recorded-first-entry-id", reply));
     let Some(count) = full_count else {
         field("groups", reply).count(stream.groups().len());
@@ -182,11 +188,11 @@ fn write_group(
     count: usize,
     reply: &mut Reply,
 ) -> Outcome {
-    let day_ms = |ms| items.clock.since_1970(ms) as i64;
+    let to_unix_ms = |ms| items.clock.to_unix_ms(ms) as i64;
     let write_some = |all: crate::rope::Iter<Pending>, with_consumer, reply: &mut Reply| {
         field("pel-count", reply).count(all.len());
         write_all(all.take(count), field("pending", reply), |it, reply| {
-            write_pending(it, with_consumer, day_ms(it.delivered_ms), reply)
+            write_pending(it, with_consumer, to_unix_ms(it.delivered_ms), reply)
         })
     };
     reply.map(7);
@@ -197,9 +203,9 @@ fn write_group(
     stream.consumers(&group.name).try_for_each(|it| {
         reply.map(4);
         field("name", reply).bulk(&it.name);
-        field("seen-time", reply).integer(day_ms(it.seen_ms));
+        field("seen-time", reply).integer(to_unix_ms(it.seen_ms));
         write_some(
-            stream.owned(&it.group, &it.name, EntryId::ALL),
+            stream.consumer_pending(&it.group, &it.name, EntryId::ALL),
             false,
             reply,
         )

@@ -8,7 +8,7 @@
 //! | `groups` | changes consumer groups and their pending entries |
 //! | `info` | XINFO and XPENDING |
 
-use super::limits::{Outcome, each};
+use super::limits::{Outcome, write_each};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::items::Items;
 use crate::redis::reply::Reply;
@@ -73,10 +73,10 @@ fn find_group<'a>(
     context: &str,
 ) -> Result<(&'a Stream, &'a Group), Error> {
     let found = items
-        .find::<Stream>(key)?
+        .collection::<Stream>(key)?
         .and_then(|stream| Some((stream, stream.group(name)?)));
     found.ok_or_else(|| {
-        Error::quoting(
+        Error::from_template(
             &format!("NOGROUP No such key '%' or consumer group '%'{context}"),
             &[key, name],
         )
@@ -86,7 +86,7 @@ fn find_group<'a>(
 /// Looks up the consumer group named in a request of the form `command subcommand key group`.
 fn named_group<'a>(stream: &'a Stream, args: &[&[u8]]) -> Result<&'a Group, Error> {
     stream.group(args[3]).ok_or_else(|| {
-        Error::quoting(
+        Error::from_template(
             "NOGROUP No such consumer group '%' for key name '%'",
             &[args[3], args[2]],
         )
@@ -108,7 +108,7 @@ fn write_id(id: EntryId, reply: &mut Reply) {
 }
 
 fn write_entry(entry: &Entry, reply: &mut Reply) {
-    let words = entry.words();
+    let words = entry.fields_and_values();
     reply.array(2);
     write_id(entry.id, reply);
     reply.array(words.len());
@@ -122,5 +122,5 @@ fn write_all<T>(
     write: impl FnMut(T, &mut Reply),
 ) -> Outcome {
     reply.array(all.len());
-    each(all, reply, write)
+    write_each(all, reply, write)
 }

@@ -7,15 +7,17 @@ use crate::redis::reply::Reply;
 use std::time::Duration;
 
 use super::{edit_groups, find_group, id, write_all, write_entry, write_id};
-use crate::redis::keyspace::arguments::{integer, integer_or, is, or_all, require, value};
+use crate::redis::keyspace::arguments::{
+    integer, integer_or, is, next_value, require, zero_as_unlimited,
+};
 use crate::redis::keyspace::limits::{Outcome, check_length};
 use crate::redis::types::Stream;
 use crate::redis::types::stream::{EntryId, Group, Pending};
 
 /// The arguments of XREAD or XREADGROUP.
-pub(crate) struct Reading<'a> {
+pub(crate) struct XreadArgs<'a> {
     /// The names of the group and the consumer; `None` for XREAD.
-    pub reader: Option<(&'a [u8], &'a [u8])>,
+    pub group_and_consumer: Option<(&'a [u8], &'a [u8])>,
     count: usize,
     needs_acknowledgement: bool,
     /// The value of the option BLOCK.
@@ -24,29 +26,33 @@ pub(crate) struct Reading<'a> {
     ids: &'a [&'a [u8]],
 }
 
-impl<'a> Reading<'a> {
-    pub(crate) fn read(args: &'a [&'a [u8]]) -> Result<Reading<'a>, Error> {
+impl<'a> XreadArgs<'a> {
+    pub(crate) fn parse(args: &'a [&'a [u8]]) -> Result<XreadArgs<'a>, Error> {
         let has_group = is(args[0], "xreadgroup");
         let only_for_groups = |word: &str| {
             Error::new(format!(
                 "ERR The {word} option is only supported by XREADGROUP. You called XREAD instead."
             ))
         };
-        let (mut reader, mut count, mut needs_acknowledgement, mut timeout) =
+        let (mut group_and_consumer, mut count, mut needs_acknowledgement, mut timeout) =
             (None, usize::MAX, true, None);
         let mut rest = &args[1..];
         loop {
-            match &*value(&mut rest)?.to_ascii_lowercase() {
+            match &*next_value(&mut rest)?.to_ascii_lowercase() {
                 b"block" => {
                     let ms = integer_or(
-                        value(&mut rest)?,
+                        next_value(&mut rest)?,
                         "ERR timeout is not an integer or out of range",
                     )?;
                     require(ms >= 0, "ERR timeout is negative")?;
                     timeout = Some(Duration::from_millis(ms as u64));
                 }
-                b"count" => count = or_all(integer(value(&mut rest)?)?.max(0) as usize),
-                b"group" if has_group => reader = Some((value(&mut rest)?, value(&mut rest)?)),
+                b"count" => {
+                    count = zero_as_unlimited(integer(next_value(&mut rest)?)?.max(0) as usize)
+                }
+                b"group" if has_group => {
+                    group_and_consumer = Some((next_value(&mut rest)?, next_value(&mut rest)?))
+                }
                 b"group" if rest.len() >= 2 => return Err(only_for_groups("GROUP")),
                 b"noack" if has_group => needs_acknowledgement = false,
                 b"noack" => return Err(only_for_groups("NOACK")),
@@ -59,12 +65,12 @@ impl<'a> Reading<'a> {
             "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
         )?;
         require(
-            has_group == reader.is_some(),
+            has_group == group_and_consumer.is_some(),
             "ERR Missing GROUP option for XREADGROUP",
         )?;
         let (keys, ids) = rest.split_at(rest.len() / 2);
-        Ok(Reading {
-            reader,
+        Ok(XreadArgs {
+            group_and_consumer,
             count,
             needs_acknowledgement,
             timeout,
@@ -74,11 +80,11 @@ impl<'a> Reading<'a> {
     }
 
     /// For each stream, the entry ID after which reading starts. This resolves the special IDs `$` and `>`.
-    pub(crate) fn starts(&self, items: &Items) -> Result<Vec<EntryId>, Error> {
+    pub(crate) fn start_ids(&self, items: &Items) -> Result<Vec<EntryId>, Error> {
         let start = |(key, arg): (&&[u8], &&[u8])| {
-            let last_id = items.view::<Stream>(key)?.past.last_id;
+            let last_id = items.collection_or_empty::<Stream>(key)?.metadata.last_id;
             let group = self
-                .reader
+                .group_and_consumer
                 .map(|(name, _)| find_group(items, key, name, " in XREADGROUP with GROUP option"));
             match (*arg, group.transpose()?) {
                 (b"$", None) => Ok(last_id),
@@ -101,10 +107,10 @@ impl<'a> Reading<'a> {
     /// Returns an error if the request must now fail:
     /// - XREADGROUP: a stream or the group no longer exists.
     /// - XREAD: one key holds a stream, and another key has the wrong type.
-    pub(crate) fn supply(&self, items: &Items) -> Result<usize, Error> {
-        let Ok(starts) = self.starts(items) else {
-            let is_stream = |key: &&[u8]| matches!(items.find::<Stream>(key), Ok(Some(_)));
-            return match self.reader {
+    pub(crate) fn servable_clients(&self, items: &Items) -> Result<usize, Error> {
+        let Ok(starts) = self.start_ids(items) else {
+            let is_stream = |key: &&[u8]| matches!(items.collection::<Stream>(key), Ok(Some(_)));
+            return match self.group_and_consumer {
                 None if self.keys.iter().any(is_stream) => Err(Error::WRONG_TYPE),
                 None => Ok(0),
                 Some(_) if self.keys.iter().all(is_stream) => Err(Error::constant(
@@ -115,11 +121,11 @@ impl<'a> Reading<'a> {
         };
         let new = self.keys.iter().zip(starts).map(|(key, start)| {
             items
-                .view::<Stream>(key)
+                .collection_or_empty::<Stream>(key)
                 .map_or(0, |it| it.after(start).len())
         });
         match new.max().unwrap_or(0) {
-            1.. if self.reader.is_none() => Ok(usize::MAX),
+            1.. if self.group_and_consumer.is_none() => Ok(usize::MAX),
             new => Ok(new.div_ceil(self.count)),
         }
     }
@@ -132,28 +138,28 @@ fn write_streams(
     reply: &mut Reply,
     mut write: impl FnMut(usize, &mut Reply) -> Result<bool, Error>,
 ) -> Outcome {
-    let (start, weight, mut count) = (reply.end(), reply.weight(), 0);
+    let (start, weight, mut count) = (reply.position(), reply.approx_bytes(), 0);
     for (number, key) in keys.iter().enumerate() {
-        let before = reply.end();
-        reply.named(key);
+        let before = reply.position();
+        reply.entry_name(key);
         match write(number, reply)? {
             true => count += 1,
-            false => reply.take_back(before),
+            false => reply.truncate(before),
         }
-        check_length(reply.weight() - weight)?;
+        check_length(reply.approx_bytes() - weight)?;
     }
     reply.insert(start, |reply| match count {
         0 => reply.null_array(),
-        _ => reply.all_named(count),
+        _ => reply.named_entries(count),
     });
     Ok(())
 }
 
 pub(crate) fn xread(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let reading = Reading::read(args)?;
-    let starts = reading.starts(items)?;
+    let reading = XreadArgs::parse(args)?;
+    let starts = reading.start_ids(items)?;
     write_streams(reading.keys, reply, |number, reply| {
-        let stream = items.view::<Stream>(reading.keys[number])?;
+        let stream = items.collection_or_empty::<Stream>(reading.keys[number])?;
         let entries = stream.after(starts[number]).take(reading.count);
         write_all(entries.clone(), reply, write_entry)?;
         Ok(entries.len() > 0)
@@ -161,9 +167,9 @@ pub(crate) fn xread(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome
 }
 
 pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let reading = Reading::read(args)?;
-    let (starts, now_ms) = (reading.starts(items)?, items.clock.ms());
-    let (group, consumer) = reading.reader.ok_or(Error::SYNTAX)?;
+    let reading = XreadArgs::parse(args)?;
+    let (starts, now_ms) = (reading.start_ids(items)?, items.clock.ms());
+    let (group, consumer) = reading.group_and_consumer.ok_or(Error::SYNTAX)?;
     write_streams(reading.keys, reply, |number, reply| {
         let (key, wants_new) = (reading.keys[number], reading.ids[number] == b">");
         let (stream, group) = find_group(items, key, group, "")?;
@@ -175,7 +181,7 @@ pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
             return Ok(false);
         }
         edit_groups(items, key, |stream| {
-            let consumer = stream.see(&group, consumer, now_ms);
+            let consumer = stream.touch_consumer(&group, consumer, now_ms);
             let delivery = Pending {
                 group: group.name.clone(),
                 consumer,
@@ -197,7 +203,7 @@ fn deliver_new(
     stream: &mut Stream,
     mut group: Group,
     delivery: &Pending,
-    reading: &Reading,
+    reading: &XreadArgs,
     reply: &mut Reply,
 ) -> Outcome {
     let entries = stream.after(group.last_id).take(reading.count);
@@ -226,7 +232,7 @@ fn deliver_again(
     count: usize,
     reply: &mut Reply,
 ) -> Outcome {
-    let owned = stream.owned(
+    let owned = stream.consumer_pending(
         &delivery.group,
         &delivery.consumer,
         delivery.id..=EntryId::MAX,

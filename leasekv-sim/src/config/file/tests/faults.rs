@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::config::Latency;
-use crate::fault::{Planned, Sides, Who};
+use crate::fault::{PlannedFault, Sides, Who};
 
 const MS: fn(u64) -> Duration = Duration::from_millis;
 
-fn kind(event: Value) -> Planned {
+fn kind(event: Value) -> PlannedFault {
     let config = config(json!({ "events": [event] }));
     config.events[0].kind.clone()
 }
@@ -59,22 +59,25 @@ fn every_new_event_is_read() {
     let at_1 = |kind: &str| json!({"type": kind, "time": 1});
     assert_eq!(
         kind(at_1("isolate_leader")),
-        Planned::Split(Sides::LeaderAlone)
+        PlannedFault::Split(Sides::LeaderAlone)
     );
-    assert_eq!(kind(at_1("resume")), Planned::Resume { replica: Who::All });
+    assert_eq!(
+        kind(at_1("resume")),
+        PlannedFault::Resume { replica: Who::All }
+    );
     assert_eq!(
         kind(json!({"type": "resume", "time": 1, "replica": "0004"})),
-        Planned::Resume {
+        PlannedFault::Resume {
             replica: Who::Replica(4)
         }
     );
     assert_eq!(
         kind(json!({"type": "split", "time": 1, "sides": [["0000", "0001"], ["0002"]]})),
-        Planned::Split(Sides::Listed(vec![vec![0, 1], vec![2]]))
+        PlannedFault::Split(Sides::Listed(vec![vec![0, 1], vec![2]]))
     );
     assert_eq!(
         kind(json!({"type": "cut", "time": 1, "from": "leader", "to": "0002"})),
-        Planned::Cut {
+        PlannedFault::Cut {
             cut: (Who::Leader, Who::Replica(2))
         }
     );
@@ -85,9 +88,9 @@ fn every_new_event_is_read() {
     let read: Vec<_> = pauses
         .events
         .into_iter()
-        .map(|it| (it.kind, it.lasts))
+        .map(|it| (it.kind, it.duration))
         .collect();
-    let pause = |replica| Planned::Pause { replica };
+    let pause = |replica| PlannedFault::Pause { replica };
     assert_eq!(
         read,
         [

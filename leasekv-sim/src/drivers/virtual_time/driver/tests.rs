@@ -14,11 +14,11 @@ fn config(changes: Value) -> Arc<Config> {
 #[test]
 fn clocks_run_at_different_rates_within_what_the_config_says() {
     let rates = |changes| -> Vec<u64> {
-        let order = Order {
+        let order = RunSpec {
             keep_history: false,
-            ..Order::new(config(changes), 1)
+            ..RunSpec::new(config(changes), 1)
         };
-        let cores = Driver::new(&order).cores;
+        let cores = Driver::new(&order).nodes;
         cores.iter().map(|core| core.clock.rate_ppb).collect()
     };
     assert_eq!(rates(json!({})), [TRUE_RATE_PPB; 5]);
@@ -31,18 +31,18 @@ fn clocks_run_at_different_rates_within_what_the_config_says() {
 
 #[test]
 fn what_is_delayed_is_overtaken_and_what_is_not_keeps_its_order() {
-    let order = Order {
+    let order = RunSpec {
         keep_history: false,
-        ..Order::new(config(json!({})), 1)
+        ..RunSpec::new(config(json!({})), 1)
     };
     let mut driver = Driver::new(&order);
     for (number, after_ms) in [(0, 5), (1, 0), (2, 0), (3, 2), (4, 0)] {
-        let parcel = Parcel(0, CoreInput::Request(get(number)), 0);
+        let parcel = Delivery(0, CoreInput::Request(get(number)), 0);
         driver.post(parcel, Duration::from_millis(after_ms));
     }
     let mut arrived = Vec::new();
     while let Some(parcel) = driver.queue.pop() {
-        if let Parcel(_, CoreInput::Request(request), _) = parcel {
+        if let Delivery(_, CoreInput::Request(request), _) = parcel {
             arrived.push(request.mid);
         }
     }
@@ -51,26 +51,26 @@ fn what_is_delayed_is_overtaken_and_what_is_not_keeps_its_order() {
 
 #[test]
 fn for_a_paused_replica_300_datagrams_wait_and_the_rest_is_lost() {
-    let order = Order {
+    let order = RunSpec {
         keep_history: false,
-        ..Order::new(config(json!({})), 1)
+        ..RunSpec::new(config(json!({})), 1)
     };
     let mut driver = Driver::new(&order);
-    driver.cores[0].paused = Some(VecDeque::new());
+    driver.nodes[0].paused = Some(VecDeque::new());
     for number in 0..400 {
-        let parcel = Parcel(0, CoreInput::Request(get(number)), 0);
+        let parcel = Delivery(0, CoreInput::Request(get(number)), 0);
         driver.queue.push(Duration::ZERO, parcel);
-        driver.arrive();
+        driver.deliver_next();
     }
     assert_eq!(driver.steps, 0);
     assert_eq!(
-        driver.cores[0].paused.as_ref().map(VecDeque::len),
+        driver.nodes[0].paused.as_ref().map(VecDeque::len),
         Some(300)
     );
     driver.now = Duration::from_millis(1);
     driver.resume(0);
     assert_eq!(driver.steps, 1, "all at once");
-    let waiting = driver.cores[0].replica.view().service().waiting();
+    let waiting = driver.nodes[0].replica.view().service().waiting_count();
     assert_eq!(waiting, 300, "held for want of a leader");
 }
 

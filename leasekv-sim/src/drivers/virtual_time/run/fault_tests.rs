@@ -16,7 +16,7 @@ use leasekv::replica::Options;
 const SEEDS: u64 = 20;
 /// The configs in `configs/extra` in which all invariants must hold. Only `beyond-bound` is left out, because its clock
 /// drift is deliberately too high.
-const HONEST: [&str; 19] = [
+const SAFE_CONFIGS: [&str; 19] = [
     "latency",
     "reorder-duplicate",
     "one-way",
@@ -62,19 +62,19 @@ fn short(changes: Value) -> Arc<Config> {
 }
 
 fn play(config: &Arc<Config>, seed: u64) -> Run {
-    run(&Order::new(Arc::clone(config), seed))
+    run(&RunSpec::new(Arc::clone(config), seed))
 }
 
-fn trace(config: &Arc<Config>, seed: u64) -> String {
-    let order = Order {
-        keep_trace: true,
+fn transcript(config: &Arc<Config>, seed: u64) -> String {
+    let order = RunSpec {
+        keep_transcript: true,
         keep_history: false,
-        ..Order::new(Arc::clone(config), seed)
+        ..RunSpec::new(Arc::clone(config), seed)
     };
-    run(&order).trace.expect("it was asked for")
+    run(&order).transcript.expect("it was asked for")
 }
 
-/// Returns the lines of `trace` from second `from` to second `to`, with the timestamps stripped.
+/// Returns the lines of `transcript` from second `from` to second `to`, with the timestamps stripped.
 fn between(trace: &str, from: f64, to: f64) -> Vec<&str> {
     let lines = trace.lines().filter_map(|line| line.split_once(' '));
     lines
@@ -83,7 +83,7 @@ fn between(trace: &str, from: f64, to: f64) -> Vec<&str> {
         .collect()
 }
 
-/// Finds the first line of `trace` that contains `beginning`. Returns the line's last word, a replica ID.
+/// Finds the first line of `transcript` that contains `beginning`. Returns the line's last word, a replica ID.
 fn noted<'t>(trace: &'t str, beginning: &str) -> &'t str {
     let line = trace.lines().find(|line| line.contains(beginning));
     line.and_then(|line| line.split_whitespace().last())
@@ -160,7 +160,7 @@ fn broken(run: &Run) -> Option<String> {
 
 #[test]
 fn the_extra_configs_run_without_a_broken_promise() {
-    for name in HONEST {
+    for name in SAFE_CONFIGS {
         let config = extra(name);
         assert!(config.purpose.is_some(), "{name}");
         for seed in 0..SEEDS {
@@ -196,7 +196,7 @@ fn the_simulators_bound_for_clocks_is_the_replicas() {
 fn with_duplicate_1_every_message_arrives_twice() {
     let config = short(json!({"duplicate": 1}));
     let sent = play(&config, 1).report.counters.total_msgs as usize;
-    let trace = trace(&config, 1);
+    let trace = transcript(&config, 1);
     let between_replicas = |line: &&str| {
         let arrow = line.split_once(" -> ");
         arrow.is_some_and(|(from, _)| from.ends_with(|last: char| ('0'..='4').contains(&last)))
@@ -224,7 +224,7 @@ fn latency_is_in_every_put() {
 fn a_paused_leader_is_replaced_and_follows_when_it_goes_on() {
     let pause = json!([{"type": "pause", "time": 5, "replica": "leader", "duration": 6}]);
     let config = short(json!({ "events": pause }));
-    let trace = trace(&config, 1);
+    let trace = transcript(&config, 1);
     let paused = noted(&trace, "pauses replica");
     let acts = |line: &&&str| {
         line.starts_with(&format!("{paused} timer")) || line.contains(&format!("-> {paused} "))
@@ -247,7 +247,7 @@ fn a_paused_leader_is_replaced_and_follows_when_it_goes_on() {
 fn a_leader_that_is_cut_off_alone_is_replaced() {
     let isolate = json!([{"type": "isolate_leader", "time": 5}, {"type": "part_end", "time": 15}]);
     let config = short(json!({ "events": isolate }));
-    let trace = trace(&config, 1);
+    let trace = transcript(&config, 1);
     let alone = noted(&trace, "isolates the leader");
     let heard = format!("-> {alone} ");
     let by_replicas = |line: &&&str| line.starts_with("000") && line.contains(&heard);
@@ -269,7 +269,7 @@ fn a_one_way_cut_lets_the_other_way_through() {
     let config = short(json!({ "events": cut }));
     let mut back = 0;
     for seed in 0..10 {
-        let trace = trace(&config, seed);
+        let trace = transcript(&config, seed);
         let lines = between(&trace, 2.001, 24.0);
         assert!(!lines.iter().any(|line| line.starts_with("0000 -> 0001 ")));
         let there = lines

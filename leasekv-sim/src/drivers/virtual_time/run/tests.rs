@@ -21,9 +21,9 @@ fn course(name: &str) -> Arc<Config> {
 }
 
 fn run_traced(name: &str, seed: u64) -> Run {
-    run(&Order {
-        keep_trace: true,
-        ..Order::new(course(name), seed)
+    run(&RunSpec {
+        keep_transcript: true,
+        ..RunSpec::new(course(name), seed)
     })
 }
 
@@ -39,15 +39,15 @@ fn the_seventeen_run_without_a_broken_promise() {
 #[test]
 fn a_seed_replays_a_run_byte_for_byte() {
     let (first, second) = (run_traced("advanced-4", 7), run_traced("advanced-4", 7));
-    assert_eq!(first.trace, second.trace);
+    assert_eq!(first.transcript, second.transcript);
     assert_eq!(first.report.history, second.report.history);
-    assert_ne!(first.trace, run_traced("advanced-4", 8).trace);
+    assert_ne!(first.transcript, run_traced("advanced-4", 8).transcript);
 }
 
 /// A test case that injects a bug, and tries seeds until a run exposes it.
 struct Search {
     name: &'static str,
-    make: fn(&mut Order),
+    make: fn(&mut RunSpec),
     config: &'static str,
     /// The replica options that help to expose this bug. They are added to [`PINNED`].
     options: &'static str,
@@ -55,7 +55,7 @@ struct Search {
 
 /// The number of seeds to try before giving up on finding an injected bug. Each bug shows in at least one run in five,
 /// so this is plenty.
-const MOST_SEEDS: u64 = 100;
+const MAX_SEEDS: u64 = 100;
 
 /// The replica options for all runs with an injected bug. They are set explicitly, so that changing a default cannot
 /// make these tests miss a bug.
@@ -142,17 +142,17 @@ const SEARCHES: [Search; 29] = [
 ];
 
 impl Search {
-    /// Runs the simulation with `seed`, and describes its first violation, if any. `is_made` turns the injected bug on.
-    fn violation(&self, seed: u64, is_made: bool) -> Option<String> {
+    /// Runs the simulation with `seed`, and describes its first violation, if any. `inject` turns the injected bug on.
+    fn violation(&self, seed: u64, inject: bool) -> Option<String> {
         let options = Options::from_text(&format!("{PINNED},{}", self.options));
-        let mut order = Order {
+        let mut order = RunSpec {
             options: options.expect("well-formed"),
-            ..Order::new(course(self.config), seed)
+            ..RunSpec::new(course(self.config), seed)
         };
-        if is_made {
+        if inject {
             (self.make)(&mut order);
         }
-        let run = run_whatever_happens(&order);
+        let run = run_catching_panics(&order);
         Sample::of(&run.report, run.violation.as_ref()).violation
     }
 }
@@ -162,7 +162,7 @@ fn every_built_in_mistake_is_found_and_the_honest_build_survives_the_same_runs()
     let mut missed = Vec::new();
     for search in &SEARCHES {
         let (name, config) = (search.name, search.config);
-        let mut seeds = 0..MOST_SEEDS;
+        let mut seeds = 0..MAX_SEEDS;
         let found = seeds.find_map(|seed| Some((seed, search.violation(seed, true)?)));
         match found {
             Some((seed, what)) => println!("{name}: {config} seed {seed}: {what}"),
@@ -179,9 +179,9 @@ fn every_built_in_mistake_is_found_and_the_honest_build_survives_the_same_runs()
 #[test]
 fn snapshots_are_taken_and_installed_all_the_time_and_no_promise_is_broken() {
     let snapshots = |name: &str, text: &str| {
-        let run = run(&Order {
+        let run = run(&RunSpec {
             options: Options::from_text(text).expect("well-formed"),
-            ..Order::new(course(name), 1)
+            ..RunSpec::new(course(name), 1)
         });
         assert_eq!(run.violation, None, "{name} with {text}");
         assert_eq!(run.report.counters.incorrect, 0, "{name} with {text}");
@@ -222,14 +222,14 @@ fn a_recording_changes_nothing_and_agrees_with_the_counters() {
     let chaos = |keep_recording| {
         let file = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
             .join("configs/extra/chaos.json");
-        run(&Order {
-            keep_trace: true,
+        run(&RunSpec {
+            keep_transcript: true,
             keep_recording,
-            ..Order::new(Arc::new(Config::load(&file).expect("a config")), 3)
+            ..RunSpec::new(Arc::new(Config::load(&file).expect("a config")), 3)
         })
     };
     let (plain, recorded) = (chaos(false), chaos(true));
-    assert_eq!(plain.trace, recorded.trace);
+    assert_eq!(plain.transcript, recorded.transcript);
     assert!(plain.recording.is_none());
     let counters = &recorded.report.counters;
     let Some(Recording {
@@ -278,21 +278,21 @@ fn a_recording_changes_nothing_and_agrees_with_the_counters() {
 fn a_core_that_stops_leaves_its_recording() {
     let config = course("advanced-4");
     let stopped = (0..20).find_map(|seed| {
-        let order = Order {
+        let order = RunSpec {
             keep_recording: true,
-            ..Order::new(Arc::clone(&config), seed)
+            ..RunSpec::new(Arc::clone(&config), seed)
         };
         let mut order = order;
         order.options.consensus.limits.max_append_entries = 1;
         // A deliberate bug, which trips an assertion in the replica with some seeds.
         order.options.consensus.mistake = Some(Mistake::CommitOlderTerms);
-        let run = run_whatever_happens(&order);
+        let run = run_catching_panics(&order);
         let is_stop = run.violation.as_ref()?.promise == "a core stopped";
         is_stop.then_some(run)
     });
     let run = stopped.expect("the core asserts what a lease rests on");
     let violation = run.violation.expect("a violation");
-    assert!(violation.time > Duration::ZERO && !violation.what.is_empty());
+    assert!(violation.time > Duration::ZERO && !violation.description.is_empty());
     assert!(!run.report.complete);
     let recording = run.recording.expect("a recording");
     assert!(recording.messages.len() > 10 && !recording.states.is_empty());
@@ -300,7 +300,7 @@ fn a_core_that_stops_leaves_its_recording() {
 
 #[test]
 fn a_run_is_aborted_at_the_limit_of_steps() {
-    let mut driver = Driver::new(&Order::new(course("simple-1"), 1));
+    let mut driver = Driver::new(&RunSpec::new(course("simple-1"), 1));
     driver.steps = crate::drivers::virtual_time::driver::MAX_STEPS - 10;
     driver.play();
     let run = finish(driver, None);

@@ -19,7 +19,7 @@ fn gets_and_puts_choose_evenly_among_the_keys_that_all_share() {
     let mut asked: HashMap<(&str, String), HashSet<Id>> = HashMap::new();
     let mut counts: HashMap<(&str, String), usize> = HashMap::new();
     for _ in 0..4000 {
-        let made = bench.make().request;
+        let made = bench.make_request().request;
         let what = (made.op.name(), made.key.to_string());
         asked.entry(what.clone()).or_default().insert(made.client);
         *counts.entry(what).or_default() += 1;
@@ -29,7 +29,10 @@ fn gets_and_puts_choose_evenly_among_the_keys_that_all_share() {
     let even = |count: &usize| (400..600).contains(count);
     assert!(counts.values().all(even), "{counts:?}");
     assert_eq!(bench.counters.failed_to_generate_get, 0);
-    assert!(!bench.clients.have_stored(), "nothing was acknowledged");
+    assert!(
+        !bench.clients.any_put_acknowledged(),
+        "nothing was acknowledged"
+    );
 }
 
 #[test]
@@ -38,7 +41,7 @@ fn no_value_is_put_twice_and_each_names_its_client_and_request() {
     let mut values = HashSet::new();
     let mut clients = HashSet::new();
     for number in 0..1000 {
-        let made = bench.make().request;
+        let made = bench.make_request().request;
         clients.insert(made.client);
         if let Some(value) = &made.value {
             assert_eq!(**value, format!("{}-{number}", made.client));
@@ -52,20 +55,20 @@ fn no_value_is_put_twice_and_each_names_its_client_and_request() {
 fn a_get_may_give_anothers_value_but_must_give_one() {
     let mut bench = bench(8, 1);
     for _ in 0..50 {
-        let made = bench.make().request;
+        let made = bench.make_request().request;
         let client = usize::from(made.client.0) - 21;
         if made.op == Op::Get && client < 8 {
-            let done = bench.hear(&made, AnswerKind::Ok, Some("0016-4711"));
+            let done = bench.receive(&made, AnswerKind::Ok, Some("0016-4711"));
             assert_eq!(done, Reaction::Completed(Op::Get));
         }
     }
     let get = loop {
-        let made = bench.make().request;
+        let made = bench.make_request().request;
         if made.op == Op::Get {
             break made;
         }
     };
-    let without = bench.hear(&get, AnswerKind::Ok, None);
+    let without = bench.receive(&get, AnswerKind::Ok, None);
     assert!(matches!(without, Reaction::Wrong(..)), "{without:?}");
 }
 

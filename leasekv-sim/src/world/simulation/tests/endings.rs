@@ -21,7 +21,11 @@ fn a_replica_that_dies_on_its_own_fails_the_run_and_is_dead() {
     stage.elect(Id(2));
     stage.input(Input::Died(2, "exit status 1".to_owned()));
     assert!(!stage.simulation.is_finished());
-    assert!(requests(&stage.until(7.0)).iter().all(|(to, _)| *to != 2));
+    assert!(
+        requests(&stage.advance_to(7.0))
+            .iter()
+            .all(|(to, _)| *to != 2)
+    );
     let report = stage.report();
     assert!(report.complete && !report.passed());
     assert_eq!(
@@ -46,14 +50,14 @@ fn a_replica_that_dies_before_its_hello_ends_the_run() {
 fn a_death_counts_even_if_it_is_learnt_after_a_kill_or_after_the_end() {
     let mut stage = stage(events(&[("kill_leader", 0.0)])).ready();
     stage.elect(Id(2));
-    assert_eq!(kills(&stage.until(1.0)), [2]);
+    assert_eq!(kills(&stage.advance_to(1.0)), [2]);
     stage.input(Input::Died(2, "exit status 1".to_owned()));
-    stage.until(7.0);
+    stage.advance_to(7.0);
     assert!(stage.simulation.is_finished());
     stage.input(Input::Died(3, "exit status 2".to_owned()));
-    stage.input(Input::LastWords(3, vec!["oh".to_owned(), "no".to_owned()]));
-    stage.input(Input::LastWords(2, Vec::new()));
-    stage.input(Input::LastWords(4, vec!["it lives".to_owned()]));
+    stage.input(Input::StderrTail(3, vec!["oh".to_owned(), "no".to_owned()]));
+    stage.input(Input::StderrTail(2, Vec::new()));
+    stage.input(Input::StderrTail(4, vec!["it lives".to_owned()]));
     let report = stage.report();
     assert_eq!(
         report.evidence.deaths,
@@ -64,7 +68,7 @@ fn a_death_counts_even_if_it_is_learnt_after_a_kill_or_after_the_end() {
     );
     let words = |replica: usize| {
         let death = report.observed.replicas[replica].death.as_ref();
-        death.map(|death| death.last_words.clone())
+        death.map(|death| death.stderr_tail.clone())
     };
     assert_eq!(words(2), Some(Vec::new()));
     assert_eq!(words(3), Some(vec!["oh".to_owned(), "no".to_owned()]));
@@ -74,12 +78,12 @@ fn a_death_counts_even_if_it_is_learnt_after_a_kill_or_after_the_end() {
 #[test]
 fn time_never_runs_backwards_and_the_run_ends_with_its_end_wait() {
     let mut stage = stage(json!({})).ready();
-    stage.until(3.0);
-    stage.until(2.0);
+    stage.advance_to(3.0);
+    stage.advance_to(2.0);
     assert_eq!(stage.simulation.status().elapsed, Duration::from_secs(3));
-    stage.until(6.999);
+    stage.advance_to(6.999);
     assert!(!stage.simulation.is_finished());
-    stage.until(7.0);
+    stage.advance_to(7.0);
     assert!(stage.simulation.is_finished());
     let report = stage.report();
     assert_eq!(report.evidence.unanswered_put, 10);
@@ -91,7 +95,7 @@ fn time_never_runs_backwards_and_the_run_ends_with_its_end_wait() {
 #[test]
 fn a_request_storm_ends_the_run_early() {
     let mut stage = stage(json!({})).ready();
-    let (mut to, mut request) = requests(&stage.until(1.0)).remove(0);
+    let (mut to, mut request) = requests(&stage.advance_to(1.0)).remove(0);
     let mut answers = 0;
     while !stage.simulation.is_finished() {
         answers += 1;

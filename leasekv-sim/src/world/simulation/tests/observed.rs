@@ -4,8 +4,8 @@ use super::*;
 use crate::record::observed::{Phase, Unanswered};
 
 /// Advances the simulation to the time `seconds`, and returns the client requests sent meanwhile.
-fn asked(stage: &mut Stage, seconds: f64) -> Vec<ClientRequest> {
-    let asked = requests(&stage.until(seconds)).into_iter();
+fn requests_until(stage: &mut Stage, seconds: f64) -> Vec<ClientRequest> {
+    let asked = requests(&stage.advance_to(seconds)).into_iter();
     asked.map(|(_, request)| request).collect()
 }
 
@@ -13,7 +13,7 @@ fn asked(stage: &mut Stage, seconds: f64) -> Vec<ClientRequest> {
 fn duplicate_and_missing_answers_are_recorded() {
     let mut stage = stage(json!({})).ready();
     stage.elect(Id(0));
-    let first = asked(&mut stage, 1.0).remove(0);
+    let first = requests_until(&mut stage, 1.0).remove(0);
     stage.now = Duration::from_millis(1_010);
     stage.answer(2, &first, AnswerKind::Ok);
     stage.now = Duration::from_millis(1_030);
@@ -33,7 +33,7 @@ fn duplicate_and_missing_answers_are_recorded() {
 fn an_attempt_without_an_answer_was_last_seen_where_it_was_handed_to() {
     let mut stage = stage(json!({})).ready();
     stage.elect(Id(0));
-    asked(&mut stage, 1.5);
+    requests_until(&mut stage, 1.5);
     let seen = stage.report().observed;
     let at: Vec<_> = seen
         .unanswered
@@ -50,7 +50,7 @@ fn a_put_is_acknowledged_early_if_less_than_a_quorum_can_have_confirmed_it() {
     for (confirmed, early) in [(0, true), (1, true), (2, false)] {
         let mut stage = stage(json!({})).ready();
         stage.elect(Id(1));
-        let (to, put) = requests(&stage.until(2.0)).remove(0);
+        let (to, put) = requests(&stage.advance_to(2.0)).remove(0);
         for distance in 1..=confirmed {
             let follower = (to + distance) % 5;
             stage.send(to, Id(1), Body::Unicast(follower, 7));
@@ -59,9 +59,13 @@ fn a_put_is_acknowledged_early_if_less_than_a_quorum_can_have_confirmed_it() {
         // A follower that receives the put but never replies must not count towards the quorum.
         stage.send(to, Id(1), Body::Unicast((to + 4) % 5, 7));
         stage.answer(to, &put, AnswerKind::Ok);
-        let seen = stage.report().observed.early;
+        let seen = stage.report().observed.early_answers;
         assert_eq!(seen.count, u64::from(early), "{seen:?}");
-        assert!(seen.first.iter().all(|it| it.had.len() == confirmed + 1));
+        assert!(
+            seen.examples
+                .iter()
+                .all(|it| it.holders.len() == confirmed + 1)
+        );
     }
 }
 
@@ -72,13 +76,13 @@ fn messages_are_counted_in_the_phase_in_which_they_are_sent() {
         {"type": "kill_leader", "time": 2.9}]});
     let mut stage = stage(kill).ready();
     stage.elect(Id(0));
-    stage.until(0.5);
+    stage.advance_to(0.5);
     stage.send(0, Id(0), Body::Broadcast(1));
-    stage.until(1.01);
+    stage.advance_to(1.01);
     stage.send(0, Id(0), Body::Unicast(1, 1));
-    stage.until(3.76);
+    stage.advance_to(3.76);
     stage.send(0, Id(0), Body::Broadcast(1));
-    stage.until(3.95);
+    stage.advance_to(3.95);
     stage.send(1, Id(0), Body::Unicast(2, 1));
     let seen = stage.report().observed;
     assert_eq!(seen.types.len(), 1);
@@ -93,7 +97,7 @@ fn messages_are_counted_in_the_phase_in_which_they_are_sent() {
 #[test]
 fn a_leader_is_followed_without_a_fault_or_with_one() {
     let speak = |stage: &mut Stage, replica: usize, seconds: f64| {
-        stage.until(seconds);
+        stage.advance_to(seconds);
         let own = stage.simulation.roster.replica(replica);
         stage.send(replica, own, Body::Unicast((replica + 1) % 5, 1));
     };
@@ -105,8 +109,8 @@ fn a_leader_is_followed_without_a_fault_or_with_one() {
     // Replica 0 claims to lead, then replica 1, then replica 0 again. This must count as two leader changes. It must
     // not count as two simultaneous leaders, because the two claims of replica 0 are too far apart.
     assert_eq!(seen.deposed.count, 2);
-    assert_eq!(seen.deposed.first[1].silence, Duration::from_millis(100));
-    let deposed = &seen.deposed.first[0];
+    assert_eq!(seen.deposed.examples[1].silence, Duration::from_millis(100));
+    let deposed = &seen.deposed.examples[0];
     assert_eq!((deposed.from, deposed.to), (Id(0), Id(1)));
     assert_eq!(deposed.silence, Duration::from_millis(1_500));
     assert_eq!(seen.two_leaders.count, 0, "the first had long been silent");
@@ -129,20 +133,20 @@ fn redirects_are_counted_by_request_and_those_to_the_dead_apart() {
     let kill = json!({"events": [{"type": "kill_leader", "time": 0.25}]});
     let mut stage = stage(kill).ready();
     stage.elect(Id(0));
-    let mut all = requests(&stage.until(1.0));
-    stage.until(1.25);
-    stage.simulation.believe_in(Id(0));
+    let mut all = requests(&stage.advance_to(1.0));
+    stage.advance_to(1.25);
+    stage.simulation.set_leader(Id(0));
     let (_, mut request) = all.remove(0);
     for turn in 0..4 {
         stage.now = Duration::from_secs_f64(2.0 + 0.2 * f64::from(turn));
         let again = requests(&stage.answer(1, &request, AnswerKind::Redirect));
         request = again.into_iter().next().expect("it asks again").1;
-        stage.simulation.believe_in(Id(0));
+        stage.simulation.set_leader(Id(0));
     }
     let seen = stage.report().observed;
     let redirects = &seen.redirects[&(Id(1), Id(0))];
-    assert_eq!((redirects.count, redirects.to_the_dead), (4, 2));
+    assert_eq!((redirects.count, redirects.to_dead), (4, 2));
     let most = seen.most_redirected.expect("a request");
-    assert_eq!((most.request, most.times), (0, 4));
+    assert_eq!((most.request, most.count), (0, 4));
     assert_eq!(most.hops, [(Id(1), Id(0)); 4]);
 }

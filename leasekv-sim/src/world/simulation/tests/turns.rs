@@ -35,21 +35,21 @@ fn nothing_is_fired_before_a_datagram_comes_or_a_tenth_of_a_second_has_passed() 
     let mut stage = in_turns(json!({}));
     let deadline = |stage: &Stage| stage.simulation.next_deadline().as_secs_f64();
     assert_eq!(deadline(&stage), 0.1);
-    assert_eq!(count(&stage.until(0.98)), 0, "long waits in vain");
+    assert_eq!(count(&stage.advance_to(0.98)), 0, "long waits in vain");
     assert_eq!(deadline(&stage), 1.08);
     assert_eq!(
-        count(&stage.until(1.05)),
+        count(&stage.advance_to(1.05)),
         0,
         "it is past, but the wait is not over"
     );
     assert_eq!(deadline(&stage), 1.08);
-    assert_eq!(count(&stage.until(1.08)), 1);
+    assert_eq!(count(&stage.advance_to(1.08)), 1);
     assert_eq!(count(&stage.turn(1.09)), 0, "a turn, but nothing is past");
     assert_eq!(deadline(&stage), 1.19);
-    assert_eq!(count(&stage.until(1.19)), 1);
+    assert_eq!(count(&stage.advance_to(1.19)), 1);
     assert_eq!(count(&stage.turn(1.2001)), 1, "a datagram ends the wait");
     // The main loop wakes up late, so it sends three overdue requests at once.
-    assert_eq!(count(&stage.until(1.55)), 3);
+    assert_eq!(count(&stage.advance_to(1.55)), 3);
     let bursts = &stage.simulation.output.counters.bursts;
     assert_eq!(*bursts, [(1, 3), (3, 1)].into());
 }
@@ -58,9 +58,9 @@ fn nothing_is_fired_before_a_datagram_comes_or_a_tenth_of_a_second_has_passed() 
 fn a_burst_is_fired_with_nothing_in_between_and_each_at_its_own_time() {
     let mut stage = in_turns(json!({}));
     stage.now = Duration::from_secs_f64(1.25);
-    for place in 0..3 {
+    for position in 0..3 {
         stage.now += Duration::from_micros(10);
-        assert!(stage.simulation.fire(stage.now), "{place}");
+        assert!(stage.simulation.fire(stage.now), "{position}");
         assert_eq!(count(&stage.actions()), 1);
     }
     assert!(!stage.simulation.fire(stage.now), "the turn is over");
@@ -180,7 +180,7 @@ fn a_replica_that_is_sent_a_message_before_its_hello_is_taken_for_dead_but_goes_
         [1],
         "it is heard"
     );
-    let actions = stage.until(6.0);
+    let actions = stage.advance_to(6.0);
     assert!(
         kills(&actions)
             .iter()
@@ -203,7 +203,7 @@ fn a_lost_or_cut_message_makes_nobody_dead() {
 #[test]
 fn a_replica_that_is_asked_before_its_hello_is_taken_for_dead_and_the_request_stays_unanswered() {
     let mut stage = stage(json!({"requests": 5}));
-    let asked = requests(&stage.until(6.0));
+    let asked = requests(&stage.advance_to(6.0));
     assert_eq!(asked, []);
     let report = stage.report();
     assert_eq!(report.evidence.deaths.len(), 5);
@@ -221,7 +221,7 @@ fn a_leader_that_is_taken_for_dead_can_be_killed_and_counts_as_died_all_the_same
     }
     stage.send(0, Id(3), Body::Unicast(3, 0));
     stage.send(3, Id::UNKNOWN, Body::Hello);
-    assert_eq!(kills(&stage.until(1.0)), [3]);
+    assert_eq!(kills(&stage.advance_to(1.0)), [3]);
     assert_eq!(stage.report().evidence.deaths.len(), 1);
 }
 
@@ -229,7 +229,7 @@ fn a_leader_that_is_taken_for_dead_can_be_killed_and_counts_as_died_all_the_same
 fn a_replica_that_sends_what_is_no_text_is_closed_and_counts_as_died() {
     let mut stage = stage(json!({})).ready();
     stage.elect(Id(2));
-    let (_, put) = requests(&stage.until(1.0)).remove(0);
+    let (_, put) = requests(&stage.advance_to(1.0)).remove(0);
     let actions = stage.input(Input::Unreadable(2, "empty".to_owned()));
     assert_eq!(kills(&actions), [2]);
     assert_eq!(
@@ -261,13 +261,13 @@ fn a_replica_that_sends_what_is_no_text_is_closed_and_counts_as_died() {
 #[test]
 fn of_a_message_that_goes_nowhere_the_leader_is_noted_all_the_same() {
     let mut stage = stage(json!({})).ready();
-    stage.send(1, Id(4), Body::Wrong("unknown destination".to_owned()));
+    stage.send(1, Id(4), Body::Invalid("unknown destination".to_owned()));
     assert_eq!(stage.simulation.leader, Id(4));
     assert_eq!(stage.simulation.output.counters.incorrect, 1);
     assert_eq!(stage.counted().0, 0);
     stage.send(
         1,
-        crate::protocol::roster::Roster::STRANGER,
+        crate::protocol::roster::Roster::UNASSIGNED_ID,
         Body::Unicast(0, 0),
     );
     let known = stage
@@ -284,7 +284,7 @@ fn of_a_message_that_goes_nowhere_the_leader_is_noted_all_the_same() {
 #[test]
 fn the_checks_of_an_answer_come_in_the_contracts_order_after_its_leader_is_noted() {
     let mut stage = stage(json!({})).ready();
-    let (to, put) = requests(&stage.until(1.0)).remove(0);
+    let (to, put) = requests(&stage.advance_to(1.0)).remove(0);
     stage.answer(to, &put, AnswerKind::Ok);
     let hear = |stage: &mut Stage, leader: u16, mid: &str| {
         let answer = Answer {
@@ -312,7 +312,7 @@ fn the_checks_of_an_answer_come_in_the_contracts_order_after_its_leader_is_noted
     let completed = put.mid.as_str();
     assert_eq!(hear(&mut stage, 3, completed), (1, 0, 0, 1));
     assert_eq!(hear(&mut stage, 0xFFFF, "0123456789abcdef"), (1, 1, 0, 1));
-    stage.send(to, Id(2), Body::Wrong("no `MID`".to_owned()));
+    stage.send(to, Id(2), Body::Invalid("no `MID`".to_owned()));
     assert_eq!(stage.simulation.leader, Id(2));
     assert_eq!(hear(&mut stage, 4, completed), (2, 2, 0, 1));
 }
@@ -324,7 +324,7 @@ fn gets_are_counted_as_they_were_drawn_before_the_run() {
     assert_eq!((counters.generated_get, counters.generated_put), (40, 0));
     let mut stage = stage.ready();
     for second in 1..7 {
-        stage.until(f64::from(second));
+        stage.advance_to(f64::from(second));
     }
     let counters = &stage.report().counters;
     assert_eq!(counters.failed_to_generate_get, 40, "nobody had a key");

@@ -1,0 +1,70 @@
+//! The handshake and status messages between members.
+//!
+//! It is safe to add fields at the end of these messages, because older releases ignore extra fields. A peer that runs
+//! the previous release (commit 3f83848) sends no handshake or status at all.
+
+use serde::{Deserialize, Serialize};
+
+use super::history::{History, VersionStamp};
+
+/// The first message on a connection, sent by the member that has opened it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Handshake {
+    /// The latest version of the log format that the sender can read. It can also read all earlier versions.
+    pub version: u32,
+    /// The history of the sender's data directory, with one record per run of the server. The receiver uses it to
+    /// detect a directory that was restored from an old backup.
+    pub history: History,
+    pub state: Status,
+    /// The end of the sender's log.
+    pub log: LogEnd,
+    /// The sender's address; `None` until its log contains a cluster configuration. On the wire, the address follows
+    /// the serialized struct.
+    #[serde(skip)]
+    pub address: Option<String>,
+}
+
+/// A member's current term and last log index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogEnd {
+    /// The latest term that the member has seen.
+    pub term: u64,
+    /// The index of the last entry.
+    pub index: u64,
+}
+
+/// Properties of a member that can change while it runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    /// Whether the member has any log entries or a snapshot.
+    pub has_log: bool,
+    /// Whether the member's disk has too little free space.
+    pub lacks_room: bool,
+}
+
+/// The response to a `Handshake`, the first message on a connection between members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HandshakeResponse {
+    /// The reason why the connecting member is refused; `None` if it is accepted.
+    pub refusal: Option<Refusal>,
+}
+
+/// A reason to refuse a member of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Refusal {
+    /// The member's data directory is an outdated copy, such as a restored backup.
+    OldCopy,
+    /// The member's directory is empty, although the member has had data before.
+    Emptied,
+    /// The member was removed from the cluster.
+    Removed,
+}
+
+/// A status update that a member sends to its peers after the handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StatusUpdate {
+    /// A stamp that advances as the sender writes to its data directory. Peers remember it, so they notice if the
+    /// sender is later restored from an old backup. `None` while the sender does not take part in Raft.
+    pub moment: Option<VersionStamp>,
+    pub state: Status,
+}

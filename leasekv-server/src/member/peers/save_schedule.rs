@@ -1,0 +1,104 @@
+//! Decides when a member saves the data that reveals a rolled-back data directory.
+//!
+//! Each member keeps a *write counter*, which grows as the member writes to its directory. If the directory is replaced
+//! by an old copy, the counter goes down, and the peers notice.
+//!
+//! Each member saves:
+//! - its own *history*: a list of its startups, each with a write counter
+//! - each peer's *version stamp* (`VersionStamp`): the latest startup and write counter that the peer has reported
+
+use std::time::Duration;
+
+use leasekv::consensus::Time;
+
+/// The minimum interval between increments of the member's write counter. Peers detect a restore from backup by seeing
+/// this counter go down, so they may miss a restore that loses less than one interval of writes.
+const COUNTING_INTERVAL: Duration = Duration::from_millis(100);
+/// Saving the member's write counter may use at most one tenth of the disk's time. For example, if a save takes 50 ms,
+/// saves start at least 500 ms apart.
+const COUNTING_SHARE: u32 = 10;
+
+/// The schedule for saving write counters: this member's own, and those that its peers report. A counter that goes down
+/// reveals that a data directory was restored from an old backup.
+#[derive(Debug)]
+pub(super) struct SaveSchedule {
+    /// Whether the member's list of startups must be saved. Also set when `Peers::is_bootstrapped` changes, because
+    /// that flag is stored in the same record.
+    pub(super) has_new_history: bool,
+    /// Whether the member has written to disk since it last incremented its write counter.
+    pub(super) has_written: bool,
+    /// The deadline for saving the write counters that peers have reported; `None` if there is nothing new to save.
+    save_stamps_at: Option<Time>,
+    /// This member's write counter, which lets peers detect a restore from backup. Its latest value may not be durable
+    /// yet.
+    count: u64,
+    /// The earliest time at which `count` may be incremented again.
+    next_count_at: Time,
+    /// The start time of the disk write in progress; `None` if there is none.
+    in_flight_since: Option<Time>,
+}
+
+/// What to save now: the member's list of startups, its own write counter, or its peers' write counters (`stamps`).
+#[derive(Debug)]
+pub(super) struct Due {
+    pub(super) history: bool,
+    pub(super) count: Option<u64>,
+    pub(super) stamps: bool,
+}
+
+impl SaveSchedule {
+    /// Creates a schedule with nothing to store.
+    pub(super) fn new(now: Time) -> SaveSchedule {
+        SaveSchedule {
+            has_new_history: false,
+            has_written: false,
+            save_stamps_at: None,
+            count: 0,
+            next_count_at: now,
+            in_flight_since: None,
+        }
+    }
+
+    /// Schedules a save of the peers' write counters for `at`, unless an earlier save is already scheduled.
+    pub(super) fn schedule_stamps(&mut self, at: Time) {
+        self.save_stamps_at = Some(self.save_stamps_at.map_or(at, |before| before.min(at)));
+    }
+
+    /// Returns what the caller must now save to disk; `None` if nothing is due, or if the previous save has not
+    /// finished.
+    pub(super) fn due(&mut self, now: Time) -> Option<Due> {
+        if self.in_flight_since.is_some() {
+            return None;
+        }
+        let is_counted = self.has_written && self.next_count_at <= now;
+        if is_counted {
+            self.has_written = false;
+            self.next_count_at = now + COUNTING_INTERVAL;
+            self.count += 1;
+        }
+        let due = Due {
+            history: std::mem::take(&mut self.has_new_history),
+            count: is_counted.then_some(self.count),
+            stamps: self.save_stamps_at.take_if(|at| *at <= now).is_some(),
+        };
+        let is_any = due.history || is_counted || due.stamps;
+        self.in_flight_since = is_any.then_some(now);
+        is_any.then_some(due)
+    }
+
+    /// Records that the save in progress has finished. Returns this member's write counter, which is now durable.
+    pub(super) fn note_durable(&mut self, now: Time) -> u64 {
+        if let Some(since) = self.in_flight_since.take() {
+            let pause = COUNTING_SHARE * now.since(since);
+            self.next_count_at = self.next_count_at.max(since + pause);
+        }
+        self.count
+    }
+
+    /// The time at which the next disk write is due. `None` if nothing is scheduled, or while a write is in progress.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        let count = Some(self.next_count_at).filter(|_| self.has_written);
+        let next = [self.save_stamps_at, count].into_iter().flatten().min();
+        next.filter(|_| self.in_flight_since.is_none())
+    }
+}

@@ -1,0 +1,86 @@
+//! Summarizes a batch of runs: as a final line of output, as an HTML page, and as Gradescope or JUnit files.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::output_files::{OutputFile, Written};
+use super::plan::Grades;
+use crate::grading::{gradescope, junit};
+use crate::page;
+use crate::verdict::samples::Sweep;
+
+/// The results of a batch of simulator runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Summary<'s> {
+    /// The results of the runs, grouped by config.
+    pub sweeps: &'s [Sweep],
+    pub planned: u64,
+    /// The time that the whole batch of runs took.
+    pub took: Duration,
+    /// Whether some planned runs were not finished, for example because of Ctrl-C.
+    pub was_interrupted: bool,
+}
+
+impl Summary<'_> {
+    pub fn violations(&self) -> usize {
+        let violations = self.sweeps.iter().map(|sweep| sweep.violations().count());
+        violations.sum()
+    }
+
+    fn runs(&self) -> usize {
+        self.sweeps.iter().map(|sweep| sweep.samples.len()).sum()
+    }
+
+    /// The last line of output: the number of runs, of failures and of violations.
+    pub fn last_line(&self) -> String {
+        let interrupted = match self.was_interrupted {
+            true => format!("Interrupted, of {} runs these were played: ", self.planned),
+            false => String::new(),
+        };
+        let runs = self.runs();
+        let failed: usize = self.sweeps.iter().map(Sweep::failed).sum();
+        let seconds = self.took.as_secs_f64();
+        let violations = self.violations();
+        format!(
+            "{interrupted}{runs} runs in {seconds:.1} s, {failed} failed, {violations} with a violation.\n"
+        )
+    }
+
+    /// Writes the HTML page, unless there were no runs.
+    ///
+    /// # Errors
+    ///
+    /// An error message in one line that names the path.
+    pub fn write_page(&self, target: OutputFile) -> Result<Option<PathBuf>, String> {
+        if self.runs() == 0 {
+            return Ok(None);
+        }
+        let page = page::of_sweeps(self.sweeps, self.planned);
+        target.write(|to| to.write_all(page.as_bytes()))
+    }
+
+    /// Writes the Gradescope and JUnit files that the user asked for. Does nothing if there were no runs.
+    pub fn write_grades(&self, grades: Grades, written: &mut Written) {
+        if self.runs() == 0 {
+            return;
+        }
+        if let Some((target, points)) = grades.gradescope {
+            let note = match self.was_interrupted {
+                true => format!(
+                    "Interrupted after {} of {} runs.",
+                    self.runs(),
+                    self.planned
+                ),
+                false => String::new(),
+            };
+            let file = gradescope::results(self.sweeps, &points, self.took, &note);
+            let file = file.and_then(|file| target.write(|to| to.write_all(file.as_bytes())));
+            written.note("grades", file);
+        }
+        if let Some(target) = grades.junit {
+            let file = junit::xml(self.sweeps, self.took);
+            written.note("JUnit", target.write(|to| to.write_all(file.as_bytes())));
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Opens and writes the simulator's output files. This module must not depend on their formats.
+//!
+//! Each error message is one line and includes the path.
+
+use std::fs::File;
+use std::io::{self, BufWriter, ErrorKind, Write};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+
+use crate::input;
+
+/// An output file that is created only when there is something to write. An aborted run therefore leaves no empty file,
+/// and destroys no old one. The path is still checked up front, to report a mistake early.
+#[derive(Debug)]
+pub struct OutputFile {
+    /// The path as the user has written it, or a name for the standard output.
+    pub path: PathBuf,
+    /// The open handle, kept only for special files such as pipes, which cannot be opened twice.
+    opened: Option<File>,
+}
+
+impl OutputFile {
+    /// Checks that the file can be written. The path `-` means stdout; all other output is then redirected to stderr.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be written.
+    pub fn check_writable(path: &Path) -> Result<OutputFile, String> {
+        let opened = match std::fs::metadata(path) {
+            _ if input::is_stdio(path) => take_stdout().map(Some),
+            // There is no such file: create it as a trial, and remove it again. Resolve the path first, because it may
+            // be a dangling symbolic link, and the link must stay.
+            Err(_) => File::create(path)
+                .and_then(|_| std::fs::canonicalize(path))
+                .and_then(std::fs::remove_file)
+                .map(|()| None),
+            Ok(it) if it.is_file() => File::options().write(true).open(path).map(|_| None),
+            Ok(_) => File::create(path).map(Some),
+        };
+        let opened =
+            opened.map_err(|error| format!("{} cannot be written: {error}", path.display()))?;
+        let path = match input::is_stdio(path) {
+            true => Path::new("standard output"),
+            false => path,
+        };
+        Ok(OutputFile {
+            path: path.to_owned(),
+            opened,
+        })
+    }
+
+    /// Creates the file, or empties an existing one.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be opened for writing.
+    pub fn open(&mut self) -> io::Result<File> {
+        self.opened
+            .take()
+            .map_or_else(|| File::create(&self.path), Ok)
+    }
+
+    /// Writes the file, and returns its path. Returns `None` for a special file such as a pipe.
+    ///
+    /// # Errors
+    ///
+    /// An error message in one line that names the path.
+    pub fn write(
+        mut self,
+        write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
+    ) -> Result<Option<PathBuf>, String> {
+        let is_file = self.opened.is_none();
+        let written = self.open().and_then(|file| {
+            let mut writer = BufWriter::new(file);
+            write(&mut writer)?;
+            writer.flush()
+        });
+        match written {
+            Ok(()) => Ok(is_file.then_some(self.path)),
+            // A closed pipe is not an error: a reader such as `head` may stop early.
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(None),
+            Err(error) => Err(format!("{}: {error}", self.path.display())),
+        }
+    }
+}
+
+/// Returns the original stdout as a file, and redirects all further output on stdout to stderr.
+fn take_stdout() -> io::Result<File> {
+    let stdout = io::stdout().as_fd().try_clone_to_owned()?;
+    rustix::stdio::dup2_stdout(io::stderr())?;
+    Ok(File::from(stdout))
+}
+
+/// An output file to which lines are appended as runs finish. It is created on the first write.
+#[derive(Debug)]
+pub struct IncrementalFile {
+    target: OutputFile,
+    is_file: bool,
+    file: Option<File>,
+    /// Whether an error has occurred. The file may then end with an incomplete line, so nothing more is written.
+    is_broken: bool,
+}
+
+impl IncrementalFile {
+    /// Wraps `target`. The file is not created until the first write.
+    pub fn new(target: OutputFile) -> IncrementalFile {
+        IncrementalFile {
+            is_file: target.opened.is_none(),
+            target,
+            file: None,
+            is_broken: false,
+        }
+    }
+
+    /// Appends `lines`, which must end with a newline. A write error is recorded in `written`.
+    pub fn append(&mut self, lines: &str, written: &mut Written) {
+        if lines.is_empty() || self.is_broken {
+            return;
+        }
+        if let Err(error) = self.write(lines) {
+            self.is_broken = true;
+            // A closed pipe is not reported as an error, because its reader may stop at any time.
+            if error.kind() != ErrorKind::BrokenPipe {
+                let path = self.target.path.display();
+                written.note("", Err(format!("{path}: {error}")));
+            }
+        }
+    }
+
+    fn write(&mut self, lines: &str) -> io::Result<()> {
+        let file = match &mut self.file {
+            Some(file) => file,
+            None => self.file.insert(self.target.open()?),
+        };
+        file.write_all(lines.as_bytes())
+    }
+
+    /// Closes the file, and records it in `written`. A file that got no lines or had a write error is not recorded.
+    pub fn close(self, what: &'static str, written: &mut Written) {
+        if self.file.is_some() && !self.is_broken {
+            written.note(what, Ok(self.is_file.then_some(self.target.path)));
+        }
+    }
+}
+
+/// The results of writing files.
+#[derive(Debug, Default)]
+pub struct Written {
+    /// One line for each file that could not be written.
+    pub errors: Vec<String>,
+    /// The kind and the path of each file that was written.
+    files: Vec<(&'static str, PathBuf)>,
+}
+
+impl Written {
+    /// Records the path or the error that [`OutputFile::write`] returned. `what` labels the file, for example "trace".
+    pub fn note(&mut self, what: &'static str, result: Result<Option<PathBuf>, String>) {
+        match result {
+            Ok(path) => self.files.extend(path.map(|path| (what, path))),
+            Err(error) => self.errors.push(error),
+        }
+    }
+
+    /// Merges the files and errors of `other` into `self`.
+    pub fn merge(&mut self, other: Written) {
+        self.errors.extend(other.errors);
+        self.files.extend(other.files);
+    }
+
+    /// A report with one line for each kind of file that was written.
+    pub fn summary(&self) -> String {
+        let mut kinds: Vec<&str> = self.files.iter().map(|(what, _)| *what).collect();
+        kinds.sort_unstable();
+        kinds.dedup();
+        let line = |kind: &str| {
+            let paths = self.files.iter().filter(|(what, _)| *what == kind);
+            let paths: Vec<_> = paths.map(|(_, path)| path.display()).collect();
+            match &paths[..] {
+                [first, .., last] => {
+                    format!("Wrote {} files ({kind}): {first} to {last}\n", paths.len())
+                }
+                _ => format!("Wrote {} ({kind})\n", paths[0]),
+            }
+        };
+        kinds.into_iter().map(line).collect()
+    }
+}
+
+/// Whether two paths lead to the same file, even if the file does not exist yet. `-` stands for the standard input or
+/// output, and is equal only to `-`.
+pub fn are_same(one: &Path, other: &Path) -> bool {
+    if input::is_stdio(one) || input::is_stdio(other) {
+        return one == other;
+    }
+    let resolved = |path: &Path| -> Option<PathBuf> {
+        std::fs::canonicalize(path).ok().or_else(|| {
+            let path = std::path::absolute(path).ok()?;
+            Some(
+                std::fs::canonicalize(path.parent()?)
+                    .ok()?
+                    .join(path.file_name()?),
+            )
+        })
+    };
+    one == other || resolved(one).is_some_and(|path| resolved(other) == Some(path))
+}
+
+/// Inserts a config's name into `path`. For example, `out.json` becomes `out.simple-1.json`.
+pub fn with_name(path: &Path, name: &str) -> PathBuf {
+    let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+    let named = match path.extension() {
+        Some(extension) => format!("{stem}.{name}.{}", extension.to_string_lossy()),
+        None => format!("{stem}.{name}"),
+    };
+    path.with_file_name(named)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_history_of_all_has_a_file_for_each_config() {
+        let named = |path: &str| with_name(Path::new(path), "crash-1");
+        assert_eq!(named("a/h.jsonl"), Path::new("a/h.crash-1.jsonl"));
+        assert_eq!(named("h"), Path::new("h.crash-1"));
+    }
+
+    #[test]
+    fn a_growing_file_is_made_with_its_first_lines() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("results");
+        let mut written = Written::default();
+        let mut file = IncrementalFile::new(OutputFile::check_writable(&path).unwrap());
+        file.append("", &mut written);
+        assert!(!path.exists());
+        file.append("one\n", &mut written);
+        file.append("two\n", &mut written);
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), "one\ntwo\n");
+        file.close("results", &mut written);
+        assert!(written.summary().ends_with("results (results)\n"));
+    }
+
+    #[test]
+    fn two_ways_to_a_file_are_the_same_even_before_it_is_there() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        std::fs::create_dir(path("d")).unwrap();
+        assert!(are_same(&path("a"), &path("d/../a")));
+        assert!(!are_same(&path("a"), &path("b")));
+        std::fs::write(path("a"), "").unwrap();
+        std::os::unix::fs::symlink(path("a"), path("b")).unwrap();
+        assert!(are_same(&path("a"), &path("b")));
+        assert!(!are_same(&path("no/a"), &path("no/b")));
+        assert!(!are_same(Path::new("-"), Path::new("./-")));
+    }
+
+    #[test]
+    fn trying_out_a_dangling_link_changes_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let [link, file] = ["link", "file"].map(|name| directory.path().join(name));
+        std::os::unix::fs::symlink(&file, &link).unwrap();
+        OutputFile::check_writable(&link).unwrap();
+        assert!(link.is_symlink() && !file.exists());
+    }
+}

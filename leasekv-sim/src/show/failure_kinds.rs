@@ -1,0 +1,167 @@
+//! Formats a table that shows how often each kind of failure occurred in a series of runs.
+
+use std::path::{Path, PathBuf};
+
+use comfy_table::presets::UTF8_FULL_CONDENSED;
+use comfy_table::{CellAlignment, ContentArrangement, Table};
+
+use crate::verdict::causes::Cause;
+use crate::verdict::samples::Sweep;
+
+/// Failure descriptions are truncated to this many characters.
+const MAX_TEXT: usize = 90;
+/// In a failure description, a word of at least this length is assumed to be a random key, value or message ID. Such
+/// words are ignored when failures are grouped.
+const MIN_RANDOM_WORD_LENGTH: usize = 16;
+
+/// A group of runs that used the same config and failed in the same way.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailureKind {
+    pub config: String,
+    /// The text by which these runs were grouped; see [`group_key`].
+    pub group_key: String,
+    /// The description of one of the failures, without the parts that differ from run to run.
+    pub description: String,
+    /// The number of runs that failed in this way.
+    pub runs: usize,
+    /// The seed of the group's worst run: the one with the most failed requests or, in a tie, the most messages.
+    pub worst_seed: u64,
+    /// The path of the worst run's trace, if it could be kept.
+    pub trace: Option<PathBuf>,
+}
+
+/// Returns the text by which similar failures are grouped, in the form `kind: detail`.
+///
+/// The detail is usually the last line quoted from a replica's output. For a wrong answer or a broken test rule, it is
+/// the simulator's description of the failure.
+pub fn group_key(cause: &Cause) -> String {
+    let detail = match cause.kind {
+        "incorrect" | "rule" => &cause.text,
+        _ => cause.quote.last().map_or("", String::as_str),
+    };
+    format!("{}: {}", cause.kind, normalize(detail))
+}
+
+/// Returns the first line of a text, with every number, ID and random word replaced by `N`. The result is the same for
+/// all runs that failed in the same way.
+pub fn normalize(text: &str) -> String {
+    let line = text.lines().next().unwrap_or_default().trim();
+    let mut plain = String::new();
+    let mut word = String::new();
+    let end = |word: &mut String, plain: &mut String| {
+        let is_particular = word.contains(|c: char| c.is_ascii_digit())
+            || word.chars().count() >= MIN_RANDOM_WORD_LENGTH;
+        plain.push_str(if is_particular { "N" } else { word });
+        word.clear();
+    };
+    for c in line.chars() {
+        if c.is_alphanumeric() {
+            word.push(c);
+        } else {
+            end(&mut word, &mut plain);
+            plain.push(c);
+        }
+    }
+    end(&mut word, &mut plain);
+    // Each decimal fraction has become `N.N`. Replace it by a single `N`, like any other number.
+    let plain = plain.replace("N.N", "N");
+    match plain.char_indices().nth(MAX_TEXT) {
+        Some((at, _)) => format!("{}…", &plain[..at]),
+        None => plain,
+    }
+}
+
+/// Returns a table of the kinds of failures, most frequent first; empty if there were none.
+///
+/// Below the table, each kind gets a shell command that renders its worst run as HTML. `report_command` builds that
+/// command from the path of the run's trace.
+pub fn table(
+    kinds: &[&FailureKind],
+    sweeps: &[Sweep],
+    report_command: impl Fn(&Path) -> String,
+) -> String {
+    if kinds.is_empty() {
+        return String::new();
+    }
+    let mut kinds = kinds.to_vec();
+    kinds.sort_by_key(|kind| std::cmp::Reverse(kind.runs));
+    let mut table = Table::new();
+    table
+        .load_style(UTF8_FULL_CONDENSED)
+        .set_content_arrangement(ContentArrangement::Disabled)
+        .set_header(["config", "failed", "of", "worst seed", "what"]);
+    for kind in &kinds {
+        let of = sweeps.iter().find(|sweep| sweep.config == kind.config);
+        let of = of.map_or(0, |sweep| sweep.samples.len());
+        table.add_row([
+            kind.config.clone(),
+            kind.runs.to_string(),
+            of.to_string(),
+            kind.worst_seed.to_string(),
+            kind.description.clone(),
+        ]);
+    }
+    for column in table.column_iter_mut().skip(1).take(3) {
+        column.set_cell_alignment(CellAlignment::Right);
+    }
+    let kept: String = kinds
+        .iter()
+        .filter_map(|kind| kind.trace.as_ref())
+        .map(|trace| format!("  {}\n", report_command(trace)))
+        .collect();
+    let kept = match kept.is_empty() {
+        true => kept,
+        false => format!("The worst of each kind is kept:\n{kept}"),
+    };
+    format!("\nwhat failed\n{table}\n{kept}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_cause_is_one_kind_however_much_came_of_it() {
+        let cause = |kind, text: &str, quote: &[&str]| Cause {
+            kind,
+            text: text.to_owned(),
+            hint: false,
+            evidence: Vec::new(),
+            left_out: 0,
+            quote: quote.iter().map(|it| (*it).to_owned()).collect(),
+        };
+        let storm = |text| group_key(&cause("message_storm", text, &[]));
+        assert_eq!(storm("97 % `echo` by all"), storm("3 % `a`, 2 % `b`"));
+        let crash = |text, last| group_key(&cause("crash_at_start", text, &["Traceback:", last]));
+        let key = "KeyError: '0001'";
+        assert_eq!(crash("0003 crashed", key), crash("0000 (2 more too)", key));
+        assert_ne!(crash("0003 crashed", key), crash("0003 crashed", "OSError"));
+        let rule = |text| group_key(&cause("rule", text, &[]));
+        assert_ne!(rule("3 gets unanswered"), rule("3 puts unanswered"));
+    }
+
+    #[test]
+    fn what_differs_from_run_to_run_is_no_part_of_a_kind() {
+        for (one, other, kind) in [
+            (
+                "35 gets unanswered: at most 10% of the 60 gets drawn may",
+                "7 gets unanswered: at most 10% of the 61 gets drawn may",
+                "N gets unanswered: at most N% of the N gets drawn may",
+            ),
+            (
+                "replica 0003 died on its own: exit status 1\n  Traceback",
+                "replica 0001 died on its own: exit status 1\n  other",
+                "replica N died on its own: exit status N",
+            ),
+            (
+                "the get kOqMCxFkQDqpKmWc took 0.25 s",
+                "the get aaaaaaaaaaaaaaaa took 12.1 s",
+                "the get N took N s",
+            ),
+        ] {
+            assert_eq!(normalize(one), kind);
+            assert_eq!(normalize(other), kind);
+        }
+        assert_eq!(normalize(&"word ".repeat(50)).chars().count(), 91);
+    }
+}
