@@ -18,9 +18,12 @@ pub enum Command {
     Container,
     Append,
     Get,
+    Getdel,
     Getex,
     Getrange,
+    Getset,
     Mget,
+    Set,
     Setrange,
     Substr,
     Lrange,
@@ -310,6 +313,21 @@ impl Spec {
     /// The position of the `numkeys` argument, if the command has one.
     pub(super) fn numkeys_position(&self) -> Option<usize> {
         Some(1 + self.syntax.split(' ').position(|word| word == "numkeys")?)
+    }
+
+    /// Whether the reply to this write may contain stored values, and so may be much longer than the request.
+    pub fn returns_values(&self, args: &[&[u8]]) -> bool {
+        let (spec, args) = self.inner(args);
+        match spec.command {
+            Command::Set => args
+                .iter()
+                .skip(3)
+                .any(|it| it.eq_ignore_ascii_case(b"get")),
+            Command::Getdel | Command::Getex | Command::Getset | Command::Exec | Command::Eval => {
+                true
+            }
+            _ => spec.needs_types_version(),
+        }
     }
 
     /// Whether this is a blocking command, such as BLPOP.

@@ -307,11 +307,7 @@ fn submit(
     if let Some(error) = refusal(client, spec, args, shared, now) {
         return Err(error);
     }
-    let returns_value = spec.inner(args).0.needs_types_version()
-        || matches!(
-            spec.inner(args).0.command,
-            Command::Getex | Command::Exec | Command::Eval
-        );
+    let returns_values = spec.returns_values(args);
     let addressed;
     let args = match client.database {
         0 => args,
@@ -323,7 +319,7 @@ fn submit(
     let is_write = spec.kind == Kind::Write;
     let keyspace = shared.node.member.keyspace();
     let has_long_reply = match is_write {
-        true => returns_value,
+        true => returns_values,
         false => !reads_at_once(client, &shared.node.member),
     };
     let reply_bytes = match has_long_reply {

@@ -92,6 +92,24 @@ fn long_values_that_are_read_behind_a_write_are_not_all_fetched_at_once() {
     }
 }
 
+/// `SET … NX GET` is a short write with a long reply. While the client reads no replies, the server must run only as
+/// many of them as fit into `--max-buffers` and the socket's buffer.
+#[test]
+fn short_writes_with_long_replies_are_not_all_run_at_once() {
+    let cluster = Cluster::start(1, &["--max-buffers", "4000000"]);
+    let mut client = cluster.leader_client();
+    let value = "x".repeat(1_000_000);
+    assert_eq!(client.submit(&["SET", "a", &value]), Value::ok());
+    let both = [
+        request(&["INCR", "n"]),
+        request(&["SET", "a", "b", "NX", "get"]),
+    ];
+    client.send(&both.concat().repeat(300)).expect("it is read");
+    assert_eq!(client.read().expect("a reply"), Value::Integer(1));
+    let count = cluster.leader_client().submit(&["GET", "n"]).text();
+    assert!(count.parse::<u32>().expect("a number") < 100, "{count}");
+}
+
 #[test]
 fn a_pipeline_to_a_follower_is_sent_to_the_leader() {
     const COUNT: usize = 100_000;

@@ -63,6 +63,9 @@ impl Keyspace {
             Command::Get | Command::Getex | Command::Mget | Command::Eval | Command::EvalRo => {
                 values(Some(args.len()))
             }
+            Command::Set | Command::Getset | Command::Getdel if spec.returns_values(args) => {
+                values(Some(1))
+            }
             Command::Lrange => values(None),
             // Assume that a command on a collection returns the whole collection. If the command is blocking or in
             // Redis's `@fast` category (such as HMGET), assume only one element per argument.
