@@ -269,12 +269,13 @@ impl<'o> Driver<'o> {
         let replica = &mut self.replicas[index];
         match event {
             Event::Datagram(bytes, number) => {
-                if replica.process.is_none() {
-                    if let Some(journal) = self.simulation.journal() {
-                        journal.note_undelivered(number, Fate::Dead);
-                    }
-                } else if replica.waiting.len() < MAX_WAITING {
-                    replica.waiting.push_back((bytes, number));
+                let fate = match replica.process {
+                    None => Fate::Dead,
+                    Some(_) if replica.waiting.len() >= MAX_WAITING => Fate::Overflow,
+                    Some(_) => return replica.waiting.push_back((bytes, number)),
+                };
+                if let Some(journal) = self.simulation.journal() {
+                    journal.note_undelivered(number, fate);
                 }
             }
             Event::Died(how) => {
