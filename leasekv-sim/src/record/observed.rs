@@ -26,7 +26,7 @@ pub struct Observed {
     pub most_redirected: Option<Redirected>,
     /// The first [`MAX_EXAMPLES`] duplicate answers.
     pub duplicates: Vec<Duplicate>,
-    /// The first [`MAX_EXAMPLES`] request messages that got no answer.
+    /// All request messages that got no answer, the oldest first.
     pub unanswered: Vec<Unanswered>,
     /// Messages between replicas, by type.
     pub types: Vec<MessageTypeCounts>,

@@ -13,9 +13,9 @@ use crate::protocol::message::{AnswerKind, Mid, Op};
 use crate::protocol::roster::Roster;
 use crate::record::journal::Fate;
 use crate::record::observed::{
-    BUSY_PERIOD, DEATH_GRACE_PERIOD, Death, Deposed, Duplicate, EarlyAnswer, MAX_EXAMPLES,
-    MAX_HOPS, MessageTypeCounts, Misdirected, Observed, ObservedReplica, Phase, Redirected,
-    TwoLeaders, Unanswered, WrongValue, push_example,
+    BUSY_PERIOD, DEATH_GRACE_PERIOD, Death, Deposed, Duplicate, EarlyAnswer, MAX_HOPS,
+    MessageTypeCounts, Misdirected, Observed, ObservedReplica, Phase, Redirected, TwoLeaders,
+    Unanswered, WrongValue, push_example,
 };
 use leasekv::id::Id;
 
@@ -445,7 +445,6 @@ impl Observer {
             })
             .collect();
         open.sort_unstable_by_key(|it| (it.time, it.request));
-        open.truncate(MAX_EXAMPLES);
         self.observed.unanswered = open;
         self.observed.unended_outages = unended;
         let worst = self.redirected.into_iter().max_by_key(|it| it.count);

@@ -97,14 +97,18 @@ fn with_storm_evidence(cause: Cause, input: &RuleInput<'_>) -> Cause {
     cause.with_evidence(busiest.into_iter().chain(types), 0)
 }
 
-/// Names the replica that sent more than half of the messages of a type, if there is one.
+/// Names the replica that sent more than half of the messages of a type. If there is none, says how many
+/// replicas sent such messages.
 fn describe_main_sender(input: &RuleInput<'_>, it: &MessageTypeCounts) -> String {
     let most = it.senders.iter().enumerate().max_by_key(|(_, sent)| **sent);
     match most {
         Some((index, sent)) if 2 * sent > it.count() => {
             format!(" mostly by {}", input.observed.replicas[index].id)
         }
-        _ => " by all".to_owned(),
+        _ => match it.senders.iter().filter(|sent| **sent > 0).count() {
+            count if count < it.senders.len() => format!(" by {count} replicas"),
+            _ => " by all".to_owned(),
+        },
     }
 }
 
