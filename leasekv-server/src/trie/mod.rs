@@ -171,7 +171,7 @@ impl<T: Item> Trie<T> {
     /// Returns the item at `position`, which must be occupied. The caller must not change the item's key.
     pub fn get_mut(&mut self, position: &Position) -> &mut T {
         let at = position.at.expect("the key is there");
-        self.root.leaf_mut(position.hash).0.item_mut(at)
+        self.root.leaf_mut(position.hash).item_mut(at)
     }
 
     /// Inserts an item with a new key. `position` must be the result of calling `find` for that key.
@@ -261,11 +261,11 @@ impl<T: Item> Node<T> {
 
     /// Returns mutable access to the leaf for a hash, and the number of branches above the leaf. Copies those branches
     /// if they are shared. The leaf's entries are copied only when they are changed.
-    fn leaf_mut(&mut self, hash: u64) -> (&mut Leaf<T>, u32) {
+    fn leaf_mut(&mut self, hash: u64) -> &mut Leaf<T> {
         let (mut node, mut level) = (self, 0);
         loop {
             match node {
-                Node::Leaf(leaf) => return (leaf, level),
+                Node::Leaf(leaf) => return leaf,
                 Node::Branch(branch) => node = &mut branch.nodes_mut()[slot(hash, level)],
             }
             level += 1;

@@ -329,7 +329,7 @@ impl Replies {
     /// Records that the entry at `index` has been applied. Returns the puts that this replica must answer now.
     pub(in crate::kv) fn on_applied(&mut self, log: &Log<Command>, index: Index) -> Vec<Arc<Put>> {
         let at = log.id_at(index).expect("what is applied is in the log");
-        self.proposed.take_committed(at);
+        self.proposed.remove_committed(at);
         self.applied.insert(self.own, index);
         self.needs_settling = true;
         let commit = log.commit_index();
@@ -383,7 +383,7 @@ impl Replies {
         self.applied.insert(self.own, base);
         self.needs_settling = true;
         self.ledger.reset_to_snapshot(base);
-        self.proposed.take_covered(log);
+        self.proposed.remove_covered(log);
     }
 
     /// Removes and returns the puts that this replica appended as leader but that can no longer be committed.

@@ -29,20 +29,18 @@ impl ProposedPuts {
         assert!(before.is_none(), "a place in the log is taken once a term");
     }
 
-    /// Stops tracking a put because its entry is committed. Returns the put, or `None` if none is tracked with this ID.
-    pub(super) fn take_committed(&mut self, at: LogId) -> Option<Arc<Put>> {
-        self.0.remove(&(at.index, at.term))
+    /// Stops tracking a put because its entry is committed.
+    pub(super) fn remove_committed(&mut self, at: LogId) {
+        self.0.remove(&(at.index, at.term));
     }
 
-    /// Removes and returns the puts that are included in the log's snapshot. Also drops puts that are too old to check.
-    pub(super) fn take_covered(&mut self, log: &Log<Command>) -> Vec<Arc<Put>> {
-        self.0.retain(|(index, _), _| !log.has_forgotten(*index));
+    /// Stops tracking the puts that are included in the log's snapshot, and those that are too old to check.
+    pub(super) fn remove_covered(&mut self, log: &Log<Command>) {
         let base = log.base().index;
-        let is_covered = |&(index, term): &(Index, Term), _: &mut Arc<Put>| {
-            index <= base && log.holds(LogId { term, index })
-        };
-        let covered = self.0.extract_if(.., is_covered);
-        covered.map(|(_, put)| put).collect()
+        self.0.retain(|&(index, term), _| {
+            let is_covered = || index <= base && log.holds(LogId { term, index });
+            !log.has_forgotten(index) && !is_covered()
+        });
     }
 
     /// Removes and returns the puts that can no longer take effect.
