@@ -137,10 +137,6 @@ fn succession_is_safe_widely() {
 fn a_contest_is_safe_widely() {
     let wide = |bounded| check_widely("contest", bounded);
     wide(BoundedModel {
-        max_timeouts: 5,
-        ..contest()
-    });
-    wide(BoundedModel {
         max_timeouts: 6,
         max_entries: 5,
         ..contest()

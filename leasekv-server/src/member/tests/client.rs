@@ -77,6 +77,8 @@ pub(super) enum PendingRequest {
 pub(super) enum WriteOutcome {
     Done,
     NotDone,
+    /// A script has not appended, because its client no longer held the lock.
+    Fenced,
     Unknown,
 }
 
@@ -86,12 +88,6 @@ pub(super) struct Pushed {
     pub(super) element: String,
     pub(super) connection: ConnectionId,
     pub(super) outcome: WriteOutcome,
-}
-
-impl Pushed {
-    pub(super) fn was_refused(&self) -> bool {
-        self.outcome == WriteOutcome::NotDone
-    }
 }
 
 pub(super) struct Client {
@@ -460,7 +456,7 @@ impl Clients {
         // Lock tests use a script that appends to a list only if the client still holds its lock. The script returns 0
         // if it did not append.
         let outcome = match reply == b":0\r\n" {
-            true => WriteOutcome::NotDone,
+            true => WriteOutcome::Fenced,
             false => WriteOutcome::Done,
         };
         let it = &mut self.all[client];

@@ -23,8 +23,12 @@ pub(super) fn judge(world: &mut World) -> Result<(), String> {
     for client in &mut world.clients.all {
         operations.append(&mut client.operations);
     }
-    if let Outcome::Violation(violation) = check(&operations) {
-        return Err(format!("not linearizable: {violation}"));
+    match check(&operations) {
+        Outcome::Linearizable { .. } => {}
+        Outcome::Violation(violation) => return Err(format!("not linearizable: {violation}")),
+        Outcome::GaveUp { key, .. } => {
+            return Err(format!("the history of {key} is too hard to decide"));
+        }
     }
     let recently = world.cluster.now - Duration::from_secs(2);
     for (number, client) in world.clients.all.iter().enumerate() {
@@ -165,7 +169,7 @@ fn check_lists(world: &World) -> Result<(), String> {
             (WriteOutcome::Done, None) => {
                 return Err(format!("{element} was acknowledged and is gone"));
             }
-            (WriteOutcome::NotDone, Some(_)) => {
+            (WriteOutcome::NotDone | WriteOutcome::Fenced, Some(_)) => {
                 return Err(format!("{element} was refused and is there"));
             }
             // A push to this list does nothing unless the client holds a lock. So a missing element does not prove that
@@ -184,7 +188,7 @@ fn check_lists(world: &World) -> Result<(), String> {
                     return Err(format!("{element} is in {list} before an earlier one"));
                 }
             }
-            (WriteOutcome::NotDone, None) => {}
+            (WriteOutcome::NotDone | WriteOutcome::Fenced, None) => {}
         }
     }
     Ok(())

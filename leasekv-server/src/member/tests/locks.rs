@@ -253,7 +253,8 @@ fn writes_of_earlier_holders_are_refused() {
         let mut world = World::new(seed, &plan());
         world.run_until(Duration::from_secs(6));
         let pushed = world.clients.all.iter().flat_map(|client| &client.pushed);
-        let refused = pushed.filter(|it| is_guarded(&it.list) && it.was_refused());
+        let refused = pushed
+            .filter(|it| is_guarded(&it.list) && it.outcome == super::client::WriteOutcome::Fenced);
         refused.count()
     };
     let refused: usize = (0..5).map(refused).sum();
