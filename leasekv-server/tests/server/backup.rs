@@ -11,6 +11,7 @@ use std::time::SystemTime;
 use crate::certificates::Authority;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
+use crate::crashes::StopGuard;
 
 /// Runs `--dump` for server `position` in a cluster of `count` servers. `options` are additional options.
 fn dump(cluster: &Cluster, position: usize, count: usize, options: &[&str]) -> Output {
@@ -163,8 +164,10 @@ fn a_dump_has_the_keys_of_one_moment_with_all_that_was_acknowledged() {
             .expect("it is read");
     }
     (0..5_000).for_each(|_| assert_eq!(client.read().expect("a reply"), Value::ok()));
+    assert_eq!(client.submit(&["MSET", "a", "0", "b", "0"]), Value::ok());
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
+        let stop = StopGuard(&is_over);
         let writing = scope.spawn(|| {
             let mut count = 0;
             while !is_over.load(Ordering::Relaxed) {
@@ -182,7 +185,7 @@ fn a_dump_has_the_keys_of_one_moment_with_all_that_was_acknowledged() {
             assert_eq!(value("round"), round.as_bytes());
             assert_eq!(keys.len(), 5_003);
         }
-        is_over.store(true, Ordering::Relaxed);
+        drop(stop);
         writing.join().expect("it writes");
     });
 }

@@ -16,7 +16,7 @@ fn elements(cluster: &Cluster) -> HashSet<String> {
 }
 
 /// Stops the clients when it is dropped, even after a panic. Otherwise a failed test would never end.
-struct StopGuard<'a>(&'a AtomicBool);
+pub(crate) struct StopGuard<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
