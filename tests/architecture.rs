@@ -121,6 +121,33 @@ fn modules_use_what_the_tables_allow() {
     assert!(all.is_empty(), "\n{}\n", all.join("\n"));
 }
 
+/// In the tables of `docs/architecture.md`, each file name is followed by functions of that file.
+#[test]
+fn the_tour_names_real_files_and_functions() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut sources = Vec::new();
+    for package in ["src", "leasekv-server/src"] {
+        collect_files(&root.join(package), &mut sources);
+    }
+    let page = include_str!("../docs/architecture.md");
+    let (_, tour) = page.split_once("## The way of a put").expect("the start");
+    let (tour, _) = tour.split_once("## Departures").expect("the end");
+    let places = tour.lines().filter_map(|row| row.split('|').nth(1));
+    let (mut code, mut checked) = (String::new(), 0);
+    for name in places.flat_map(|place| place.split('`').skip(1).step_by(2)) {
+        if name.ends_with(".rs") {
+            let files = sources.iter().filter(|path| path.ends_with(name));
+            code = files.map(|path| non_test_code(path)).collect();
+        } else {
+            let function = name.rsplit(':').next().unwrap_or(name);
+            let mut defined = code.split("fn ").skip(1).map(first_word);
+            assert!(defined.any(|it| it == function), "no function {name}");
+            checked += 1;
+        }
+    }
+    assert!(checked > 20, "most of the tour is missing");
+}
+
 #[test]
 fn uses_from_below_and_words_of_the_machine_are_found() {
     let table = table("//! | [`low`] | a | no |\n//! | [`high`] | b | yes |\n");

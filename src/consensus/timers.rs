@@ -1,4 +1,4 @@
-//! A replica's timers, such as the election timeout and the heartbeat timer.
+//! The timers of the Raft roles, such as the election timeout and the heartbeat timer.
 
 use std::hash::{Hash, Hasher};
 
