@@ -1,5 +1,7 @@
 //! **leasekv**: a replicated key-value store for a university course, built on a modified Raft with leases. This
-//! library contains the replica, and code shared with the simulator (`leasekv-sim`) and the server (`leasekv-server`).
+//! library contains the replica, and the code that it shares with two other packages:
+//! - `leasekv-sim`, the bench that `./run` starts: it reads `configs`, and simulates clients, the network and faults.
+//! - `leasekv-server`, the store for Redis clients: their commands, keys and connections.
 //!
 //! A module may use only the modules above it in this table. A module without I/O uses no sockets, clocks, threads or
 //! files: it is passed events with the current time, and returns the actions to carry out. The test `architecture`
@@ -10,7 +12,7 @@
 //! | [`id`] | the four-digit names of replicas and clients | no |
 //! | [`text`] | text from outside: encodings, line ends and control characters | no |
 //! | [`consensus`] | Raft for both stores: elections, replication, the lease, members, and when to take snapshots | no |
-//! | [`routes`] | how the course's replica sends entries with few messages | no |
+//! | [`routes`] | to which followers the course's leader sends entries, and when it resends them, to save messages | no |
 //! | [`kv`] | the course's store and its clients: what commands mean, and which replica answers | no |
 //! | [`replica`] | consensus, routes and the store together: a replica of the course | no |
 //! | [`options`] | all options of a replica as text | no |
