@@ -10,7 +10,7 @@ use leasekv::replica::Options;
 use super::bounded::BoundedModel;
 use super::event::Event;
 use super::options::{TICK, coarse, leased, with_disks};
-use super::scenes::three::{just_leased, leased_by_one_that_restarted, with_leader};
+use super::scenes::three::{beginning, just_leased, leased_by_one_that_restarted, with_leader};
 use super::{check, check_widely, expect_violation};
 
 /// Gives each replica a disk and, if `mistake` is set, a deliberate bug.
@@ -20,7 +20,7 @@ fn options_with(mut options: Options, mistake: Option<Mistake>) -> Options {
 }
 
 /// A model check in which a replica crashes during an election, before or after its vote is durable.
-fn voting(mistake: Option<Mistake>) -> BoundedModel {
+fn voting() -> BoundedModel {
     BoundedModel {
         must_happen: vec![Event::Elected, Event::LostUnsynced],
         max_term: 3,
@@ -30,7 +30,7 @@ fn voting(mistake: Option<Mistake>) -> BoundedModel {
         may_crash: vec![Id(0), Id(1), Id(2)],
         max_crashes: 1,
         ..BoundedModel::from(vec![
-            with_leader(&options_with(coarse(), mistake), false).with_slow_disks(&[0, 1, 2]),
+            with_leader(&with_disks(coarse()), false).with_slow_disks(&[0, 1, 2]),
         ])
     }
 }
@@ -62,15 +62,13 @@ fn leading(mistake: Option<Mistake>) -> BoundedModel {
 }
 
 /// A model check in which a follower receives a put and then crashes, with or without having synced it.
-fn following(mistake: Option<Mistake>) -> BoundedModel {
+fn following() -> BoundedModel {
     BoundedModel {
         must_happen: vec![Event::Elected, Event::Stored, Event::LostUnsynced],
         may_crash: vec![Id(1)],
         ..BoundedModel {
-            scenes: vec![
-                with_leader(&options_with(coarse(), mistake), false).with_slow_disks(&[1]),
-            ],
-            ..leading(mistake)
+            scenes: vec![with_leader(&with_disks(coarse()), false).with_slow_disks(&[1])],
+            ..leading(None)
         }
     }
 }
@@ -104,7 +102,7 @@ fn leasing(mistake: Option<Mistake>) -> BoundedModel {
 
 #[test]
 fn a_voter_that_crashes_keeps_its_promises() {
-    check("disks, voting", voting(None));
+    check("disks, voting", voting());
 }
 
 #[test]
@@ -114,7 +112,7 @@ fn a_put_is_safe_though_its_leader_crashes() {
 
 #[test]
 fn a_put_is_safe_though_its_follower_crashes() {
-    check("disks, following", following(None));
+    check("disks, following", following());
 }
 
 #[test]
@@ -126,12 +124,18 @@ fn a_lease_is_safe_though_replicas_restart() {
 fn mistakes_about_disks_are_found() {
     const EARLY: &str = "nothing is claimed before it is durable";
     const LOST: &str = "a quorum holds what is committed";
-    expect_violation("votes", voting(Some(Mistake::VoteBeforeSync)), EARLY);
-    expect_violation(
-        "receipts",
-        following(Some(Mistake::ReceiptBeforeSync)),
-        EARLY,
-    );
+    // These two mistakes already break the first election, so the search starts before it.
+    for mistake in [Mistake::VoteBeforeSync, Mistake::ReceiptBeforeSync] {
+        let new_cluster = beginning(&options_with(coarse(), Some(mistake)));
+        let model = BoundedModel {
+            scenes: vec![new_cluster.with_slow_disks(&[0, 1, 2])],
+            may_crash: Vec::new(),
+            active: vec![Id(0)],
+            max_timeouts: 5,
+            ..voting()
+        };
+        expect_violation(&format!("{mistake:?}"), model, EARLY);
+    }
     expect_violation(
         "commits",
         leading(Some(Mistake::LeaderCountsUnsynced)),
@@ -154,9 +158,9 @@ fn crashes_do_no_harm_widely() {
         may_crash: vec![Id(0), Id(1)],
         ..bounded
     };
-    wide("disks, voting", both(voting(None)));
+    wide("disks, voting", both(voting()));
     wide("disks, leading", both(leading(None)));
-    wide("disks, following", both(following(None)));
+    wide("disks, following", both(following()));
     wide("disks, leasing", both(leasing(None)));
     let slow = with_leader(&with_disks(coarse()), false).with_slow_disks(&[0, 1, 2]);
     wide(
