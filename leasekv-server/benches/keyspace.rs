@@ -15,7 +15,7 @@ use leasekv_server::redis::{
 const BATCH_SIZE: u64 = 256;
 /// The number of keys that are prefetched into the CPU cache together, before their commands run.
 const PREFETCH_KEYS: usize = 16;
-/// The size of a part of the snapshot, in bytes.
+/// The size of the chunks in which the snapshot is encoded and loaded, in bytes.
 const PART_BYTES: usize = 1 << 20;
 
 /// Returns the key with the given number. The number is multiplied by the prime `stride` to scramble the key order.

@@ -49,11 +49,13 @@ fn free_queue() -> MutexGuard<'static, Vec<Box<dyn Send>>> {
     DROPPED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Frees some of the memory that dropped ropes have left behind: the children of up to `branches` branch nodes. That is
-/// at most 1,024 elements per branch, because deeper levels are queued again.
+/// Frees some of the memory that dropped ropes have left behind: the children of up to `branches` branch nodes.
+///
+/// Each branch frees at most 1,024 elements (32 leaves of 32). A child that is itself a branch only queues its own
+/// children, to be freed later.
 pub fn free_some(branches: usize) {
     for _ in 0..branches {
-        // Dropping `children` may lock the list again, so do not hold the lock beyond this statement.
+        // Dropping `children` may call `free_queue` again, so do not hold its lock beyond this statement.
         let children = free_queue().pop();
         if children.is_none() {
             return;

@@ -62,8 +62,8 @@ impl<S: Restorable> Compactor<S> {
         state
     }
 
-    /// Makes `snapshot_state` the replica's current snapshot, covering the log through index `last`. Get
-    /// `snapshot_state` from [`copy`](Self::copy).
+    /// Makes `state` the replica's current snapshot, covering the log through index `last`. Get `state` from
+    /// [`copy`](Self::copy).
     ///
     /// # Panics
     ///

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use super::time::Time;
 
-/// Makes timestamps relative before they are hashed: each becomes a number of clock ticks before or after `now`. So two
-/// states get the same fingerprint if one is just the other shifted in time.
+/// Makes timestamps relative before they are hashed: each becomes its distance from `now`. So two states get the same
+/// fingerprint if one is just the other shifted in time.
 #[derive(Clone, Copy, Debug)]
 pub struct TimeScale {
     now: Time,
@@ -20,8 +20,10 @@ pub struct TimeScale {
 }
 
 impl TimeScale {
-    /// Creates a scale that counts time from `now` in ticks of length `step`. `horizon` is the longest timeout of the
-    /// code on top of Raft: that code must behave the same for all timestamps that are at least so old.
+    /// Creates a scale that measures distances from `now` in units of `step`, by which the model checker's clock moves.
+    ///
+    /// `horizon` is the longest timeout of the application that uses Raft. To the application, all older timestamps
+    /// have the same effect, so their ages need not be told apart.
     pub fn new(now: Time, step: Duration, horizon: Duration) -> TimeScale {
         let step_ns = u64::try_from(step.as_nanos()).unwrap_or(u64::MAX).max(1);
         TimeScale {
@@ -31,17 +33,18 @@ impl TimeScale {
         }
     }
 
-    /// The age beyond which the application treats all timestamps alike. Raft's own timeouts may be longer.
+    /// The longest timeout of the application that uses Raft. To the application, all older timestamps have the same
+    /// effect. Raft's own timeouts may be longer.
     pub fn horizon(&self) -> Duration {
         self.horizon
     }
 
-    /// The time until `at`, rounded up to whole ticks of the model checker's clock; 0 if that time has passed.
+    /// The time until `at`, in steps of the model checker's clock, rounded up; 0 if that time has passed.
     pub fn until(&self, at: Time) -> u64 {
         self.steps(at.since(self.now))
     }
 
-    /// The time since `at`, capped at `limit` and rounded up to whole ticks of the model checker's clock.
+    /// The time since `at`, capped at `limit`. The result is in steps of the model checker's clock, rounded up.
     pub fn age(&self, at: Time, limit: Duration) -> u64 {
         self.steps(self.now.since(at).min(limit))
     }
@@ -52,8 +55,8 @@ impl TimeScale {
     }
 }
 
-/// Hashes how peers rank by a timestamp, including ties. Each item is `(timestamp, peer number)`. The timestamps
-/// themselves are not hashed.
+/// Hashes the order of the peers' timestamps, including ties, but not the timestamps themselves. Use this where only
+/// the order matters, such as which peer has responded last. Each item is `(timestamp, peer number)`.
 pub(crate) fn hash_order<T: Copy + Ord>(
     times: impl Iterator<Item = (T, usize)>,
     hasher: &mut impl Hasher,

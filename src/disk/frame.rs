@@ -472,8 +472,8 @@ mod tests {
         assert_eq!(find_later_frame(&good, OWNER, 0, 3), Some((second, 4)));
         assert_eq!(find_later_frame(&good, OWNER, second, 4), Some((third, 5)));
         assert_eq!(find_later_frame(&good, OWNER, third, 5), None);
-        // The file holds frames 3, 4 and 5. If the first were frame 1, the others would be too close to it to have such
-        // high numbers, so they are ignored.
+        // A frame with an implausibly high number must be ignored. If frame 1 began at offset 0, frames 2 and 3 would
+        // have to fit before frame 4. But only one short frame precedes it, and frame 5 is too close as well.
         assert_eq!(find_later_frame(&good, OWNER, 0, 1), None);
     }
 }

@@ -21,8 +21,8 @@ pub const LATEST_FORMAT: u32 = 5;
 const SEEDED_FORMAT: u32 = 4;
 
 const TITLE: &str = "leasekv directory, format ";
-/// The number of the header's frame, which is derived from the format version. The version is plain text without a
-/// checksum, but the frame's number has one. So a corrupted version is noticed: it no longer matches the number.
+/// The sequence number of the frame in a header file of this format. It serves as a check of the format version, which
+/// is plain text without a checksum: a corrupted version no longer matches the frame's checksummed number.
 fn frame_number(format: u32) -> u64 {
     u64::from(format - 1)
 }

@@ -26,8 +26,8 @@ pub const MAX_WAITING_BYTES: usize = 256 << 20;
 const MAX_GROUP_COMMIT_BYTES: usize = 16 << 20;
 /// How many bytes of a snapshot to write before returning to the log. This amount takes about as long as one sync.
 const SNAPSHOT_BYTES_PER_TURN: usize = 512 << 10;
-/// The minimum ratio of snapshot bytes to log bytes written during a compaction. It keeps the log from growing faster
-/// than it can be compacted.
+/// During a compaction, each write of n bytes to the log is followed by at least this many times n bytes of the
+/// snapshot. So the snapshot is completed before the log has grown much, even under heavy load.
 const SNAPSHOT_TO_LOG_RATIO: usize = 3;
 
 /// The pieces of a snapshot. Each one is produced only when it is written.
@@ -69,8 +69,9 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The queued jobs. Each comes with the sequence number to report as durable once the job is done. Of jobs that
-    /// were submitted together, only the last has the new number; the others have the previous one.
+    /// The queued jobs, each with the sequence number to report as durable once it is done. Jobs that are submitted
+    /// together share a number, which must not be reported until all are done. So only the last of them has that
+    /// number here; the others have the number of the previous submission.
     jobs: VecDeque<(u64, Job)>,
     /// The total length of the waiting batches, in bytes.
     bytes: usize,
@@ -301,8 +302,8 @@ impl State {
             }
         }
         self.bytes -= turn.bytes;
-        // Installing a snapshot from the leader (`Job::InstallSnapshot`) cancels any log compaction in progress, even a
-        // newer one. So start a compaction only when no such job is queued.
+        // Do not start a compaction while a snapshot from the leader (`Job::InstallSnapshot`) is still queued. That job
+        // would cancel the compaction, although the compaction's snapshot is the newer one.
         let is_replace = |(_, job): &(u64, Job)| matches!(job, Job::InstallSnapshot(..));
         turn.compaction = self
             .compaction

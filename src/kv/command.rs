@@ -39,7 +39,7 @@ pub struct TakeOver {
     pub from: Id,
     /// The leader that will answer the puts instead.
     pub by: Id,
-    /// The start of the affected log range, exclusive. The range ends at the `TakeOver` entry itself.
+    /// The log index after which a put must have been assigned to `from` in order to be taken over.
     pub after: Index,
 }
 

@@ -120,8 +120,8 @@ fn contradiction(
     let mut values: Vec<&str> = operations.iter().map(|o| &*o.value).collect();
     values.sort_unstable();
     values.dedup();
-    // Keep only values that were written exactly once. Skip the empty value: every key starts with it, even without a
-    // put.
+    // Keep only values that were written exactly once, so that it is clear which put a get has seen. Skip the empty
+    // value: every key starts with it, even without a put.
     values.retain(|&value| !value.is_empty() && by_value[value].puts.len() == 1);
     let link = |one: &str, other: &str| {
         let ones = operations.iter().filter(|o| *o.value == *one);

@@ -271,7 +271,8 @@ fn the_largest_append_fits_into_a_datagram_whatever_its_route_carries() {
         }
         .size_bound()
     };
-    // The room for payload in a datagram. Options that allow a larger put or a larger batch must be rejected.
+    // `most` is the number of bytes that remain in this datagram for the strings of a put. Options that allow one byte
+    // more, in a put or in an append, must be rejected.
     let most = MAX_DATAGRAM_BYTES - datagram.len() - frame;
     let mut largest_put = Options::default();
     largest_put.kv.limits.max_put_bytes = most + 1;

@@ -11,8 +11,8 @@ use leasekv::id::Id;
 
 /// The tolerance for comparing two clocks. Readings are whole milliseconds, so rounding alone can make them differ.
 const ROUNDING_MS: u64 = 1;
-/// A wall-clock adjustment larger than this counts as a jump. If any key has a TTL, the leader replicates a jump at
-/// once, without waiting for the next write.
+/// A wall-clock adjustment larger than this counts as a jump. If any key has a TTL, the leader writes its new
+/// wall-clock time to the log at once, without waiting for a client's write.
 const JUMP_MS: u64 = 1_000;
 
 /// A clock's reading, and the monotonic time at which it was taken.
@@ -47,10 +47,10 @@ pub(super) struct LogTime {
     term: Option<Term>,
     /// The last log entry that this member restored from disk at startup.
     restored: LogId,
-    /// For each peer, the last log index that it may have reloaded from disk in a restart. The leader sets this to its
-    /// own last index when it is elected, and again when the peer disconnects.
+    /// For each peer, the last log index that it may have reloaded from disk in a restart. A peer cannot learn the time
+    /// for key expiry from a reloaded entry, whose age is unknown. So it needs an entry after this index.
     ///
-    /// Reloaded entries are of unknown age. So the peer needs a later entry to learn the current time for key expiry.
+    /// The leader sets this to its own last index when it is elected, and again when the peer disconnects.
     restored_by_peers: BTreeMap<Id, Index>,
 }
 
@@ -78,22 +78,23 @@ impl LogTime {
         }
     }
 
-    /// Whether this machine's wall clock has jumped. A leader should replicate the new time soon, because commands such
-    /// as `EXPIREAT` use the replicated wall-clock time.
+    /// Whether this machine's wall clock has jumped. A leader should then write the new time to the log soon, because
+    /// commands such as `EXPIREAT` take the Unix time from the log, not from the local clock.
     pub(super) fn has_wall_clock_jumped(&self, now: Time) -> bool {
         self.is_wall_clock_off(now, JUMP_MS)
     }
 
-    /// Whether the local wall clock differs by more than `tolerated_ms` from the replicated wall-clock time, which is
-    /// the last wall-clock reading in the log (`Record::WallClock`) plus the time since then.
+    /// Whether the local wall clock differs by more than `tolerated_ms` from the Unix time according to the log. That
+    /// time is the last wall-clock reading that a leader has logged (`Record::WallClock`), plus the time since then.
     fn is_wall_clock_off(&self, now: Time, tolerated_ms: u64) -> bool {
         let replicated_ms = self.clock.to_unix_ms(self.ms_at(now));
         self.version() > FIRST_VERSION
             && replicated_ms.abs_diff(self.wall_clock.ms_at(now)) > tolerated_ms
     }
 
-    /// Bases the estimate of the cluster-wide time on `entry`, which arrived at `held_since`. `clock` holds the entry's
-    /// timestamp. An entry that was restored from disk is no basis, because its age is unknown.
+    /// From now on, estimates the cluster-wide time as the timestamp of `entry` (in `clock`) plus the time since the
+    /// entry arrived (`held_since`). If the entry was restored from disk, its age is unknown, so the estimate uses the
+    /// wall clock instead.
     fn anchor_at(&mut self, clock: Clock, entry: LogId, held_since: Time) {
         self.clock = clock;
         self.anchor = (entry > self.restored).then_some(Reading {
@@ -105,7 +106,7 @@ impl LogTime {
     /// Builds a timestamped log entry from `writes`. If needed, the entry starts with records that:
     ///
     /// - upgrade the log format to `version`;
-    /// - correct the replicated wall-clock time to match this machine's.
+    /// - hold this machine's wall-clock time, if the Unix time according to the log differs from it.
     pub(super) fn stamp(&mut self, now: Time, version: u32, writes: &[u8]) -> Batch {
         let mut requests = Vec::new();
         if version > self.version() {

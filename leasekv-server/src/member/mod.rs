@@ -104,8 +104,9 @@ pub fn initial_members(id: Id, addresses: &BTreeMap<Id, String>) -> Members {
 ///
 /// The event loop first passes in all available inputs, through [`receive`](Self::receive), [`submit`](Self::submit)
 /// and similar functions. Then it calls [`advance`](Self::advance) once, which processes them as a batch. Finally it
-/// sends the [`take_messages`](Self::take_messages) and the [`drain_replies`](Self::drain_replies), and stores the
-/// [`take_write`](Self::take_write). Even without input, it must call `advance` at the [`deadline`](Self::deadline).
+/// sends the output of [`take_messages`](Self::take_messages) and [`drain_replies`](Self::drain_replies), and stores
+/// that of [`take_write`](Self::take_write). Even without input, it must call `advance` at the
+/// [`deadline`](Self::deadline).
 #[derive(Debug)]
 pub struct Member {
     consensus: Consensus<Batch>,
@@ -245,7 +246,7 @@ impl Member {
         self.consensus.receive(now, from, message);
     }
 
-    /// Records that all [`take_write`](Self::take_write) up to and including `number` are durable.
+    /// Records that the writes from [`take_write`](Self::take_write) are durable, up to and including write `number`.
     pub fn note_durable(&mut self, now: Time, number: u64) {
         self.consensus.on_durable(now, number);
     }
@@ -747,8 +748,10 @@ impl Member {
         self.stored_version.max(self.version()) > FIRST_VERSION
     }
 
-    /// How stale this member's data may be at `now`. An idle leader assumes for a few seconds that its data is current.
-    /// `None` after a start, until the member has caught up with the leader.
+    /// How stale this member's data may be at `now`; `None` after a start, until it has caught up with the leader.
+    ///
+    /// An idle leader confirms its leadership only every few seconds. In between it returns zero, unless it suspects
+    /// that it has lost its quorum.
     pub fn staleness(&self, now: Time) -> Option<Duration> {
         self.freshness.staleness(&self.consensus, now)
     }

@@ -315,8 +315,9 @@ impl Requests {
 
     /// Times out the requests that have waited too long for data, for a commit, or for a leader.
     ///
-    /// An uncommitted request gets no reply; its connection is closed. This is done before refusing the requests that
-    /// wait for a leader, so that a client cannot mistake a refusal for the missing reply.
+    /// If a request's entry is not committed in time, its outcome is unknown, so the connection is closed without a
+    /// reply. Such connections are closed first. Otherwise the client could get the refusal of a later request that
+    /// waits for a leader, and take it for the missing reply.
     pub(super) fn handle_timeouts(&mut self, now: Time, options: &Options) {
         while let Some(request) = self.blocked.take_timed_out(now) {
             self.time_out(request);

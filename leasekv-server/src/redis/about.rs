@@ -108,9 +108,9 @@ fn movable_key_specs(spec: &Spec, reply: &mut Reply) {
             ),
             reply,
         ),
-        // XREAD and XREADGROUP end with `STREAMS key1 key2 id1 id2`. Tell clients to search for STREAMS, starting at
-        // the position that it has in the shortest valid request. `limit` is a divisor: 2 means that the first half of
-        // the remaining arguments are keys.
+        // XREAD and XREADGROUP end with `STREAMS key1 key2 id1 id2`, so clients must search for the word STREAMS.
+        // The search starts at the earliest position that it can have: the shortest request ends with `STREAMS key id`,
+        // hence the 3. A `limit` of 2 tells clients that only the first half of the arguments after STREAMS are keys.
         None => write_key_spec(
             flags,
             ("keyword", spec.arity.abs() - 3),

@@ -101,7 +101,7 @@ pub fn write_message(message: &Message<Batch>, to: &mut Vec<u8>) {
     });
 }
 
-/// Writes a frame with a notice.
+/// Writes a frame with a status update.
 pub fn write_status(update: &StatusUpdate, to: &mut Vec<u8>) {
     let start = to.len();
     write(to, |to| encode(update, to));
@@ -137,8 +137,8 @@ pub fn read_response(frame: &[u8]) -> Result<Option<HandshakeResponse>, String> 
     }
 }
 
-/// Decodes the message or notice that begins at `at`, and moves `at` to its end. Returns `None` if the frame is not
-/// complete yet.
+/// Decodes the frame that begins at `at`, a Raft message or a status update, and moves `at` to its end. Returns `None`
+/// if the frame is not complete yet.
 ///
 /// # Errors
 ///

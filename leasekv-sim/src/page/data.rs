@@ -82,7 +82,8 @@ struct Messages<'a> {
     /// replica states to take the terms from.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     term: Vec<i64>,
-    /// For each message between replicas, the attempts whose message IDs appear in it, as indices into `Attempts`.
+    /// For each message between replicas, the client requests whose message IDs appear in it. They are given as indices
+    /// into `Attempts`.
     related: BTreeMap<usize, Vec<usize>>,
     data: Vec<Cow<'a, RawValue>>,
 }
@@ -484,7 +485,8 @@ mod tests {
         };
         let report = crate::show::golden::report();
         let mut trace = compile(&report, None, Vec::new(), &circumstances);
-        // The only band, that of `a`, ends after the last message that fits on the page.
+        // The messages of type `a` are merged into one summary (a band). With a limit of 2, the page is cut off after 4
+        // messages. That loses the last `a`, so the band is dropped too.
         let messages = "aaabcdea".chars().zip(0..).map(|(kind, number)| Message {
             number,
             ..message(kind.to_string())

@@ -12,9 +12,11 @@ use crate::bench::{
     Bench, echo_replica, ignores_signal, processes_with, send_signal, simulator, stdout, wait_until,
 };
 
-/// A shell script that starts the replica as its child. If only the shell is killed, the replica keeps running.
+/// A shell script that runs the replica (`$ECHO`) as its child. It tests that the simulator kills more than the process
+/// that it has started: if only the shell were killed, the replica would keep running.
 ///
-/// The replica gets the script's path (`$0`) as an extra argument, so that [`processes_with`] finds both by that path.
+/// The script passes its own path (`$0`) to the replica. So [`processes_with`], which searches command lines, finds the
+/// shell and the replica by the same text.
 const WRAPPER: &str = r#""$ECHO" "$@" "$0"
 exit"#;
 

@@ -161,7 +161,7 @@ impl Cluster {
         consensus.drain_outbox().collect()
     }
 
-    /// Advances the time by one tick, fires the replica's due timers, and delivers messages until none are left.
+    /// Advances the time by `TICK`, fires the replica's due timers, and delivers messages until none are left.
     /// Messages for which `arrives` returns `false` are lost.
     fn exchange(&mut self, id: Id, arrives: impl Fn(&Envelope<Put>) -> bool) {
         self.now = self.now + TICK;
@@ -362,7 +362,7 @@ impl Model for Search {
         for replica in cluster.all() {
             let (id, others) = (replica.members().own_id(), replica.members().other_voters());
             steps.push(Step::Crash(id));
-            // Add one campaign for each set of voters that is just large enough to elect this replica.
+            // Let this replica run for election, once with each set of voters that is just large enough to elect it.
             for chosen in (0..1_u32 << others.len())
                 .filter(|it| it.count_ones() as usize + 1 == replica.members().quorum())
             {

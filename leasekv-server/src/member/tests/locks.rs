@@ -52,8 +52,8 @@ pub(super) struct Lock {
     requested_at: Duration,
     /// The fencing number, and the time at which the client received it. `None` until the lock is granted.
     grant: Option<(u64, Duration)>,
-    /// When the clock for key expiry last became reliable, as of this lock's grant; `None` if the clock was unreliable.
-    /// Locks requested before that time may have expired early.
+    /// The value of `Cluster::trusted_since` when this lock was granted: since when keys have expired on time, or
+    /// `None` if they may still expire early. Only locks requested since then are checked for overlap with this one.
     trusted_since: Option<Duration>,
     /// The time at which the client first asked to release the lock.
     released_at: Option<Duration>,
@@ -143,8 +143,8 @@ pub(super) fn next_request(client: &mut Client, cluster: &mut Cluster) -> Option
             taken.released_at.get_or_insert(now);
             (PendingRequest::ReleaseLock, request)
         }
-        // Acquire the lock. A client that already holds it sometimes gets here too, to simulate a retry. `ONCE` makes
-        // the server repeat its first reply instead of running the script again.
+        // Acquire the lock. One time in ten, a client that already holds it sends this request again, to simulate a
+        // retry. `ONCE` makes the server repeat its first reply instead of running the script again.
         _ => {
             let ttl = lock.ttl.as_millis().to_string();
             let mut request = vec![b"ONCE".to_vec(), lock.token.clone().into_bytes()];
@@ -201,7 +201,7 @@ pub(super) fn check_locks_exclusive(world: &World) -> Result<(), String> {
 }
 
 /// Checks that no former lock holder appended to `list` after a newer holder did. Each element ends with its writer's
-/// fencing number, so these numbers must never decrease. Lists that need no lock always pass.
+/// fencing number, so these numbers must never decrease. A list that no lock guards is not checked.
 pub(super) fn check_fencing_order<'e>(
     list: &str,
     elements: impl Iterator<Item = &'e str>,
@@ -230,7 +230,8 @@ fn no_two_holders_of_a_lock_have_the_same_number() {
     assert_eq!(find_failures(0..40, 3, &plan()), []);
 }
 
-/// In this run, one member is lost, and the other two split their votes while a sync takes 3 s.
+/// A split vote on slow disks must not delay the next election for too long. With this seed, one member is lost, and
+/// the other two split their votes while a disk sync takes 3 s.
 #[test]
 fn a_split_vote_on_stalled_disks_ends_in_time() {
     assert_eq!(find_failures(492..493, 1, &plan()), []);

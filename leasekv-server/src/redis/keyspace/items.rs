@@ -20,8 +20,7 @@ use crate::trie::{Position, Trie};
 const HASH_BITS: u32 = 48;
 /// How many trie leaves to free per write after FLUSHDB or FLUSHALL. Freeing them all at once could stall the server.
 const LEAVES_FREED_PER_STEP: usize = 8;
-/// FLUSHDB and FLUSHALL also leave a sorted set of the keys' expiry times to be freed. This many of its entries are
-/// freed per write.
+/// How many entries of the old `ExpiryIndex` to free per write after FLUSHDB or FLUSHALL.
 const EXPIRIES_FREED_PER_STEP: usize = 256;
 
 /// The average expiry time is estimated from this many of the earliest times, and as many of the latest.

@@ -1,5 +1,6 @@
--- The part of the library that calls functions of the script, and functions that are short in Lua. It gets the part that
--- is written in Rust, and returns functions by name. Lines of this file never appear in errors.
+-- The library functions that are written in Lua: those that call back into the user's script, and some short ones.
+-- This chunk receives the helpers written in Rust as `host`, and returns its own functions in a table. Error messages
+-- never name lines of this file.
 local host = ...
 local getmetatable, ipairs, next, pcall, rawequal, rawget = getmetatable, ipairs, next, pcall, rawequal, rawget
 local rawset = rawset
@@ -14,11 +15,12 @@ local function check_table(value, name)
   end
 end
 
--- The operators `..` and `^`. `a .. joint .. b` first calls the metamethod with `joint` and `b`, and then with `a` and the
--- result.
+-- The object through which Rust code handles `..` and `^`: `operators.rs` rewrites a script's `a .. b` to
+-- `a .. __script_joint .. b`. Lua calls the metamethod first with this object and `b`, then with `a` and the result.
 library.__script_joint = setmetatable({}, { __concat = host.join, __pow = host.power, __metatable = false })
 
--- The expression `...`.
+-- Returns its arguments. If there are many, they count towards the script's work limit. `operators.rs` rewrites each
+-- `...` in a script to a call of this function.
 function library.__script_values(...)
   local count = select("#", ...)
   if count > 8 then spend(count) end
@@ -38,7 +40,8 @@ function library.tostring(...)
   return text
 end
 
--- Protected calls. `plain` rethrows the error for an exhausted budget.
+-- Converts the results of `pcall` for the script. A script must not be able to catch the error that stops it at its
+-- work limit, so `plain` throws that error again.
 local function caught(ok, problem, ...)
   if ok then return true, problem, ... end
   problem = plain(problem)
@@ -63,8 +66,8 @@ function library.run(script)
   return ok, result
 end
 
--- The keys of a table, in order. Members would disagree about the order if there were tables or functions among them,
--- because it would depend on their addresses.
+-- Lists a table's keys in the order of `next`. Fails if a key is not a string, number or boolean: the order would then
+-- depend on memory addresses, which differ between members.
 local function keys_of(table, name)
   check_table(table, name)
   local keys, count = {}, 0
@@ -95,7 +98,8 @@ function library.pairs(table)
   end, table, nil
 end
 
--- The table that `next` has last been called with, its keys, and the position of the last result.
+-- A cache, so that a loop over `library.next` lists the keys only once: the table of the last call, its keys, and the
+-- position of the key that was returned.
 local visited, visited_keys, position
 
 function library.next(table, key)
@@ -140,7 +144,7 @@ function library.load(read, name)
   return host.loadstring(host.concat(parts), name or "=(load)")
 end
 
--- Functions of `string` that call functions of the script.
+-- The functions of `string` that are written in Lua, because they create or take Lua functions.
 local strings = {}
 library.string = strings
 
@@ -159,7 +163,7 @@ strings.gfind = strings.gmatch
 function strings.gsub(text, pattern, new, most)
   local kind = type(new)
   if kind ~= "table" and kind ~= "function" then return host.gsub(text, pattern, new, most) end
-  -- The parts between the matches, and the captures of each match.
+  -- `parts` holds the text between the matches, with a slot for each replacement. `matches` holds the captures.
   local parts, matches = host.gsub(text, pattern, new, most)
   local count = #matches
   for number = 1, count do
@@ -176,7 +180,7 @@ function strings.gsub(text, pattern, new, most)
   return host.concat(parts), count
 end
 
--- Functions of `table` that call functions of the script.
+-- The functions of `table` that are written in Lua. Most of them take a callback from the script.
 local tables = {}
 library.table = tables
 
@@ -254,14 +258,14 @@ function tables.sort(table, less)
   if less or not host.sort(table) then sort(table, 1, #table, less or is_less) end
 end
 
--- Makes functions of `string` the methods of strings.
+-- Makes a method call on a string, such as `s:upper()`, use the functions in `methods`. Scripts cannot undo this.
 function library.set_methods(methods)
   local metatable = getmetatable("")
   metatable.__index = methods
   metatable.__metatable = false
 end
 
--- The global variables. Scripts can neither change them nor add new ones.
+-- Raises the error for a write to a read-only table: the global variables, or a library such as `string`.
 local function refuse() fail("Attempt to modify a readonly table") end
 
 function library.readonly(table)
@@ -280,7 +284,7 @@ function library.rawset(table, key, value)
   return rawset(table, key, value)
 end
 
--- Returns the global variables of a script: `globals`, which all scripts share, and its keys and arguments.
+-- Returns the global variables for one run of a script: `KEYS`, `ARGV`, and the `globals` that all scripts share.
 function library.environment(globals, keys, arguments)
   local own = { KEYS = keys, ARGV = arguments }
   own._G = library.readonly(setmetatable(own, { __index = setmetatable(globals, missing) }))

@@ -60,7 +60,8 @@ fn endless_loops_end_whatever_they_catch() {
     }
 }
 
-/// These scripts create huge strings with few instructions. They must be stopped, because bytes cost steps too.
+/// These scripts create huge strings with few instructions. They must be stopped, because the bytes of a string count
+/// towards the limit on a script's work.
 #[test]
 fn strings_are_counted_before_they_are_made() {
     assert!(is_stopped("return #string.rep('x', 1e9)"));
@@ -201,8 +202,8 @@ fn a_script_can_have_many_values() {
     let many = "local t, key = {}, KEYS[1] for i = 1, 10000 do t[i] = key end";
     assert!(eval(&format!("{many} return t")).starts_with("*10000\r\n$3\r\nkey"));
     let many = many.replace("10000", "7900");
-    // The Lua binding has only about 8,000 handles for Lua values, and cached scripts must not use any. If these 200
-    // scripts did, too few handles would remain for the 7,900 arguments below.
+    // Check that cached scripts do not use up the roughly 8,000 Lua values that Rust code can reference at once. The
+    // call below needs 7,900 for its arguments, so it would fail if each of these 200 cached scripts took one.
     for number in 0..200 {
         eval(&format!("return {number}"));
     }
@@ -260,7 +261,8 @@ fn unpacking_has_limits() {
 /// their restrictions, or replaying an old log would give different results.
 #[test]
 fn earlier_versions_keep_their_library_and_costs() {
-    // This imitates a job queue's script: it deletes a thousand IDs with one command, and then runs a long loop.
+    // These two imitate the scripts of job queues. They stay within the work limit only in the newer versions, which
+    // are more generous to scripts that call Redis commands.
     let many_words = "local ids = {} for i = 1, 1000 do ids[i] = ('x'):rep(100) end \
         redis.call('del', unpack(ids)) for i = 1, 1e5 do end";
     let many_jobs = "for i = 1, 2000 do redis.call('del', i) for j = 1, 400 do end end";

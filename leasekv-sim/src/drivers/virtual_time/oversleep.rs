@@ -1,7 +1,7 @@
-//! Makes the simulator oversleep in virtual time, as a real process does.
+//! Makes the simulator *oversleep* in virtual time: like a real process, it wakes up a little after a timeout ends.
 //!
-//! Oversleeping can bunch client requests together. If they are scheduled 0.1 s apart and the simulator always sleeps
-//! for 0.101 s, it sometimes has two requests to send when it wakes up.
+//! This can bunch client requests together. If they are scheduled 0.1 s apart and each sleep lasts 0.101 s, the
+//! simulator falls 1 ms further behind with each one, until two requests are due when it wakes up.
 //!
 //! The constants come from timing Python's `select` with a timeout of 0.1 s.
 
@@ -11,13 +11,13 @@ use rand::RngExt;
 
 use crate::world::random::{Stream, StreamRng, exponential};
 
-/// The minimum time by which the simulator oversleeps.
+/// The fixed part of the delay between the end of a timeout and the simulator's wake-up. A random part is added.
 const MIN_LATE: Duration = Duration::from_micros(100);
-/// The simulator oversleeps by a fixed minimum plus a random time. This is the mean random time on an idle machine.
+/// The mean of the random part of a wake-up's delay, on an idle machine.
 const MEAN_WHEN_IDLE: Duration = Duration::from_micros(100);
-/// The simulator oversleeps by a fixed minimum plus a random time. This is the mean random time on a busy machine.
+/// The mean of the random part of a wake-up's delay, on a busy machine.
 const MEAN_WHEN_BUSY: Duration = Duration::from_millis(1);
-/// The maximum time by which the simulator oversleeps. Measurements on a real machine never exceeded it.
+/// The longest delay of a wake-up. Measurements on a real machine never exceeded it.
 const MAX_LATE: Duration = Duration::from_millis(20);
 
 /// A source of random wake-up latencies for the simulator. Each run picks its mean at random, between that of an idle

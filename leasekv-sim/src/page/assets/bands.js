@@ -13,7 +13,7 @@ L.bands = (model, frame) => {
   };
   const seen = (band, passes) => passes[band.first] && band.stop >= view.from && band.begin <= view.to;
 
-  // Returns how many messages the bands in view stand for.
+  // Draws the visible bands, and returns the number of messages that they summarize.
   const drawBands = (context, chrome, passes) => {
     const width = frame.width();
     let count = 0;
@@ -69,7 +69,7 @@ L.bands = (model, frame) => {
     return best;
   };
 
-  // A tick below the lane for each line; what went to stderr is red.
+  // Draws a small mark below a replica's timeline for each line that it printed. Marks for stderr are red.
   const drawPrinted = (context, chrome) => {
     const width = frame.width();
     printed.forEach((lines, replica) => {

@@ -88,8 +88,8 @@ fn messages_are_counted_in_the_phase_in_which_they_are_sent() {
     assert_eq!(seen.types.len(), 1);
     let phases: Vec<_> = Phase::ALL.iter().map(|it| it.name()).collect();
     assert_eq!(phases, ["idle", "steady", "elections", "partitions"]);
-    // These are the message counts for the four phases above. The one in `elections` is the last message, which was
-    // sent after the leader was killed.
+    // The counts are in the order of `phases`. A broadcast counts as 4 messages. The last message counts under
+    // `elections`, because it was sent after the leader was killed.
     assert_eq!(seen.types[0].phases, [5, 1, 1, 4]);
     assert_eq!(seen.types[0].senders, [10, 1, 0, 0, 0]);
 }
@@ -106,8 +106,8 @@ fn a_leader_is_followed_without_a_fault_or_with_one() {
     speak(&mut quiet, 1, 4.5);
     speak(&mut quiet, 0, 4.6);
     let seen = quiet.report().observed;
-    // Replica 0 claims to lead, then replica 1, then replica 0 again. This must count as two leader changes. It must
-    // not count as two simultaneous leaders, because the two claims of replica 0 are too far apart.
+    // Replica 0 claims to lead, then replica 1, then replica 0 again. This must count as two leader changes. It would
+    // count as two simultaneous leaders only if the claims of replica 0 were less than 1 s apart, not 1.6 s.
     assert_eq!(seen.deposed.count, 2);
     assert_eq!(seen.deposed.examples[1].silence, Duration::from_millis(100));
     let deposed = &seen.deposed.examples[0];
